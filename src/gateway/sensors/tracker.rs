@@ -198,9 +198,8 @@ impl Tracker {
     pub(super) fn restore(mut known: BTreeMap<Channel, TrackedSensor>, claims: Claims, now: Wall) -> Self {
         for (channel, known) in &mut known {
             known.times.heard = Wall::from_millis(now.as_millis().saturating_sub(1));
-            // The files of version 0.1.5 have neither flag.
+            // The files of version 0.1.5 lack this flag.
             known.is_telegraf |= known.profile.as_deref() == Some("telegraf");
-            known.has_link_quality |= known.bridge.is_some() && channel.as_str().ends_with("/linkquality");
             claims.claim(channel, known.reading_device.as_ref(), known.key.as_ref());
         }
         Self { known, claims, is_changed: false }

@@ -23,18 +23,25 @@ async fn a_cached_value_stays_doubtful_until_its_device_sends_a_link_quality() {
 }
 
 #[tokio::test]
-async fn the_doubt_lasts_across_a_restart_and_an_upgrade_that_miss_the_start_of_the_bridge() {
+async fn the_doubt_lasts_across_a_restart_that_misses_the_start_of_the_bridge() {
     let mut before = Reader::new();
     before.readings(SINK, WET).await;
 
-    for mut reader in [before.restarted(), before.restarted_without(&["has_link_quality"])] {
-        let steps = [
-            (SINK, CACHED_DRY, "sink/water_leak uncertain"),
-            (SINK, CACHED_DRY, ""),
-            (SINK, DRY, "sink/linkquality 8, sink/water_leak 0"),
-        ];
-        reader.expect(&steps).await;
-    }
+    let steps = [
+        (SINK, CACHED_DRY, "sink/water_leak uncertain"),
+        (SINK, CACHED_DRY, ""),
+        (SINK, DRY, "sink/linkquality 8, sink/water_leak 0"),
+    ];
+    before.restarted().expect(&steps).await;
+}
+
+#[tokio::test]
+async fn a_link_quality_that_was_filtered_out_before_an_upgrade_leaves_no_doubt() {
+    let mut before = Reader::new();
+    before.readings(SINK, WET).await;
+
+    let steps = [(SINK, r#"{"water_leak":false}"#, "sink/water_leak 0")];
+    before.restarted_without(&["has_link_quality"]).expect(&steps).await;
 }
 
 #[tokio::test]
