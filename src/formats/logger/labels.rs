@@ -52,8 +52,8 @@ struct CellCounts {
 #[derive(Default)]
 pub(super) struct Labels {
     columns: Vec<LabelColumn>,
-    /// For each column of values, whether its quantity changes slowly.
-    slow_columns: Vec<bool>,
+    /// One for each column of values.
+    quantities: Vec<words::Quantity>,
     /// The numbers of the current row, one for each column of values.
     numbers: Vec<Option<f64>>,
 }
@@ -142,8 +142,8 @@ impl Labels {
             by_device: BTreeMap::new(),
             channels: 0,
         });
-        let slow_columns = roles.values.iter().map(words::changes_slowly).collect();
-        Self { columns: columns.collect(), slow_columns, numbers: Vec::new() }
+        let quantities = roles.values.iter().map(words::quantity).collect();
+        Self { columns: columns.collect(), quantities, numbers: Vec::new() }
     }
 
     /// Takes the next cell of the current row's values.
@@ -168,7 +168,7 @@ impl Labels {
         let mut found = Vec::new();
         for labels in &self.columns {
             let header = &names[labels.column];
-            let candidate = Candidate { header, is_numbered: labels.is_numbered, slow_columns: &self.slow_columns };
+            let candidate = Candidate { header, is_numbered: labels.is_numbered, quantities: &self.quantities };
             let mixed = labels.by_device.values().find(|sequence| sequence.has_several_sensors(&candidate));
             found.extend(mixed.map(|sequence| (labels, sequence)));
         }

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use super::words;
+use super::words::{self, Quantity};
 use crate::columns;
 use crate::logger::cell;
 
@@ -22,6 +22,8 @@ const SCHEDULE_MS_MAX: u64 = 6 * 3_600_000;
 const SCHEDULE_RETURNS_MIN: u64 = 8;
 /// A relay on a timer takes longer than this for a cycle.
 const RELAY_CYCLE_MS_MIN: u64 = 15 * 60_000;
+/// A thermostat switches its relay on and off at temperatures that are at most this many degrees apart.
+const HYSTERESIS_MAX: f64 = 8.0;
 /// A step between two rows is a break if it is this many times as long as the steps on both sides.
 const BREAK_STEPS: u64 = 4;
 
@@ -30,8 +32,15 @@ pub(super) struct Candidate<'a> {
     pub header: &'a str,
     /// Whether nothing but its few whole numbers suggests labels.
     pub is_numbered: bool,
-    /// For each column of values, whether its quantity changes slowly.
-    pub slow_columns: &'a [bool],
+    /// One for each column of values.
+    pub quantities: &'a [Quantity],
+}
+
+impl Candidate<'_> {
+    /// Whether `high` and `low` may be the places of two probes. Beside a power or a flow, they are stages or tariffs.
+    fn may_have_places(&self) -> bool {
+        !words::names_setting(self.header) && self.quantities.iter().any(|quantity| *quantity != Quantity::Other)
+    }
 }
 
 /// The labelled rows of one device.
@@ -249,7 +258,8 @@ impl Sequence {
         // Evenly spaced rows may be those of one sensor, in which a state happens to change each time.
         let has_one_clock = 10 * (self.even_steps + 2) >= 9 * self.rows;
         if has_one_clock {
-            let may_be_places = self.texts().all(|text| words::is_compass_point(text) || words::is_level(text));
+            let is_place = |text| words::is_compass_point(text) || (words::is_level(text) && column.may_have_places());
+            let may_be_places = self.texts().all(is_place);
             return may_be_places && !words::describes_rows(column.header) && !words::names_setting(column.header);
         }
 
@@ -258,7 +268,7 @@ impl Sequence {
 
     /// Whether the words allow for the steps of a machine's cycle, or for row numbers.
     fn may_be_cycle(&self, column: &Candidate<'_>) -> bool {
-        let is_state = |text: &str| words::is_state(text) && !words::is_level(text);
+        let is_state = |text: &str| words::is_state(text) && !(words::is_level(text) && column.may_have_places());
         let has_stage_off = words::names_setting(column.header) && self.texts().any(|text| text == "0");
         // No wind turns by a timer, whatever its column is called.
         let has_header_of_states = words::describes_rows(column.header) && !self.texts().all(words::is_compass_point);
@@ -284,6 +294,11 @@ impl Sequence {
     fn is_log_of_relay(&self, column: &Candidate<'_>) -> bool {
         let alternates = 10 * (self.returns + 2) >= 9 * self.rows;
         if !column.is_numbered || !alternates || !self.texts().all(words::is_switch_state) {
+            return false;
+        }
+
+        let mut columns = self.distances.iter().zip(column.quantities);
+        if columns.any(|(distances, quantity)| *quantity == Quantity::Temperature && distances.exceed(HYSTERESIS_MAX)) {
             return false;
         }
 
@@ -420,7 +435,7 @@ impl Sequence {
             return false;
         }
 
-        let columns = self.distances.iter().zip(column.slow_columns);
+        let columns = self.distances.iter().zip(column.quantities);
         let mut varying = columns.filter(|(distances, _)| distances.varies);
         if is_punctual && !self.texts().all(words::is_switch_state) {
             let is_calendar = self.commonest().pause_ms >= Some(DAY_MS);
@@ -430,7 +445,10 @@ impl Sequence {
         // Power and speed jump with a machine's stage. A temperature or humidity jumps only from one sensor to another.
         let take_turns =
             is_punctual || self.take_turns_in_equal_blocks() || (self.has_uneven_steps() && self.changes_often());
-        take_turns && varying.any(|(distances, is_slow)| *is_slow && distances.are_apart(8.0))
+        let may_be_switch = self.texts().all(words::is_switch_state);
+        let cannot_jump =
+            |quantity| quantity == Quantity::Temperature || (quantity == Quantity::Slow && !may_be_switch);
+        take_turns && varying.any(|(distances, quantity)| cannot_jump(*quantity) && distances.are_apart(8.0))
     }
 
     fn has_daily_rows(&self) -> bool {
@@ -465,6 +483,11 @@ impl Distances {
     /// Whether numbers are this many times as far from those of other labels as from their own. A few need more.
     fn are_apart(&self, factor: f64) -> bool {
         self.count >= 2 && self.to_other_label > (factor + 8.0 / self.count as f64) * self.to_own_label
+    }
+
+    /// Whether numbers are on average further than this from those of other labels.
+    fn exceed(&self, distance: f64) -> bool {
+        self.to_other_label > distance * self.count as f64
     }
 
     /// Whether the labels differ in one direction, by four standard errors, although by less than their noise.

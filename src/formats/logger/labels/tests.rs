@@ -291,6 +291,7 @@ fn a_relay_that_is_logged_when_it_switches_is_one_sensor_under_any_name() {
         for header in ["cooling", "K1"] {
             assert!(!is_mixed(header, &pair(["1", "0"], [5.0, 3.0], time)), "{header}: layout {at}");
         }
+        assert!(is_mixed("fridge", &pair(["0", "1"], [4.0, -18.0], time)), "two probes: layout {at}");
     }
 }
 
@@ -303,6 +304,22 @@ fn numbered_blocks_are_noticed_by_any_quantity_that_changes_slowly() {
         let refusal = refusal_of(&format!("time,x,{quantity}\n{lines}"), Options::default());
         assert_eq!(refusal.is_some(), is_noticed, "{quantity}");
     }
+}
+
+#[test]
+fn a_timer_or_a_high_and_a_low_stage_is_one_sensor() {
+    let blocks = pair(["0", "1"], [50.0, 75.0], |j, i| (i / 6 * 12 + j * 6 + i % 6) * 600);
+    let stages = |offset_s| pair(["high", "low"], [40.0, 50.0], move |j, i| i * 3600 + j * offset_s);
+    for (header, rows) in [
+        ("mister,humidity (%)", blocks),
+        ("heater,temp (C)", stages(600)),
+        ("level,power (W)", stages(600)),
+        ("rate,power (W)", stages(1800)),
+    ] {
+        let lines = rows.iter().map(|(second, label, value)| format!("{},{label},{value}\n", 1_700_000_000 + second));
+        assert_eq!(refusal_of(&format!("time,{header}\n{}", String::from_iter(lines)), Options::default()), None);
+    }
+    assert!(is_mixed("level", &stages(600)));
 }
 
 fn ripple(index: u64) -> f64 {

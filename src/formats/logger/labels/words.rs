@@ -60,15 +60,33 @@ pub(super) fn is_signal(name: &str) -> bool {
     is_among(SIGNAL_HEADERS, name)
 }
 
-/// Whether a column holds a measured quantity that does not jump when a machine is switched.
-pub(super) fn changes_slowly(value: &Value) -> bool {
+/// What a column of values holds, by how it follows a machine that is switched.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Quantity {
+    /// A measured temperature, which never jumps.
+    Temperature,
+    /// One that changes slowly, unless a mister or a dosing pump acts on it.
+    Slow,
+    Other,
+}
+
+pub(super) fn quantity(value: &Value) -> Quantity {
     let name = value.name.to_lowercase();
     let has_any = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
+    let measures = value.unit.as_deref().and_then(units::find).map(|unit| unit.measures);
 
-    let unit = value.unit.as_deref().and_then(units::find);
-    let has_slow_unit = unit.is_some_and(|unit| [units::TEMPERATURE, units::TRACE].contains(&unit.measures));
-    let has_slow_name = has_any(&["temp", "humid", "moist", "feuchte", "co2"]) || has_word_among("rh ph", &name);
-    (has_slow_unit || has_slow_name) && !has_any(&["set", "target", "soll"])
+    if has_any(&["set", "target", "soll"]) {
+        Quantity::Other
+    } else if measures == Some(units::TEMPERATURE) || has_any(&["temp"]) {
+        Quantity::Temperature
+    } else if measures == Some(units::TRACE)
+        || has_any(&["humid", "moist", "feuchte", "co2"])
+        || has_word_among("rh ph", &name)
+    {
+        Quantity::Slow
+    } else {
+        Quantity::Other
+    }
 }
 
 pub(super) fn is_switch_state(label: &str) -> bool {
