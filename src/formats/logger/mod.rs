@@ -161,6 +161,10 @@ pub struct Logger {
     newest_first: bool,
     /// Whether times are the day numbers of a spreadsheet.
     has_day_numbers: bool,
+    /// Whether many times end in an unknown abbreviation. Behind a few, it is a remark such as `START`.
+    has_unknown_zones: bool,
+    /// See [`Logger::decimal_doubt`].
+    decimal_doubt: Option<String>,
     /// Whether a time named no zone.
     is_local: bool,
     /// The decimal separators of each column.
@@ -250,6 +254,12 @@ impl Logger {
     #[doc(hidden)]
     pub fn roundings(&self) -> Vec<String> {
         self.series().filter_map(Series::rounding).collect()
+    }
+
+    /// A sentence, if commas at the end of the rows may come from decimal commas.
+    #[doc(hidden)]
+    pub fn decimal_doubt(&self) -> Option<&str> {
+        self.decimal_doubt.as_deref()
     }
 
     /// The column or sensor whose values a channel has.
@@ -367,6 +377,8 @@ impl Logger {
             order: None,
             newest_first: false,
             has_day_numbers: false,
+            has_unknown_zones: false,
+            decimal_doubt: None,
             is_local: false,
             marks: Vec::new(),
             unnamed: BTreeSet::new(),
@@ -437,6 +449,7 @@ impl Logger {
         let mut marks = vec![DecimalMarks::default(); names.len()];
         let mut census = Census::new(names.len());
         let mut row_ends = RowEnds::default();
+        let mut rows_with_zone = 0;
 
         let is_wide = columns.values.iter().all(|value| !value.name.is_empty());
         // Assume spreadsheet day numbers only if the header mentions a date: under `Time`, they could be elapsed
@@ -470,6 +483,7 @@ impl Logger {
                 self.has_day_numbers = self.has_day_numbers && times::day_number(&text).is_some();
                 census.add(&cells, &columns.times);
                 row_ends.add(&cells);
+                rows_with_zone += u64::from(times::split_unclear_zone(&text).1.is_some());
             }
             if is_sampled && is_wide {
                 // In a wide table, a column with decimals holds values whatever its name is.
@@ -495,10 +509,15 @@ impl Logger {
             self.labels = Labels::new(&self.header, &census);
         }
 
+        self.has_unknown_zones = 2 * rows_with_zone >= row_ends.rows();
+
         let of_all_columns =
             DecimalMarks { point: marks.iter().any(|of| of.point), comma: marks.iter().any(|of| of.comma) };
         let separators = row_ends.trailing_separators(&self.table, &self.header, of_all_columns);
         self.table.allow_trailing_separators(separators);
+        if separators > 0 && self.table.has_commas() {
+            self.decimal_doubt = row_ends.doubt(&self.header, &marks);
+        }
         self.marks = marks.into_iter().map(|marks| marks.or(of_all_columns)).collect();
         self.order = match self.settings.order.or(self.header.order.filter(|order| dates.allow(*order))) {
             None => dates.order().map_err(LoggerError::DateOrder)?,

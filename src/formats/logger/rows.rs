@@ -316,7 +316,10 @@ impl Logger {
         if !cursor.time.are(cells, &self.header.columns.times) {
             cursor.time.set(cells, &self.header.columns.times);
             let text = time_text(&self.header.columns, cells);
-            let (text, unclear_zone) = times::split_unclear_zone(&text);
+            let (text, unclear_zone) = match times::split_unclear_zone(&text) {
+                (_, Some(word)) if !self.has_unknown_zones && !times::is_zone(word) => (&*text, None),
+                split => split,
+            };
             cursor.unclear_zone = unclear_zone.map(str::to_owned);
             cursor.moment = if self.has_day_numbers { times::day_number(text) } else { times::read(text, self.order) };
         }

@@ -433,6 +433,9 @@ fn a_decimal_comma_is_noticed_also_in_a_row_that_ends_in_a_separator() {
     for (header, rows) in [
         ("temp", &["21,5,"][..]),
         ("temp,remark", &["21,5,"]),
+        ("volt,temp,remark", &["3.3,21,5,"]),
+        ("temp,fw,remark", &["21,5,1.2,"]),
+        ("temp,remark", &["21,5,", "21,6,", "22.5,by hand"]),
         ("temp,RH (%)", &["21,5,", "22,5,40"]),
         ("temp,remark", &["22.5,", "23.5,", "21,5,"]),
         ("temp,RH (%)", &["22.5,40,", "23.5,40,", "21,5,40,"]),
@@ -443,6 +446,23 @@ fn a_decimal_comma_is_noticed_also_in_a_row_that_ends_in_a_separator() {
         assert!(parsed.refused.iter().any(|why| why.contains("21 may be 21.5")), "{header}: {rows:?}");
         assert!(parsed.readings.iter().all(|reading| reading.2 != 21.0), "{header}: {rows:?}");
     }
+}
+
+#[test]
+fn whole_numbers_before_a_separator_at_the_end_are_read_with_a_remark() {
+    for (row, is_doubtful) in [("21,5,", true), ("21.5,40,", false), ("21,5", false)] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), format!("time,temp (C),hum (%)\n2024-03-04 12:00,{row}\n")).unwrap();
+        let logger = Logger::open(file.path(), berlin()).unwrap();
+        assert_eq!(logger.decimal_doubt().is_some_and(|doubt| doubt.contains("21.5")), is_doubtful, "{row}");
+    }
+}
+
+#[test]
+fn a_word_behind_one_time_spoils_only_its_row() {
+    let table = "time,t\n2024-03-04 12:00 START,\n2024-03-04 12:00,4\n2024-03-04 12:01,5\n";
+    let parsed = parse_table(table, Settings::default()).unwrap();
+    assert_eq!((parsed.readings.len(), parsed.refused.len()), (2, 1));
 }
 
 #[test]

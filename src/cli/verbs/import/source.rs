@@ -150,6 +150,7 @@ impl Source {
             remarks.push(format!("left out {count} {}: {why}", if count == 1 { "row" } else { "rows" }));
         }
         remarks.extend(self.roundings());
+        remarks.extend(self.logger.decimal_doubt().map(str::to_owned));
         remarks
     }
 }
