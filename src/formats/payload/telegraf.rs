@@ -17,7 +17,7 @@ use crate::line_protocol::{Point, Precision, points};
 use crate::names::whole_part;
 use crate::profile::{Format, Origin};
 use crate::telegraf::{OPCUA_STATUS, apply_opcua_status, json_metrics, parts};
-use crate::{path, value};
+use crate::{columns, path, value};
 use sensorctl_values::id::Hash;
 use sensorctl_values::time::Wall;
 
@@ -25,6 +25,9 @@ use sensorctl_values::time::Wall;
 const ID_DIGITS: usize = 16;
 /// Follows a series' id in the keys of sensors whose channels have no tags.
 const UNTAGGED: &str = "-untagged";
+/// Words in the keys of tags that tell a sensor's state. Any other tag may tell one sensor from another.
+const STATE_WORDS: &str = "status state mode result rcode health condition quality error fault alarm reason online \
+    charging version firmware fw release stratum reference refid ssid bssid";
 
 /// The fields of one series at one time.
 struct Metric<'a> {
@@ -42,7 +45,8 @@ struct Metric<'a> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Series {
     pub id: String,
-    pub measurement: String,
+    /// The same for all series that differ only in tags that tell a state.
+    pub sensor: String,
     /// The metric's time by its sender's clock, which may be wrong.
     pub time: Option<Wall>,
     /// Whether its channels have other names with its tags than without.
@@ -58,7 +62,7 @@ pub fn series(origin: &Origin<'_>, message: &Value) -> Vec<Series> {
     let of_metric = |json: &Value| {
         let metric = Metric::of_json(json, Wall::default())?;
         let has_tags = !metric.levels(&origin.topic).is_empty();
-        Some(Series { id: metric.series(&origin.topic), measurement: metric.name, time: stated_time(json), has_tags })
+        Some(Series { id: metric.series(&origin.topic), sensor: metric.sensor(), time: stated_time(json), has_tags })
     };
     json_metrics(message).iter().take(FIELDS_MAX).filter_map(of_metric).collect()
 }
@@ -80,10 +84,21 @@ pub(super) fn stated_time(metric: &Value) -> Option<Wall> {
         Value::String(text) => text.parse::<jiff::Timestamp>().ok()?.as_millisecond(),
         other => match other.as_i64() {
             Some(count) => Precision::AUTO.millis(count)?,
-            None => (other.as_f64()? * 1000.0) as i64,
+            None => millis_of_float(other.as_f64()?)?,
         },
     };
     u64::try_from(millis).ok().map(Wall::from_millis)
+}
+
+/// Only seconds have a fraction that is worth a millisecond.
+fn millis_of_float(count: f64) -> Option<i64> {
+    let whole = count as i64;
+    let millis = Precision::AUTO.millis(whole)?;
+    Some(if millis > whole { (count * 1000.0) as i64 } else { millis })
+}
+
+fn tells_state(key: &str) -> bool {
+    columns::words(key).split(' ').any(|word| STATE_WORDS.split(' ').any(|known| known == word))
 }
 
 /// The OPC UA status of a metric in JSON.
@@ -158,6 +173,13 @@ impl<'a> Metric<'a> {
     /// Identifies its series. It is short, so that it stays whole in the keys of sensors.
     fn series(&self, topic: &str) -> String {
         let all = serde_json::to_vec(&(topic, &self.name, &self.tags)).expect("texts are JSON");
+        Hash::of(&all).to_string()[..ID_DIGITS].to_owned()
+    }
+
+    /// See [`Series::sensor`].
+    fn sensor(&self) -> String {
+        let naming_tags = Vec::from_iter(self.tags.iter().filter(|(key, _)| !tells_state(key)));
+        let all = serde_json::to_vec(&(&self.name, naming_tags)).expect("texts are JSON");
         Hash::of(&all).to_string()[..ID_DIGITS].to_owned()
     }
 
@@ -239,6 +261,8 @@ mod tests {
             (json!(1_700_000_000_123_u64), 1_700_000_000_123),
             (json!(1_700_000_000_123_456_u64), 1_700_000_000_123),
             (json!(1_700_000_000_123_456_789_u64), 1_700_000_000_123),
+            (json!(1_700_000_000.5), 1_700_000_000_500),
+            (json!(1_700_000_000_123.0), 1_700_000_000_123),
             (json!("2023-11-14T22:13:20Z"), 1_700_000_000_000),
             (json!(1_900_000_000_000_000_000_u64), NOW.as_millis()),
         ] {

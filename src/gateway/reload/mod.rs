@@ -92,9 +92,11 @@ impl Tasks {
         }
     }
 
-    /// Stops the outputs in order, and then lets the node leave, which stores their final progress.
+    /// Drains the sources, stops the outputs in order, and then lets the node leave, which stores their final progress.
     pub(crate) async fn leave(&self) {
         let _no_reload = self.is_stopped.lock().await;
+        let drains = Vec::from_iter(self.running().sources.iter().map(|(_, source)| source.drain()));
+        futures_util::future::join_all(drains).await;
         self.stop_outputs().await;
         self.wiring.node.leave().await;
     }

@@ -5,6 +5,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::api::model::{SkippedInput, SourceStatus};
@@ -44,6 +45,10 @@ pub struct Feed {
     announced: Mutex<Announced>,
     /// Notified when the tracked channels or the announcements may need to be persisted.
     pub(super) state_changed: Notify,
+    /// Asks a source that holds messages back to send them, and to end.
+    pub(super) stopping: CancellationToken,
+    /// Locked by such a source until it has done so.
+    pub(super) undrained: tokio::sync::Mutex<()>,
     /// Absent while a source is tried without a gateway.
     pub(super) node: OnceLock<NodeHandle>,
 }
@@ -83,6 +88,8 @@ impl Feed {
             tracker: Mutex::default(),
             announced: Mutex::default(),
             state_changed: Notify::new(),
+            stopping: CancellationToken::new(),
+            undrained: tokio::sync::Mutex::default(),
             node: OnceLock::new(),
         }
     }

@@ -147,6 +147,14 @@ impl Messages {
         self.read_routed(feed).await;
     }
 
+    /// Hands the waiting messages to the node before the source stops, since they have been acknowledged.
+    pub(super) async fn drain(&mut self, feed: &Feed) {
+        if self.series.release_all() {
+            self.read_routed(feed).await;
+            feed.confirm().await;
+        }
+    }
+
     async fn read_routed(&mut self, feed: &Feed) {
         while let Some(routed) = self.series.next_ready() {
             let SeriesMessage { message, series, arrived, untagged_as, .. } = &routed;

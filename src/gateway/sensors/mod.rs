@@ -35,6 +35,7 @@ mod w1;
 mod weather;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -52,6 +53,9 @@ pub use file::positions::Positions;
 use listener::PendingAdmission;
 pub use simulated::Simulated;
 use state_file::with_state;
+
+/// How long a stop waits for the messages that a source holds back.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The running sources of one node.
 pub struct Sources {
@@ -133,8 +137,20 @@ async fn run(config: SourceConfig, node: NodeId, feed: Arc<Feed>, positions: Pos
 }
 
 impl Sources {
+    /// Ends the sources that hold messages back, and waits until the node has these.
+    pub(crate) fn drain(&self) -> impl Future<Output = ()> + use<> {
+        let feeds = self.feeds.clone();
+        async move {
+            for feed in feeds {
+                feed.stopping.cancel();
+                let _ = tokio::time::timeout(DRAIN_TIMEOUT, feed.undrained.lock()).await;
+            }
+        }
+    }
+
     /// Stops them, and waits until their ports and devices are free.
     pub(crate) async fn stop(mut self) {
+        self.drain().await;
         for task in self.tasks.drain(..) {
             task.abort();
             let _ = task.await;

@@ -43,7 +43,20 @@ struct Session {
 
 pub(super) async fn run(config: MqttSource, node: &NodeId, feed: &Feed, positions: &Positions) {
     // Validation guarantees a broker.
-    let Some(broker) = config.broker.clone() else { return };
+    let Some(broker) = &config.broker else { return };
+
+    let identity = Identity::of_server(&broker.host, broker.port).or_configured(&config.broker_name);
+    let messages = Messages::new(&config.topics, config.pick.clone(), config.profiles.loaded.clone(), identity);
+    let mut source = Source { topics: &config.topics, feed, messages, asks_for_units: config.pick.is_empty() };
+
+    let _undrained = feed.undrained.lock().await;
+    feed.stopping.run_until_cancelled(stay_connected(&mut source, &config, node, positions)).await;
+    source.messages.drain(feed).await;
+}
+
+async fn stay_connected(source: &mut Source<'_>, config: &MqttSource, node: &NodeId, positions: &Positions) {
+    let Some(broker) = &config.broker else { return };
+    let feed = source.feed;
 
     let file = StateFile::of(positions, &config.name, "session");
     let mut session = file.read().unwrap_or_else(|| Session { number: entropy::seed(), topics: config.topics.clone() });
@@ -51,14 +64,10 @@ pub(super) async fn run(config: MqttSource, node: &NodeId, feed: &Feed, position
     let is_persistent = file.write(&session).await;
     let id = format!("sensorctl-{node}-{:016x}", session.number);
 
-    let identity = Identity::of_server(&broker.host, broker.port).or_configured(&config.broker_name);
-    let messages = Messages::new(&config.topics, config.pick.clone(), config.profiles.loaded.clone(), identity);
-    let mut source = Source { topics: &config.topics, feed, messages, asks_for_units: config.pick.is_empty() };
-
     let mut connected_until = positions.last_read(&[]);
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
-        let why = match Subscriber::open(&broker, &id, is_persistent).await {
+        let why = match Subscriber::open(broker, &id, is_persistent).await {
             Ok(mut link) => {
                 feed.find();
                 feed.tracker().on_connected(None, link.is_resumed);

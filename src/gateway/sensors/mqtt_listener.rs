@@ -58,10 +58,13 @@ pub(super) async fn run(config: MqttListenerSource, feed: Arc<Feed>, admission: 
         }
     };
     let on_connection = move |connection| serve(shared.clone(), connection);
+    let _undrained = feed.undrained.lock().await;
     tokio::select! {
         () = listener::run(&config.listen, config.anyone, admission, &feed, on_connection) => {}
         () = review => {}
+        () = feed.stopping.cancelled() => {}
     }
+    reviewed.messages.lock().await.drain(&feed).await;
 }
 
 /// What all connections share.

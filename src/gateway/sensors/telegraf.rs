@@ -4,9 +4,9 @@
 //! |---|---|
 //! | is the first of its topic, and no other follows within [`BURST`] | have no tags, for good |
 //! | is new, and the series without tags goes on | have tags |
-//! | is new, and the only series of its topic has stopped | are those of that series: a tag has changed |
+//! | differs from that series only in tags that tell a state, and that series has stopped | are those of that series |
 //!
-//! Invariant: no channel is renamed, and none is inherited once its topic has had two series at a time.
+//! Invariant: no channel is renamed, and none is inherited once its sensor has had two series at a time.
 
 mod succession;
 
@@ -20,7 +20,7 @@ use crate::formats::payload::telegraf::{self, Series};
 use crate::formats::profile::Origin;
 use crate::sensors::messages::Delivery;
 use crate::sensors::tracker::Tracker;
-use sensorctl_core::time::Mono;
+use sensorctl_core::time::{Mono, Wall};
 
 use succession::Role;
 pub(super) use succession::Succession;
@@ -67,7 +67,9 @@ struct Candidates {
 }
 
 impl SeriesMessage {
-    fn new(message: IncomingMessage, series: Series, delivery: Delivery<'_>, arrived: Mono) -> Self {
+    fn new(message: IncomingMessage, mut series: Series, delivery: Delivery<'_>, arrived: Mono) -> Self {
+        // Only the steps between times count, so the monotonic clock can stand in for the sender's.
+        series.time.get_or_insert(Wall::from_millis(0) + arrived.since(Mono::ZERO));
         let Delivery { waited, client, is_relayed, is_at_most_once } = delivery;
         let client = client.map(str::to_owned);
         Self { message, series, arrived, untagged_as: None, waited, client, is_relayed, is_at_most_once }
@@ -132,11 +134,7 @@ impl SeriesRouter {
 
     /// Ends the waits that are over.
     pub(super) fn review(&mut self, tracker: &mut Tracker, now: Mono) {
-        for (_, mut lone) in self.first_messages.extract_if(.., |_, first| now.since(first.arrived) >= BURST) {
-            self.waiting_bytes -= lone.bytes();
-            lone.untagged_as = Some(lone.series.id.clone());
-            self.ready.push_back(lone);
-        }
+        self.release_first_messages(|first| now.since(first.arrived) >= BURST);
 
         for (first, mut candidates) in std::mem::take(&mut self.candidates) {
             let Candidates { since, longest_pause, .. } = candidates;
@@ -157,9 +155,26 @@ impl SeriesRouter {
         }
     }
 
+    /// Ends all waits, and returns whether any message is left to read. Nothing is inherited without proof.
+    pub(super) fn release_all(&mut self) -> bool {
+        self.release_first_messages(|_| true);
+        for candidates in std::mem::take(&mut self.candidates).into_values() {
+            self.release(candidates.waiting, None);
+        }
+        !self.ready.is_empty()
+    }
+
     /// The next message whose channels are decided.
     pub(super) fn next_ready(&mut self) -> Option<SeriesMessage> {
         self.ready.pop_front()
+    }
+
+    fn release_first_messages(&mut self, is_due: impl Fn(&SeriesMessage) -> bool) {
+        for (_, mut lone) in self.first_messages.extract_if(.., |_, first| is_due(first)) {
+            self.waiting_bytes -= lone.bytes();
+            lone.untagged_as = Some(lone.series.id.clone());
+            self.ready.push_back(lone);
+        }
     }
 
     fn hold_first(&mut self, message: SeriesMessage) {
@@ -177,10 +192,9 @@ impl SeriesRouter {
     /// Routes a message of a topic whose channels without tags were made for the series `first`.
     fn route(&mut self, message: SeriesMessage, first: &str, tracker: &mut Tracker) {
         let series = &message.series;
-        let has_own_channels = tracker.has_tagged_channels(&series.id);
         let candidates = self.candidates.get(first);
         let newest = candidates.map(|candidates| &candidates.newest);
-        let role = tracker.update_succession(first, |it| it.role_of(series, first, newest, has_own_channels));
+        let role = tracker.update_succession(first, |it| it.role_of(series, first, newest));
 
         match role.unwrap_or(Role::Separate) {
             Role::Current => {

@@ -27,7 +27,8 @@ const UNKNOWN_INTERVAL_MIN: Duration = Duration::from_secs(60);
 pub(crate) struct Succession {
     /// The series that has inherited the channels. Without one, the first series has them.
     heir: Option<String>,
-    measurement: Option<String>,
+    /// See [`Series::sensor`]. It is unknown after an upgrade, until the series with the channels is heard.
+    sensor: Option<String>,
     /// The usual longest time between two messages.
     interval: Option<Duration>,
     /// Whether the topic has had two series at a time.
@@ -65,13 +66,7 @@ pub(super) enum Role {
 
 impl Succession {
     /// `candidate` is the newest other series since the last message of the current one.
-    pub(super) fn role_of(
-        &mut self,
-        series: &Series,
-        first: &str,
-        candidate: Option<&Series>,
-        has_own_channels: bool,
-    ) -> Role {
+    pub(super) fn role_of(&mut self, series: &Series, first: &str, candidate: Option<&Series>) -> Role {
         if self.has_ended {
             if series.id == first {
                 self.pass_to(first);
@@ -92,10 +87,8 @@ impl Succession {
             return Role::Displaced;
         }
 
-        let is_other_measurement = self.measurement.as_ref().is_some_and(|name| *name != series.measurement);
-        // After an upgrade, the current series may be a probe that has long been dead.
-        let may_be_older = has_own_channels && self.interval.is_none();
-        if series.id != first && (is_other_measurement || may_be_older) {
+        // No timing tells a changed tag from a second probe that reports while the first one is down.
+        if series.id != first && self.sensor.as_ref() != Some(&series.sensor) {
             return Role::Separate;
         }
 
@@ -113,8 +106,8 @@ impl Succession {
         if series.id != self.current(first) {
             return;
         }
-        if self.measurement.is_none() {
-            self.measurement = Some(series.measurement.clone());
+        if self.sensor.is_none() {
+            self.sensor = Some(series.sensor.clone());
             self.is_changed = true;
         }
 

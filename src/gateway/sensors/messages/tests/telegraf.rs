@@ -8,8 +8,10 @@ fn json(sensor: &str, value: i32) -> String {
     format!(r#"{{"fields":{{"temp":{value}}},"name":"temp","tags":{{"host":"pi","sensor":"{sensor}"}}}}"#)
 }
 
-fn metric(host: &str, sensor: &str, value: i32, second: u64) -> Value {
-    let tags = serde_json::json!({ "host": host, "sensor": sensor });
+/// `tag` is `key/value`, or the value of `status`.
+fn metric(host: &str, tag: &str, value: i32, second: u64) -> Value {
+    let (key, text) = tag.split_once('/').unwrap_or(("status", tag));
+    let tags = serde_json::json!({ "host": host, key: text });
     serde_json::json!({ "fields": { "temp": value }, "name": "temp", "tags": tags, "timestamp": 1_700_000_000 + second })
 }
 
@@ -22,8 +24,8 @@ impl Reader {
         sent.map(|(channel, _)| channel.to_string()).collect()
     }
 
-    /// Sends the series of each round, ten seconds after those of the round before. A series is `sensor=value`, or
-    /// `host:sensor=value` of another host that is five seconds late. Returns the values of each channel.
+    /// Sends the series of each round, ten seconds after those of the round before. A series is `tag=value`, or
+    /// `host:tag=value` of another host that is five seconds late. Returns the values of each channel.
     async fn rounds(&mut self, rounds: &[&str]) -> BTreeMap<String, Vec<i32>> {
         let mut values: BTreeMap<String, Vec<i32>> = BTreeMap::new();
         for round in rounds {
@@ -32,8 +34,8 @@ impl Reader {
                 let now = Mono::ZERO + self.waited;
                 for series in round.split_whitespace().filter(|series| second == 5 * series.matches(':').count()) {
                     let (host, series) = series.split_once(':').unwrap_or(("pi", series));
-                    let (sensor, value) = series.split_once('=').unwrap();
-                    let metric = metric(host, sensor, value.parse().unwrap(), self.waited.as_secs());
+                    let (tag, value) = series.split_once('=').unwrap();
+                    let metric = metric(host, tag, value.parse().unwrap(), self.waited.as_secs());
                     let payload = metric.to_string().into();
                     let message = IncomingMessage { topic: TOPIC.into(), payload, is_retained: false };
                     self.messages.take_at(&message, self.delivery, now, &self.feed).await;
@@ -90,8 +92,8 @@ async fn the_only_series_of_a_topic_keeps_its_channel_after_an_upgrade_a_restart
         assert_eq!(reader.end_wait().await, ["telegraf/pi/temp/fields/temp"]);
 
         let steps = [
-            (TOPIC, &*json("hall", 21), ""),
-            (TOPIC, &*json("freezer", -5), "telegraf/pi/temp/sensor/hall/temp 21, telegraf/pi/temp/fields/temp -5"),
+            (TOPIC, &*json("hall", 21), "telegraf/pi/temp/sensor/hall/temp 21"),
+            (TOPIC, &*json("freezer", -5), "telegraf/pi/temp/fields/temp -5"),
         ];
         reader.restarted().expect(&steps).await;
     }
@@ -122,29 +124,28 @@ async fn the_limit_on_channels_bounds_a_tag_that_keeps_changing() {
 #[tokio::test]
 async fn the_only_series_keeps_its_channel_and_its_vote_when_its_tags_change() {
     let mut reader = Reader::with_one_series().await;
-    let rounds = ["b=2", "c=3", "c=4", "a=5", "a=6", "a=7", "b=8", "b=9", "new:b=10", "new:b=11", "new:b=12"];
-    reader.expect_rounds(&rounds, &[("fields", &[2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12])]).await;
+    let rounds = ["b=2", "c=3", "c=4", "a=5", "a=6", "a=7", "b=8", "b=9"];
+    reader.expect_rounds(&rounds, &[("fields", &[2, 3, 4, 5, 6, 7, 8, 9])]).await;
     assert_eq!(reader.feed.status().channels.len(), 2, "the value and `timestamp`");
 
     // The heir and the interval are stored.
-    reader.restarted().expect_rounds(&["new:b=13"], &[("fields", &[13])]).await;
+    reader.restarted().expect_rounds(&["b=13"], &[("fields", &[13])]).await;
     reader.restarted().expect_rounds(&["d=14", "d=15"], &[("fields", &[14, 15])]).await;
 }
 
 #[tokio::test]
 async fn a_tag_that_changes_for_one_message_is_no_second_probe() {
     let mut reader = Reader::with_one_series().await;
-    reader.expect_rounds(&["b=2", "a=3", "b=4", "a=5"], &[("fields", &[3, 5]), ("sensor/b", &[2, 4])]).await;
+    reader.expect_rounds(&["b=2", "a=3", "b=4", "a=5"], &[("fields", &[3, 5]), ("status/b", &[2, 4])]).await;
     reader.expect_rounds(&["b=6", "b=7", "b=8"], &[("fields", &[6, 7, 8])]).await;
 }
 
 #[tokio::test]
 async fn a_second_probe_never_writes_into_the_channel_of_the_first() {
     for (rounds, name) in [
-        (["a=1 b=2", "a=1 b=2", "a=1 b=2", "a=1 b=2"], "sensor/b"),
-        (["b=2 a=1", "b=2 a=1", "b=2 a=1", "b=2 a=1"], "sensor/b"),
-        (["b=2", "b=2 a=1", "b=2 a=1", "b=2 a=1"], "sensor/b"),
-        (["a=1 far:a=2", "a=1 far:a=2", "a=1 far:a=2", "a=1 far:a=2"], "host/far/sensor/a"),
+        (["a=1 b=2", "a=1 b=2", "a=1 b=2", "a=1 b=2"], "status/b"),
+        (["b=2 a=1", "b=2 a=1", "b=2 a=1", "b=2 a=1"], "status/b"),
+        (["b=2", "b=2 a=1", "b=2 a=1", "b=2 a=1"], "status/b"),
     ] {
         let before = Reader::with_one_series().await;
         for mut reader in [before.restarted(), before.restarted_without(&["succession"]), before] {
@@ -156,19 +157,58 @@ async fn a_second_probe_never_writes_into_the_channel_of_the_first() {
             // Nor does it, or a third, after the first has died.
             let alone = rounds[3].replace("a=1", "");
             reader.restarted().expect_rounds(&[&*alone; 4], &[(name, &[2; 4])]).await;
-            reader.expect_rounds(&["c=3"; 3], &[("sensor/c", &[3; 3])]).await;
+            reader.expect_rounds(&["c=3"; 3], &[("status/c", &[3; 3])]).await;
         }
     }
 }
 
 #[tokio::test]
+async fn another_host_or_probe_inherits_nothing_while_the_first_is_down() {
+    for (first, second, name) in
+        [("a=1", "far:a=2", "host/far/status/a"), ("s/a=1", "s/b=2", "s/b"), ("a=1", "sensor/b=2", "sensor/b")]
+    {
+        let mut before = Reader::new();
+        before.rounds(&[first; 3]).await;
+        for mut reader in [before.restarted(), before.restarted_without(&["succession"]), before] {
+            reader.expect_rounds(&[second; 12], &[(name, &[2; 12])]).await;
+            reader.expect_rounds(&[first], &[("fields", &[1])]).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_state_is_inherited_beside_another_host() {
+    let mut reader = Reader::with_one_series().await;
+    reader.rounds(&["a=1 far:a=2"; 3]).await;
+    reader.expect_rounds(&["b=3 far:a=2"; 3], &[("fields", &[3; 3]), ("host/far/status/a", &[2; 3])]).await;
+}
+
+#[tokio::test]
+async fn waiting_messages_are_read_at_a_stop() {
+    for (mut reader, name) in [(Reader::new(), "fields"), (Reader::with_one_series().await, "status/b")] {
+        assert!(reader.readings(TOPIC, &metric("pi", "b", 2, 40).to_string()).await.is_empty());
+
+        let Reader { messages, feed, sensed, .. } = &mut reader;
+        let until_confirmation = async {
+            let mut channels = Vec::new();
+            while let Some(Sensed { readings, question: None, .. }) = sensed.recv().await {
+                channels.extend(readings.into_iter().map(|(channel, _)| channel.to_string()));
+            }
+            channels
+        };
+        let ((), channels) = tokio::join!(messages.drain(feed), until_confirmation);
+        assert!(channels.contains(&format!("{TOPIC}/{name}/temp")), "{channels:?}");
+    }
+}
+
+#[tokio::test]
 async fn two_new_probes_inherit_nothing_and_the_first_series_gets_its_channel_back() {
-    let both = [("sensor/b", &[2; 3][..]), ("sensor/c", &[3; 3])];
+    let both = [("status/b", &[2; 3][..]), ("status/c", &[3; 3])];
     Reader::with_one_series().await.expect_rounds(&["b=2 c=3"; 3], &both).await;
 
     let mut reader = Reader::with_one_series().await;
     reader.expect_rounds(&["b=2"; 3], &[("fields", &[2; 3])]).await;
-    reader.expect_rounds(&["a=1 b=2"; 3], &[("fields", &[1; 3]), ("sensor/b", &[2; 3])]).await;
+    reader.expect_rounds(&["a=1 b=2"; 3], &[("fields", &[1; 3]), ("status/b", &[2; 3])]).await;
 }
 
 #[tokio::test]
@@ -176,7 +216,7 @@ async fn after_an_upgrade_a_second_probe_keeps_its_tags_and_a_former_state_inher
     let mut before = Reader::with_one_series().await;
     before.rounds(&["a=1 b=2"; 2]).await;
 
-    before.restarted_without(&["succession"]).expect_rounds(&["b=2"; 12], &[("sensor/b", &[2; 12])]).await;
+    before.restarted_without(&["succession"]).expect_rounds(&["b=2"; 12], &[("status/b", &[2; 12])]).await;
     let rounds = ["a=1", "a=1", "b=2", "b=3"];
     before.restarted_without(&["succession"]).expect_rounds(&rounds, &[("fields", &[1, 1, 2, 3])]).await;
 }
@@ -190,7 +230,7 @@ async fn a_series_keeps_its_channel_in_a_batch_with_a_new_one() {
 
     let readings = reader.readings(TOPIC, &batch(&[metric("pi", "b", 2, 10), metric("pi", "a", 3, 10)])).await;
     let value = |name: &str| readings.iter().find(|(channel, _)| channel.as_str() == name).unwrap().1.value;
-    assert_eq!([value(&own), value("telegraf/pi/temp/sensor/b/temp")], [Some(3.0), Some(2.0)]);
+    assert_eq!([value(&own), value("telegraf/pi/temp/status/b/temp")], [Some(3.0), Some(2.0)]);
 }
 
 #[tokio::test]
