@@ -17,6 +17,7 @@ use crate::formats::profile::{Availability, Content, Envelope, Origin, Profiles,
 use crate::formats::topics::Pick;
 use crate::formats::{payload, topics};
 use crate::sensors::bridge_cache::BridgeCache;
+use crate::sensors::delivery::Delivery;
 use crate::sensors::feed::Feed;
 use crate::sensors::presence::{Presence, State, Subject};
 use crate::sensors::telegraf::{SeriesMessage, SeriesRouter};
@@ -34,19 +35,6 @@ const RECENT_IDS: usize = 32;
 const TOLERATED_WAIT_MIN: Duration = Duration::from_secs(60);
 const TOLERATED_WAIT_MAX: Duration = Duration::from_secs(600);
 const RETAINED: &str = "the broker has kept it from before, and nobody knows how old it is";
-
-/// How a message has come.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Delivery<'a> {
-    /// The longest that it may have waited at the broker.
-    pub waited: Duration,
-    /// The MQTT client that has sent it, if that is known.
-    pub client: Option<&'a str>,
-    /// Whether that client is a broker, which passes on the messages of others.
-    pub is_relayed: bool,
-    /// Whether it has QoS 0.
-    pub is_at_most_once: bool,
-}
 
 /// Whether it is known which channels a message has, if it is one of Telegraf.
 #[derive(Clone, Copy)]

@@ -3,6 +3,7 @@
 //! A source that fails publishes a reading of quality `bad` with the reason on its channels, shows in status,
 //! and tries again; it never stops the node.
 
+mod delivery;
 mod exec;
 mod bridge_cache;
 mod feed;
@@ -26,6 +27,7 @@ pub mod scrape;
 mod simulated;
 mod state_file;
 mod stdin;
+mod succession;
 mod telegraf;
 mod timestamps;
 mod tracker;

@@ -8,8 +8,6 @@
 //!
 //! Invariant: no channel is renamed, and none is inherited once its sensor has had two series at a time.
 
-mod succession;
-
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -18,15 +16,11 @@ use serde_json::Value;
 use crate::connect::mqtt::IncomingMessage;
 use crate::formats::payload::telegraf::{self, Series};
 use crate::formats::profile::Origin;
-use crate::sensors::messages::Delivery;
+use crate::sensors::delivery::Delivery;
+use crate::sensors::succession::{BURST, Role, Succession};
 use crate::sensors::tracker::Tracker;
 use sensorctl_core::time::{Mono, Wall};
 
-use succession::Role;
-pub(super) use succession::Succession;
-
-/// Telegraf sends all series of an interval within this time.
-const BURST: Duration = Duration::from_secs(2);
 /// The longest that a message waits. It then gets its tags, although its series may still inherit.
 const WAIT_MAX: Duration = Duration::from_secs(90);
 /// The memory of all waiting messages. Further ones get their tags at once.

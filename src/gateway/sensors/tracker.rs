@@ -24,7 +24,7 @@ use crate::formats::description::bad;
 use crate::formats::payload::{Decoded, Measured};
 use crate::sensors::held::Held;
 use crate::sensors::owners::Claims;
-use crate::sensors::telegraf::Succession;
+use crate::sensors::succession::Succession;
 use crate::sensors::timestamps::Timestamps;
 use sensorctl_core::alarm::RETRY_MAX;
 use sensorctl_core::id::Channel;

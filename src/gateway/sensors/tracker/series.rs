@@ -3,7 +3,7 @@
 use super::{TrackedSensor, Tracker, is_within};
 use crate::formats::payload::telegraf::untagged_series;
 use crate::formats::profile::Origin;
-use crate::sensors::telegraf::Succession;
+use crate::sensors::succession::Succession;
 
 impl Tracker {
     /// Whether any series of a topic has channels.

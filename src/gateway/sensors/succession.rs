@@ -1,4 +1,4 @@
-//! Which series has a topic's channels without tags, and whether it has stopped.
+//! Which of Telegraf's series has a topic's channels without tags, and whether it has stopped.
 //!
 //! Two clocks tell that. Arrivals show how long a running series may be silent, since Telegraf sends in batches. The
 //! metrics' own times show whether it has left out a measurement, also within a backlog that arrives at once.
@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::BURST;
 use crate::formats::payload::telegraf::Series;
 use sensorctl_core::time::{Mono, Wall};
 
+/// Telegraf sends all series of an interval within this time.
+pub(super) const BURST: Duration = Duration::from_secs(2);
 /// Pauses that are remembered.
 const PAUSES_MAX: usize = 8;
 /// Messages that arrive closer together are one batch.
