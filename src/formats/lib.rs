@@ -25,6 +25,7 @@ pub mod line_protocol;
 pub mod lines;
 pub mod logger;
 pub mod names;
+mod opcua_status;
 mod path;
 pub mod payload;
 pub mod profile;

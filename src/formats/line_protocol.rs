@@ -7,7 +7,8 @@ use std::fmt::Write as _;
 
 use crate::json::{PushError, PushReading};
 use crate::names::{NAME_BYTES_MAX, composed, short};
-use crate::{Readings, telegraf, value};
+use crate::opcua_status::{OPCUA_STATUS, apply_opcua_status};
+use crate::{Readings, value};
 use sensorctl_values::reading::DEVICE_BYTES_MAX;
 use sensorctl_values::spelling::is_letter;
 use sensorctl_values::time::Wall;
@@ -203,7 +204,7 @@ impl<'a> Lines<'a> {
             };
             let (channel, mut reading) = pushed.validate(now)?;
             if let Some(status) = status {
-                telegraf::apply_opcua_status(status, &mut reading);
+                apply_opcua_status(status, &mut reading);
             }
             readings.push((channel, reading));
         }
@@ -242,7 +243,7 @@ pub(crate) struct Point {
     /// Sorted by key.
     pub tags: Vec<(String, String)>,
     pub fields: Vec<(String, f64)>,
-    /// See [`telegraf::OPCUA_STATUS`].
+    /// See [`OPCUA_STATUS`].
     pub opcua_status: Option<String>,
     pub time: Option<jiff::Timestamp>,
 }
@@ -286,7 +287,7 @@ fn numeric_fields(mut text: &str) -> impl Iterator<Item = Result<(String, f64), 
     std::iter::from_fn(move || next().transpose())
 }
 
-/// The text in the field [`telegraf::OPCUA_STATUS`], if a line has it.
+/// The text in the field [`OPCUA_STATUS`], if a line has it.
 fn opcua_status(mut fields: &str) -> Option<&str> {
     // Most lines have no text at all.
     if !fields.contains('"') {
@@ -295,7 +296,7 @@ fn opcua_status(mut fields: &str) -> Option<&str> {
 
     while !fields.is_empty() {
         let (key, value, more) = cut_field(fields).ok()?;
-        if key == telegraf::OPCUA_STATUS {
+        if key == OPCUA_STATUS {
             return Some(value.trim_matches('"'));
         }
         fields = more;

@@ -2,9 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use crate::description::clip;
 use crate::line_protocol::{Point, points};
-use sensorctl_values::reading::{Quality, Reading};
 
 /// Whether a message is line protocol, a metric in JSON, or a batch of such metrics.
 pub(crate) fn is_message(message: &Value) -> bool {
@@ -29,26 +27,4 @@ pub(crate) fn json_metrics(message: &Value) -> &[Value] {
 pub(crate) fn parts(metric: &Value) -> Option<(&str, &Map<String, Value>, &Value)> {
     let fields = metric.get("fields").filter(|fields| fields.is_object())?;
     Some((metric.get("name")?.as_str()?, metric.get("tags")?.as_object()?, fields))
-}
-
-/// The field in which Telegraf's OPC UA inputs put a node's status, beside the last value that they have accepted.
-pub(crate) const OPCUA_STATUS: &str = "Quality";
-
-/// Lowers a reading's quality to that of an OPC UA status, as in `… StatusBadNoCommunication (0x80310000)`. Any other
-/// text changes nothing.
-pub(crate) fn apply_opcua_status(status: &str, reading: &mut Reading) {
-    let Some((_, code)) = status.rsplit_once("0x") else { return };
-    let Ok(code) = u32::from_str_radix(code.trim_end_matches(')'), 16) else { return };
-
-    // The two highest bits are the severity (OPC 10000-4, StatusCode).
-    match code >> 30 {
-        0 => return,
-        1 if reading.value.is_some() => reading.quality = Quality::Uncertain,
-        _ => {
-            reading.quality = Quality::Bad;
-            reading.value = None;
-        }
-    }
-    let name = status.rfind("Status").map_or(status, |at| &status[at..]);
-    reading.note = Some(clip(&format!("the OPC UA server says {name}")));
 }
