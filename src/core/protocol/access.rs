@@ -36,7 +36,7 @@ pub struct Access {
     roster: Roster,
     /// True if the roster has an outpost.
     has_outposts: bool,
-    /// Gateways that have lost a key since the node last asked. Only an outpost collects them.
+    /// Gateways whose keys have changed since the node last asked. Only an outpost collects them.
     revoked: Vec<NodeId>,
     /// The key of this node.
     me: Option<Hash>,
@@ -333,11 +333,17 @@ impl Access {
             self.old_due = cx.now.mono + REPLACED_WITHIN;
         }
 
-        for (key, line) in merged.iter().filter(|(_, line)| !line.holds()) {
+        for (key, line) in merged.iter() {
             let Some(assignment) = line.place() else { continue };
+            // A new key counts too. This outpost may have been alone to know of the old one's removal (A8), and then has
+            // received batches of that key since.
             if self.me.is_some_and(|me| self.roster.is_outpost(&me)) {
                 self.revoked.push(assignment.node.clone());
             }
+            if line.holds() {
+                continue;
+            }
+
             let links = self.keys.iter().filter(|(_, existing)| existing.as_ref() == Some(key)).map(|(link, _)| *link);
             self.facts.extend(links.map(|link| Fact::Removed { link, node: assignment.node.clone() }));
         }
