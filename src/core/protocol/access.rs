@@ -333,7 +333,7 @@ impl Access {
             self.old_due = cx.now.mono + REPLACED_WITHIN;
         }
 
-        for (key, line) in merged.iter() {
+        for (key, line) in &merged {
             let Some(assignment) = line.place() else { continue };
             // A new key counts too. This outpost may have been alone to know of the old one's removal (A8), and then has
             // received batches of that key since.
