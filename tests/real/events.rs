@@ -125,9 +125,6 @@ fn every_gateway_names_the_region_that_was_cut_off_and_later_its_removal() {
         (outages_at("gw-1").len() == 2 && outages_at("gw-3").len() == 1).then_some(())
     });
     assert!(c.fails(0, &["events", "--node", "gw-1"]).contains("no answer from ap, us"));
-    c.until("eu has no top-level leader", || c.status_of("gw-1")?["leader"].is_null().then_some(()));
-    let refusal = c.fails(1, &["cluster", "remove-region", "ap"]);
-    assert!(refusal.find("a partition cuts").unwrap() < refusal.find("has no majority").unwrap(), "{refusal}");
     c.ok(&["cluster", "heal"]);
 
     let outages = c.until("all list the same", || {
@@ -144,4 +141,14 @@ fn every_gateway_names_the_region_that_was_cut_off_and_later_its_removal() {
     });
     assert!(removals.len() == 1 && removals[0]["region"] == "ap", "{removals:?}");
     assert!(!outages_at("gw-1").iter().any(|text| text.starts_with("us ")), "the cut has kept its side");
+
+    // The command may ask any gateway. Of two regions, neither side of a cut is a majority.
+    c.ok(&["cluster", "partition", "eu"]);
+    c.until("no side has a top-level leader", || {
+        let has_none = |gateway: &&str| c.status_of(gateway).is_some_and(|status| status["leader"].is_null());
+        ["gw-1", "gw-2", "gw-3", "gw-4"].iter().all(has_none).then_some(())
+    });
+    let refusal = c.fails(1, &["cluster", "remove-region", "us"]);
+    let [partition, majority] = ["a partition cuts", "has no majority"].map(|text| refusal.find(text));
+    assert!(partition.is_some() && partition < majority, "{refusal}");
 }
