@@ -1,4 +1,9 @@
 //! Gives alerting its inputs, and acts on its facts.
+//!
+//! # Rule
+//!
+//! - **W14** No heartbeat is sent while a ringing alarm is undelivered and no other receiver has it. If the alarm's
+//!   region is down, its sender reports the failure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -7,6 +7,13 @@
 //! 3. the newest alarm.
 //!
 //! Invariant: the newest alarm is never part of a summary. Its messages close whatever an earlier attempt has opened.
+//!
+//! # Rule
+//!
+//! - **W8** A failed message stays due without a time limit. After three failures the sender reports that in `@rules`,
+//!   and the leader names a sender that has not failed, or failed longest ago. A receiver gets a subject's messages one
+//!   at a time, in order. If it is behind, it gets the end of the alarm it knows about, one summary per missed cause,
+//!   and the newest alarm. A summary has the number of its last alarm, and its receipt covers all its alarms.
 
 use std::collections::BTreeMap;
 

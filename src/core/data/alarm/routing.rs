@@ -1,6 +1,11 @@
 //! Routing: which receivers an alarm goes to, and which gateway sends to each (W5, W8, W9).
 //!
 //! Invariant: a receiver whose gateways are offline, or whose hours are unknown, is still due its notifications.
+//!
+//! # Rule
+//!
+//! - **W9** A message is undelivered if its sender fails, or it has been due for a minute. The alarm then escalates,
+//!   and the leader reports it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -2,6 +2,14 @@
 //!
 //! A branch begins as the table of the newest document, and is dropped as soon as there is a leader. What the leader
 //! has to know of it is listed as incidents all along.
+//!
+//! # Rule
+//!
+//! - **W7** After ten seconds without a leader, each gateway evaluates a *branch* of the newest document's alarms.
+//!   Gateways do not wait for each other, since they may disagree about who leads. The first living gateway with the
+//!   receiver sends, and the region's first living gateway asks other regions. These messages are `unconfirmed`; for an
+//!   alarm that began in a branch, `id` and `number` are null. An observer counts as leaderless while the leader is
+//!   dead, or half of the voters are dead or replaced.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

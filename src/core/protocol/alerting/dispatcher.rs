@@ -2,6 +2,15 @@
 //! assigned to gateways of other regions (W4, W5).
 //!
 //! Invariant: a notification is due until there is a receipt or an acknowledgement, however old it is.
+//!
+//! # Rules
+//!
+//! - **W4** The document names a gateway for each message. That gateway sends it on commit, unless it started later,
+//!   and publishes a receipt in `@told`, which the next document records.
+//! - **W5** If that gateway is dead, the leader names another; after a leader's clean shutdown, its successor first
+//!   waits for its receipts. If no gateway of the region has the `[[send]]`, the leader asks a gateway of another
+//!   region through `@tell` after the commit; such requests outlast its shutdown. For this purpose, every sender's
+//!   `@node` reaches all regions.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};

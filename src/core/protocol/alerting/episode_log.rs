@@ -2,6 +2,14 @@
 //!
 //! Starts and ends form a log with rising ids. A record stays until a committed document has its id, or until a
 //! minority has delivered its episode. So every table can be brought up to date from the document that it begins with.
+//!
+//! # Rule
+//!
+//! - **W12** `@missed` logs the starts and ends of episodes with increasing ids. The leader records the last id adopted
+//!   from each gateway, and each alarm records its episode's id. A record stays until a committed document has its id,
+//!   or a branch has delivered its ended episode. If an episode starts while an earlier episode's alarm rings, that
+//!   alarm is sent again and loses its acknowledgement. It adopts the new start time only if all its receivers know the
+//!   earlier start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,6 +1,13 @@
 //! Evaluates the rules every second: as the leader for the next document (W2, W3), or unconfirmed while nobody leads (W7).
 //!
 //! Both go on from the alarms of the newest document, and take the same steps.
+//!
+//! # Rules
+//!
+//! - **W2** The region's leader evaluates the rules every second. An unknown value is an alarm condition. Only a
+//!   reading at least as new as an alarm's readings resolves it, except under W11.
+//! - **W3** Each document records all alarms, and a new leader continues from it. So no delay restarts, and no number
+//!   is reused. A notification makes the next document due at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -6,6 +6,16 @@
 //! - `upload` takes those that are older than their sensor's newest, and the late and the queued readings of groups.
 //!
 //! This module keeps the rules up to date, routes the readings, and collects the ended episodes for `episode_log`.
+//!
+//! # Rule
+//!
+//! - **W11** A gateway checks each of its own readings against its sensor's limits, in time order. The excursions it
+//!   finds are *episodes*, and it stores the open ones with its readings. Like the leader, it applies the rules of a
+//!   file as soon as they are published. The leader also ends such an alarm on a newer good reading. It fires such an
+//!   alarm itself only ten seconds after the delay, or at once for a gateway below level 2. A new evaluator first
+//!   replays the last minute of its groups' readings. After an *upload* of late readings, a gateway lists the ongoing
+//!   excursions of groups, and the alarms that a good value has ended. The leader takes the start times of its pending
+//!   alarms from this list.
 
 use std::sync::Arc;
 

@@ -3,6 +3,24 @@
 //! A region's documents may lack what a receiver was sent: an unconfirmed message, one of a former epoch, or one that
 //! arrived after newer ones of another sender. They also lack what a branch has found. The gateway lists such incidents
 //! until a committed document has merged them.
+//!
+//! # Rule
+//!
+//! - **W13** A gateway stores *incidents* in `@incidents`, and lists in `@rules` those that documents may lack, until a
+//!   document has their id:
+//!   - its last message about each subject and receiver, if the message was unconfirmed, of a former epoch, still
+//!     requested when the receiver's hours ended, or sent within 10 s of three failures and not followed by another
+//!     within a minute;
+//!   - an unconfirmed message that was still unanswered when the gateway stopped;
+//!   - the acknowledgements of its branch, except an outpost's;
+//!   - the pending and unsent alarms of its branch, unless a broken link can explain them, or W12 covers them.
+//!
+//!   Every evaluation first merges the incidents, like the alarms of a restored cluster: an alarm rings if it rings on
+//!   either side, and receipts, acknowledgements and unsent alarms are combined. Once confirmed, a merged alarm gets a
+//!   number, and is sent again unless it is acknowledged. Until then it gets no new receivers if a broken link can
+//!   explain it. An alarm that a leader may have ended has no `rang`. Until a document has an acknowledgement, senders
+//!   skip that alarm's firing notifications, without a receipt. The evaluator then withdraws the repetitions and
+//!   escalations.
 
 use std::cell::LazyCell;
 use std::cmp::Reverse;

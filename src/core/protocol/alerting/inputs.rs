@@ -1,4 +1,9 @@
 //! What alerting may read of the rest of the node.
+//!
+//! # Rule
+//!
+//! - **W1** Each gateway publishes the rules of its file in `@alarms`. Documents repeat them until it withdraws them or
+//!   is forgotten.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

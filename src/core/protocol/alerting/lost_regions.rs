@@ -2,6 +2,12 @@
 //!
 //! Their senders list them as incidents. Every gateway makes the same tables of those, so the alarms repeat, escalate
 //! and can be acknowledged. A table has no state of its own: a message that was sent changes an incident.
+//!
+//! # Rule
+//!
+//! - **W15** If no gateway of a region has run for ten seconds, the senders of its ringing alarms list their incidents.
+//!   Other gateways use these to repeat, escalate and accept acknowledgements, but end no alarm. The results return to
+//!   the region by W13.
 
 use std::cell::LazyCell;
 use std::cmp::Reverse;

@@ -61,6 +61,21 @@
 //! - [`incidents`]: what this gateway knows and documents may lack, for the evaluator to merge.
 //! - [`lost_regions`]: repeats and escalates the alarms of regions in which no gateway runs.
 //!
+//! # Rules
+//!
+//! | rules | about | stated in |
+//! |---|---|---|
+//! | W1 | the alarms of files | [`inputs`] |
+//! | W2, W3 | evaluation, and documents | [`evaluator`] |
+//! | W4, W5 | senders and receipts | [`dispatcher`] |
+//! | W6, W10 | lost gateways and regions | [`presence`] |
+//! | W7 | alarms without a leader | [`branch`] |
+//! | W8, W9 | receivers that fail | `data/alarm/backlog.rs`, `data/alarm/routing.rs` |
+//! | W11, W12 | episodes | [`finder`], [`episode_log`] |
+//! | W13, W15 | what documents lack | [`incidents`], [`lost_regions`] |
+//! | W14 | the heartbeat | `node/alarms.rs` |
+//! | W16 | several readers of a device | [`other_readers`] |
+//!
 //! Invariant: missing information never resolves an alarm, and never drops a notification.
 
 mod inputs;

@@ -2,6 +2,15 @@
 //!
 //! A queue is *superseded* if another gateway has read the device throughout the outage. That gateway has had the same
 //! values with their true times, and also those for which the queue had no room.
+//!
+//! # Rule
+//!
+//! - **W16** If several gateways read a device, each also uses the others' readings to continue and end its episodes.
+//!   An episode lists the preceding reading, so that the others see a good value within a batch. The same value within
+//!   5 s of that reading counts as a delayed copy. The evaluator skips an episode that another reader's alarm has
+//!   covered, and fires without W11's ten seconds if no live reader saw the start. It ignores a queue if another reader
+//!   is alive, has had a reading since the outage began, and has neither restarted nor received a queue since. That
+//!   reading must equal the queue's last value, or be from the last 15 s or last 1 % of the outage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -2,6 +2,19 @@
 //!
 //! The expected set comes from documents and the roster, which do not expire. The absence of suspicions does not prove
 //! a gateway alive: where that matters it is challenged, and either responds or counts as dead.
+//!
+//! # Rules
+//!
+//! - **W6** Alarms about a lost region and its voters begin in the first running hub, or else the first running region
+//!   by name, and end where they began. Unless that region is the only hub, they go only to receivers with a sender in
+//!   that region, or a sender elsewhere that has been alive for 45 s. Sites have 45 s to reconnect after a restart of
+//!   the hub, and metered ones two more minutes if their hub gateway fails. A disconnected site reports the hub, but no
+//!   other site, to its own receivers. The survivors of a lost region leave reporting its voters to a reachable hub.
+//!   Neither side begins an alarm about a gateway once the other lists it as firing. A silenced alarm that nobody has
+//!   got is not listed, so it ends as `replaced` when its gateway's region has a majority again.
+//! - **W10** Documents and the roster record which gateways should exist. A gateway is lost if it is dead, or has been
+//!   shut down or had no `@node` for 45 s. A link or a newer entry shows that it is back; without such evidence, it is
+//!   suspected (L2).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
