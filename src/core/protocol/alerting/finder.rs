@@ -260,7 +260,7 @@ impl Finder {
             if !is_forced && !arrival.is_complete(now.mono) {
                 return;
             }
-            self.uploads.begin_evaluation(limits, inputs, now.wall);
+            self.uploads.begin_evaluation(limits, inputs, &self.superseded, now.wall);
         }
 
         let is_of_downtime = self.first_tick.is_none_or(|start| arrival.first < start + UPLOAD_GRACE);

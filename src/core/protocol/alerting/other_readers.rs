@@ -188,7 +188,12 @@ impl Superseded {
 }
 
 /// Drops the readings of this gateway's superseded queues. Only readers that the same rules watch count.
-pub(super) fn drop_superseded(readings: &mut Vec<(Key, Reading)>, limits: &Limits, inputs: &Inputs<'_>) {
+pub(super) fn drop_superseded(
+    readings: &mut Vec<(Key, Reading)>,
+    limits: &Limits,
+    inputs: &Inputs<'_>,
+    superseded: &Superseded,
+) {
     let devices: BTreeSet<_> = readings.iter().filter_map(|(_, reading)| reading.device.clone()).collect();
     if devices.is_empty() {
         return;
@@ -205,9 +210,10 @@ pub(super) fn drop_superseded(readings: &mut Vec<(Key, Reading)>, limits: &Limit
             return true;
         }
         let Some(outage) = outages.get(key) else { return true };
-        !readers
-            .others(&key.origin, reading)
-            .any(|other| limits.watch_alike(key, other) && uninterrupted.has_read(other, *outage))
+        // A queue is evaluated seconds after its arrival. The other reader may have restarted since.
+        let earlier = superseded.decided.get(key).map(|(_, other)| other);
+        let present = readers.others(&key.origin, reading).filter(|other| uninterrupted.has_read(other, *outage));
+        !earlier.into_iter().chain(present).any(|other| limits.watch_alike(key, other))
     });
 }
 

@@ -11,7 +11,7 @@ use crate::data::alarm::state::Alarms;
 use crate::data::state::entry::Key;
 use crate::protocol::alerting::Inputs;
 use crate::protocol::alerting::members::{self, Members};
-use crate::protocol::alerting::other_readers;
+use crate::protocol::alerting::other_readers::{self, Superseded};
 use crate::reading::Reading;
 use crate::time::Wall;
 
@@ -27,10 +27,16 @@ pub(super) struct Queue {
 
 impl Queue {
     /// Evaluates a complete upload. Returns the alarms that it has interrupted, each until its next possible start.
-    pub(super) fn evaluate(&mut self, limits: &Limits, members: &Members, inputs: Option<&Inputs<'_>>) -> Vec<Episode> {
+    pub(super) fn evaluate(
+        &mut self,
+        limits: &Limits,
+        members: &Members,
+        inputs: Option<&Inputs<'_>>,
+        superseded: &Superseded,
+    ) -> Vec<Episode> {
         let mut readings = std::mem::take(&mut self.readings);
         if let Some(inputs) = inputs {
-            other_readers::drop_superseded(&mut readings, limits, inputs);
+            other_readers::drop_superseded(&mut readings, limits, inputs, superseded);
         }
         readings.sort_by_key(|(_, reading)| reading.time);
         let from = readings.iter().filter_map(|(_, reading)| queued::earliest(reading)).min();

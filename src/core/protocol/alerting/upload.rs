@@ -15,6 +15,7 @@ use crate::id::Channel;
 use crate::protocol::alerting::Inputs;
 use crate::protocol::alerting::downtime::Downtime;
 use crate::protocol::alerting::members::Members;
+use crate::protocol::alerting::other_readers::Superseded;
 use crate::protocol::alerting::queue::Queue;
 use crate::protocol::alerting::raised::Raised;
 use crate::reading::Reading;
@@ -184,8 +185,14 @@ impl Uploads {
     }
 
     /// Evaluates the queued readings, sorts the others, and prepares the groups and the series for the oldest.
-    pub(super) fn begin_evaluation(&mut self, limits: &Limits, inputs: Option<&Inputs<'_>>, now: Wall) {
-        self.downtime.report.lapsed.extend(self.queue.evaluate(limits, &self.members, inputs));
+    pub(super) fn begin_evaluation(
+        &mut self,
+        limits: &Limits,
+        inputs: Option<&Inputs<'_>>,
+        superseded: &Superseded,
+        now: Wall,
+    ) {
+        self.downtime.report.lapsed.extend(self.queue.evaluate(limits, &self.members, inputs, superseded));
 
         self.arrived.sort_by_key(|late| late.reading.time);
         self.sorted = std::mem::take(&mut self.arrived).into();

@@ -313,3 +313,31 @@ fn a_short_restart_of_one_reader_repeats_no_alarm() {
         assert_eq!(fleet.states(20), expected);
     }
 }
+
+#[test]
+fn a_superseded_queue_stays_superseded_if_the_other_reader_restarts_just_after_its_arrival() {
+    for (rule, is_superseded) in [(warm(), true), (warm_room(), true), (warm(), false), (warm_room(), false)] {
+        // A superseded good value must not end an alarm, and an excursion that nobody else has read must be sent.
+        let (level, queued) = if is_superseded { (9.0, 1.0) } else { (1.0, 9.0) };
+        let mut fleet = led_by_first(rule.clone());
+        report(&mut fleet, &READERS, level);
+        fleet.states(5);
+
+        let from = fleet.world.now.wall;
+        fleet.states(20);
+        if is_superseded {
+            report(&mut fleet, &["gw-2"], level + 0.1);
+        } else {
+            fleet.restart("gw-2");
+        }
+        dequeue(&mut fleet, "gw-3", &[queued, level + 0.1], from);
+        let mut states = fleet.states(2);
+
+        fleet.restart("gw-2");
+        if is_superseded {
+            report(&mut fleet, &["gw-2"], level + 0.1);
+        }
+        states.extend(fleet.states(20));
+        assert_eq!(states.is_empty(), is_superseded, "{rule:?}: {states:?}");
+    }
+}
