@@ -73,6 +73,21 @@ pub(crate) fn warn_if_unoptimized() {
     }
 }
 
+/// The bytes of memory that this process may use: the least of the machine's, its container's and its own limits.
+pub(crate) fn memory_limit() -> u64 {
+    use rustix::process::{Resource, getrlimit};
+    use sysinfo::{MemoryRefreshKind, RefreshKind, System};
+
+    let what = RefreshKind::nothing().with_memory(MemoryRefreshKind::nothing().with_ram());
+    let system = System::new_with_specifics(what).ok();
+    let of_machine = system.as_ref().map(System::total_memory);
+    let of_container = system.as_ref().and_then(System::cgroup_limits).map(|limits| limits.total_memory);
+    let limits = [of_machine, of_container, getrlimit(Resource::Data).current, getrlimit(Resource::As).current];
+
+    // A system that does not say reports zero.
+    limits.into_iter().flatten().filter(|bytes| *bytes > 0).min().unwrap_or(u64::MAX)
+}
+
 /// Memory of this process in KiB; `None` if the system does not say.
 pub(crate) fn resident_kib() -> Option<u64> {
     process_status("VmRSS:")

@@ -358,6 +358,13 @@ impl ScaleSim {
         first >= self.plan.nodes && counts.all(|count| count == Some(first))
     }
 
+    /// True if each region has a leader.
+    #[doc(hidden)]
+    pub fn has_all_leaders(&self) -> bool {
+        let leads = |node: usize| self.node(node).is_some_and(Node::is_leader);
+        (0..self.plan.regions).all(|region| (region..self.plan.nodes).step_by(self.plan.regions).any(leads))
+    }
+
     /// The share of all pairs of gateways in which the first knows the second, roughly.
     #[doc(hidden)]
     pub fn share_known(&self) -> f64 {
@@ -610,11 +617,15 @@ fn keep(member: &mut Gateway, record: Record) {
 }
 
 #[cfg(test)]
+mod border_tests;
+#[cfg(test)]
 mod healing_tests;
 #[cfg(test)]
 mod probe_tests;
 #[cfg(test)]
 mod rules_tests;
+#[cfg(test)]
+mod test_fleet;
 #[cfg(test)]
 mod tree_tests;
 
@@ -680,7 +691,7 @@ mod tests {
             sim.take_traffic()["SENSOR_UPDATE"].1
         };
 
-        let known = ScaleSim::with_known_members(plan.clone(), 1000, places, |_| {});
+        let known = ScaleSim::with_known_members(plan.clone(), 1000, places.clone(), |_| {});
         assert_eq!(known.share_known(), 1.0);
         assert!(pushes(known) < pushes(ScaleSim::at_places(plan, 1000, places)));
     }

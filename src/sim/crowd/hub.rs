@@ -32,6 +32,9 @@ impl ScaleSim {
 
     /// Hands a command to the hub's leader until it is done. It is refused while a leader or a gateway is not known yet.
     fn insist_at_hub(&mut self, command: &Command) -> Option<()> {
+        // Requests are numbered by their time. An earlier command was sent several times too, and may still be answered.
+        let first_request = RequestId(self.now());
+
         for _ in 0..ATTEMPTS_MAX {
             let mut hub = (HUB..self.plan.nodes).step_by(self.plan.regions);
             if let Some(leader) = hub.find(|node| self.node(*node).is_some_and(|running| running.is_leader())) {
@@ -39,7 +42,8 @@ impl ScaleSim {
             }
 
             self.run_until(self.now() + RETRY_US);
-            if self.take_replies().iter().any(|(_, reply)| matches!(reply, Reply::Done)) {
+            let replies = self.take_replies();
+            if replies.iter().any(|(request, reply)| request.0 >= first_request.0 && matches!(reply, Reply::Done)) {
                 return Some(());
             }
         }

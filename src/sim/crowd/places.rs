@@ -1,23 +1,30 @@
 //! Where simulated gateways are. The network depends on the places and the seed, and not on the regions.
 
+use std::sync::Arc;
+
 use super::hub::HUB;
 use super::{Links, Plan};
 use sensorctl_core::message::{GossipMessage, Message};
 use sensorctl_core::rng::Rng;
 
+/// Mean delay between two places that are in the same city, in µs.
+const SAME_CITY_US: u64 = 3_000;
+
 /// Places with a direct link between each two. Gateways are distributed among them like among regions.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Places {
     count: usize,
     links: Links,
     seed: u64,
     /// True if only the first place, the hub's, accepts connections from others.
     is_behind_nat: bool,
+    /// One-way delays between cities in µs, a row for each. Without them, all places are about equally far apart.
+    cities: Option<Arc<[Vec<u64>]>>,
 }
 
 impl Places {
     pub fn new(count: usize, plan: &Plan) -> Self {
-        Self { count, links: plan.links, seed: Rng::new(plan.seed).bits(), is_behind_nat: false }
+        Self { count, links: plan.links, seed: Rng::new(plan.seed).bits(), is_behind_nat: false, cities: None }
     }
 
     /// These places, of which all but the first only connect outwards.
@@ -25,13 +32,20 @@ impl Places {
         Self { is_behind_nat: true, ..self }
     }
 
-    /// The delay from a gateway to the farthest other place, in µs. No protocol reaches all gateways sooner.
-    pub fn farthest_us(&self, node: usize) -> Option<u64> {
-        (0..self.count).filter_map(|other| self.shortest_us(node, other)).max()
+    /// These places, distributed in turn among cities with these one-way delays in µs. The table must be square and
+    /// symmetric.
+    pub fn in_cities(self, delays_us: Arc<[Vec<u64>]>) -> Self {
+        Self { cities: Some(delays_us), ..self }
     }
 
-    /// The delay between two places on the shortest way that connections can take.
-    fn shortest_us(&self, node: usize, other: usize) -> Option<u64> {
+    /// The delay from a gateway to the farthest other place, in µs. No protocol reaches all gateways much sooner.
+    pub fn farthest_us(&self, node: usize) -> Option<u64> {
+        (0..self.count).filter_map(|other| self.direct_us(node, other)).max()
+    }
+
+    /// The delay between the places of two gateways: on a link between them, or through the hub if neither can dial the
+    /// other. `None` if they are at the same place.
+    pub fn direct_us(&self, node: usize, other: usize) -> Option<u64> {
         if self.can_dial(node, other) || self.can_dial(other, node) {
             return self.delay_us(node, other);
         }
@@ -46,13 +60,25 @@ impl Places {
         node % self.count != other % self.count
     }
 
-    /// The delay between the places of two gateways; `None` if they are at the same one.
+    /// The delay of a link between the places of two gateways; `None` if they are at the same one.
     pub(super) fn delay_us(&self, node: usize, other: usize) -> Option<u64> {
-        // With three quarters to five quarters of the mean, no detour is faster than the direct link.
         let [one, two] = [node, other].map(|it| it % self.count);
+        if one == two {
+            return None;
+        }
+
+        let mean_us = match &self.cities {
+            Some(cities) if one % cities.len() != two % cities.len() => {
+                return Some(cities[one % cities.len()][two % cities.len()]);
+            }
+            Some(_) => SAME_CITY_US,
+            None => self.links.far_us,
+        };
+
+        // With three quarters to five quarters of the mean, no detour is faster than the direct link.
         let pair = (one.min(two) * self.count + one.max(two)) as u64;
         let share = 0.75 + 0.5 * Rng::new(self.seed ^ pair).unit();
-        self.are_apart(node, other).then_some((self.links.far_us as f64 * share) as u64)
+        Some((mean_us as f64 * share) as u64)
     }
 }
 

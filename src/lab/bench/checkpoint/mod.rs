@@ -33,7 +33,7 @@ pub(super) struct CheckpointArgs {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..=5))]
     nodes: u32,
     /// Number of regions
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(2..=20))]
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(2..=100))]
     regions: u32,
     #[command(flatten)]
     world: WorldArgs,

@@ -69,7 +69,7 @@ fn conditions(run: &Run) -> String {
     };
 
     if s.place_count() > 1 && s.transport.is_virtual() {
-        let _ = write!(name, ", places {} ms apart", s.far_ms);
+        let _ = write!(name, ", {}", s.distances());
     } else if s.transport.is_virtual() {
         let _ = write!(name, ", links of {} ms", s.link_ms);
     }

@@ -1,8 +1,11 @@
 //! `bench convergence`: how long it takes until a write on one gateway has reached all gateways.
 
+mod cities;
 mod curve;
 pub(super) mod times;
 mod live;
+mod memory;
+mod pairs;
 mod phases;
 mod real;
 mod report;
@@ -22,13 +25,14 @@ use crate::bench::driver::{Driver, Outcome};
 use crate::bench::list::List;
 use crate::figure;
 use crate::figure::{Measured, Threshold, verdict};
-use crate::host::Host;
+use crate::host::{Host, memory_limit};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output::print_note;
 use sensorctl_cli::print::wrap;
 use sensorctl_cli::values::seconds;
 use sensorctl_runtime::task;
 
+use cities::Cities;
 use phases::{Phases, RunOptions};
 use result::{FIGURES, Report, Run};
 use setting::{Setting, Transport};
@@ -44,7 +48,7 @@ const PROBE_TIMEOUT_S: f64 = 5.0;
 const PARTITION_S: std::ops::RangeInclusive<f64> = 0.1..=3600.0;
 
 /// Options for the gateways that this command starts.
-const OF_STARTED_CLUSTERS: [&str; 20] = [
+const OF_STARTED_CLUSTERS: [&str; 22] = [
     "compare",
     "partition",
     "full",
@@ -56,6 +60,8 @@ const OF_STARTED_CLUSTERS: [&str; 20] = [
     "closed",
     "regions",
     "hub",
+    "joined",
+    "places",
     "degree",
     "payload",
     "loss",
@@ -97,13 +103,14 @@ pub(super) struct ConvergenceArgs {
     /// Measure each number of gateways flat and in regions; without --nodes from 3 to 1,000 gateways
     #[arg(long, conflicts_with = "regions")]
     sweep: bool,
-    /// Number of gateways
-    #[arg(long, default_value = "3", default_value_if("sweep", "true", "3,10,30,100,300,1000"), value_name = "N,...")]
+    /// Number of gateways [default: 3; with --places 3 for each region]
+    #[arg(long, default_value_if("sweep", "true", "3,10,30,100,300,1000"), value_name = "N,...")]
     #[arg(default_value_if("compare", "true", "10,30,100"), default_value_if("partition", IsPresent, "10,30,100"))]
-    nodes: List<usize>,
+    nodes: Option<List<usize>>,
     /// How the gateways are connected
     #[arg(long, value_enum, value_delimiter = ',', default_value = "tcp", default_value_if("compare", "true", "sim"))]
     #[arg(default_value_if("partition", IsPresent, "sim"), default_value_if("hub", "true", "sim"))]
+    #[arg(default_value_if("joined", "true", "sim"), default_value_if("places", IsPresent, "sim"))]
     transport: Vec<Transport>,
     /// Run the gateways in this many processes, or each in its own if no number is given [default: all in this process]
     #[arg(long, value_name = "P", num_args = 0..=1, default_missing_value = "0")]
@@ -115,11 +122,18 @@ pub(super) struct ConvergenceArgs {
     /// Close the cluster once all gateways have joined, so that links use mutual TLS
     #[arg(long)]
     closed: bool,
-    /// Number of regions
-    #[arg(long, default_value = "1", value_name = "R,...")]
-    regions: List<usize>,
-    /// Simulate a fleet as `init` and `join` make it: the first region is a hub, and the others join it from behind NAT
-    #[arg(long, requires = "regions", conflicts_with = "transport")]
+    /// Number of regions [default: 1; with --places one for each place]
+    #[arg(long, value_name = "R,...")]
+    regions: Option<List<usize>>,
+    /// Simulate real places: `world` has ten cities on four continents, and a file is a table of round trips in ms, with
+    /// a row and a column for each place. Further regions share a place, a few ms apart
+    #[arg(long, value_name = "world|FILE", conflicts_with = "far_ms")]
+    places: Option<PathBuf>,
+    /// Simulate a fleet as `init` and `join` make it, whose regions can all dial each other
+    #[arg(long, conflicts_with_all = ["compare", "partition", "sweep"])]
+    joined: bool,
+    /// Like --joined, but all regions except the first, the hub, are behind NAT
+    #[arg(long, conflicts_with_all = ["compare", "partition", "sweep", "joined"])]
     hub: bool,
     /// Number of neighbours that a gateway keeps in its region
     #[arg(long, default_value = "6", value_name = "D,...")]
@@ -217,7 +231,8 @@ pub(super) async fn run(driver: &Driver<'_>, mut args: ConvergenceArgs) -> Resul
 
 /// Starts and measures a cluster for each setting.
 async fn measure_all(driver: &Driver<'_>, args: &ConvergenceArgs) -> Result<Vec<Run>, CliError> {
-    let settings = settings(args)?;
+    let cities = args.places.as_deref().map(Cities::load).transpose()?;
+    let settings = settings(args, cities.as_ref())?;
     let options = RunOptions {
         writes: args.writes,
         repetitions: args.repetitions as usize,
@@ -230,6 +245,11 @@ async fn measure_all(driver: &Driver<'_>, args: &ConvergenceArgs) -> Result<Vec<
         partition: partition(args)?,
     };
 
+    let memory_limit = memory_limit();
+    for &setting in &settings {
+        memory::check(&Phases { setting, options }, memory_limit)?;
+    }
+
     let mut steps = 0;
     for &setting in &settings {
         let phases = Phases { setting, options };
@@ -240,7 +260,7 @@ async fn measure_all(driver: &Driver<'_>, args: &ConvergenceArgs) -> Result<Vec<
     let progress = driver.progress(steps, "starting");
     let mut runs = Vec::new();
     for setting in settings {
-        runs.push(measure(setting, options, progress).await);
+        runs.push(measure(setting, options, cities.clone(), progress).await);
     }
     Ok(runs)
 }
@@ -251,7 +271,7 @@ fn partition(args: &ConvergenceArgs) -> Result<Option<Duration>, CliError> {
     if !PARTITION_S.contains(&seconds) {
         return Err(CliError::usage("--partition is not between 100ms and 1h"));
     }
-    if args.nodes.0.contains(&1) {
+    if args.nodes.as_ref().is_some_and(|nodes| nodes.0.contains(&1)) {
         return Err(CliError::usage("one gateway cannot be split").hint("with --partition, use --nodes 2 or more"));
     }
 
@@ -259,8 +279,20 @@ fn partition(args: &ConvergenceArgs) -> Result<Option<Duration>, CliError> {
 }
 
 /// All settings to measure. An error if one of them is impossible.
-fn settings(args: &ConvergenceArgs) -> Result<Vec<Setting>, CliError> {
-    let mut settings = setting::grid(args);
+fn settings(args: &ConvergenceArgs, cities: Option<&Cities>) -> Result<Vec<Setting>, CliError> {
+    let has_joined_regions = args.hub || args.joined;
+    if (has_joined_regions || cities.is_some()) && args.transport != [Transport::Sim] {
+        return Err(
+            CliError::usage("--places, --joined and --hub need a simulated network").hint("leave out --transport")
+        );
+    }
+    if has_joined_regions && args.regions.is_none() && cities.is_none() {
+        return Err(
+            CliError::usage("--joined and --hub need several regions").hint("add --regions 3, or --places world")
+        );
+    }
+
+    let mut settings = setting::grid(args, cities);
     if args.sweep {
         let in_regions: Vec<Setting> = settings.iter().filter_map(Setting::in_regions).collect();
         settings = settings.iter().map(Setting::at_places_of_regions).chain(in_regions).collect();
@@ -295,13 +327,13 @@ fn warn_of_unused_options(args: &ConvergenceArgs, settings: &[Setting]) {
     }
 }
 
-async fn measure(setting: Setting, options: RunOptions, progress: &ProgressBar) -> Run {
+async fn measure(setting: Setting, options: RunOptions, cities: Option<Cities>, progress: &ProgressBar) -> Run {
     let begun = progress.position();
     let measured = if setting.transport.is_virtual() {
         let bar = progress.clone();
         let computing = task::spawn_blocking(move || match setting.transport {
             Transport::Model => virtual_time::model(setting, options, &bar),
-            _ => virtual_time::crowd(setting, options, &bar),
+            _ => virtual_time::crowd(setting, options, cities.as_ref(), &bar),
         });
         computing.await.unwrap_or_else(|error| Err(CliError::because("the simulation failed", &error)))
     } else {

@@ -51,7 +51,7 @@ pub(super) struct Phases {
 impl Phases {
     /// True if gateways know all members from their start, and only some of them write.
     pub(super) fn is_sampled(&self) -> bool {
-        let all_join = self.options.full || self.setting.hub;
+        let all_join = self.options.full || self.setting.has_joined_regions();
         self.setting.transport == Transport::Sim && self.setting.nodes > SAMPLED_ABOVE && !all_join
     }
 

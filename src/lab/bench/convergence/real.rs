@@ -156,7 +156,10 @@ impl Bench {
         let schedule = self.schedule(count);
         let shares = self.push_on(schedule, phase).await?;
 
-        repetition.received.add(&received(&shares));
+        let received = received(&shares);
+        repetition.received.add(&received);
+        repetition.bytes_while_writing += received.bytes();
+        repetition.writing_us += schedule.duration_us();
         repetition.cpu_us = Some(repetition.cpu_us.unwrap_or(0) + shares.iter().map(|share| share.cpu_us).sum::<u64>());
         repetition.rss_kib = shares.iter().map(|share| share.rss_kib).sum();
         repetition.missed += shares.iter().map(|share| share.missed).sum::<u64>();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::bench::convergence::pairs::Pair;
 use crate::bench::convergence::setting::Setting;
 use crate::bench::convergence::times::{HeatMap, Times};
 use crate::bench::pool::plan::Traffic;
@@ -77,6 +78,9 @@ pub(super) struct Run {
     pub data_messages_per_node_update: f64,
     /// Bytes that a gateway received per update, with heartbeats and repair.
     pub bytes_per_node_update: f64,
+    /// Bytes that a gateway received per second while updates were written.
+    #[serde(default)]
+    pub bytes_per_node_second: f64,
     /// Frames and bytes that a gateway received per update, by message type.
     pub traffic: BTreeMap<String, PerNodeUpdate>,
     /// Processor time per gateway and update, in µs.
@@ -129,11 +133,14 @@ pub(super) struct BetweenPlaces {
     /// `direct` of every repetition.
     #[serde(default)]
     pub each_direct: Vec<Percentiles>,
+    /// The pair of places that is furthest from its direct delay, over all repetitions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub worst_pair: Option<Pair>,
 }
 
 impl BetweenPlaces {
     /// `None` if all gateways are at one place.
-    pub(super) fn of(setting: &Setting, repetitions: &[Repetition]) -> Option<Self> {
+    pub(super) fn of(setting: &Setting, repetitions: &[Repetition], worst_pair: Option<Pair>) -> Option<Self> {
         let other_places = setting.place_count() - 1;
         if other_places == 0 {
             return None;
@@ -150,6 +157,7 @@ impl BetweenPlaces {
             bytes_per_update: per_update(|crossings| crossings.bytes)?,
             copies_per_place: per_update(|crossings| crossings.readings)? / other_places as f64,
             each_direct,
+            worst_pair,
         })
     }
 }
@@ -275,6 +283,9 @@ pub(super) struct Repetition {
     pub raw_missed: u64,
     /// Traffic that all gateways together received.
     pub received: Traffic,
+    /// The bytes of that which they received while updates were written, and the length of that time in µs.
+    pub bytes_while_writing: u64,
+    pub writing_us: u64,
     /// Processor time in µs, if it is known.
     pub cpu_us: Option<u64>,
     /// Memory in KiB, if it is known.
@@ -316,6 +327,8 @@ pub(crate) const FIGURES: &[Figure<Run>] = &[
         (nodes > 1.0 && run.live.is_none()).then(|| run.data_messages_per_node_update * nodes / (nodes - 1.0))
     }),
     number("bytes", 0, |run| Some(run.bytes_per_node_update).filter(|bytes| *bytes > 0.0)),
+    number("bytes_per_s", 0, |run| Some(run.bytes_per_node_second).filter(|bytes| *bytes > 0.0)),
+    time("worst_pair_p50", |run| measured(run.between_places.as_ref()?.worst_pair.as_ref()?.p50_us)),
     time("direct_p99", |run| measured(run.between_places.as_ref()?.direct.p99_us)),
     number("far_bytes", 0, |run| Some(run.between_places.as_ref()?.bytes_per_update)),
     number("far_copies", 2, |run| Some(run.between_places.as_ref()?.copies_per_place)),
@@ -347,6 +360,9 @@ impl Run {
             median(repetitions.iter().filter_map(count).map(|count| count as f64 / node_updates))
         };
 
+        let bytes_per_second =
+            repetitions.iter().map(|r| r.bytes_while_writing as f64 * 1e6 / r.writing_us.max(1) as f64);
+
         let missed_sends = repetitions.iter().map(|r| r.missed).sum();
         let all_writes = (writes * repetitions.len() as u64).max(1);
         let raw = raw_percentiles(repetitions);
@@ -377,6 +393,7 @@ impl Run {
             each_to_all: repetitions.iter().map(|r| Percentiles::of(&r.times.to_all)).collect(),
             data_messages_per_node_update: per_update(|r| Some(r.received.of("SENSOR_UPDATE").0)).unwrap_or(0.0),
             bytes_per_node_update: per_update(|r| Some(r.received.bytes())).unwrap_or(0.0),
+            bytes_per_node_second: median(bytes_per_second).unwrap_or(0.0) / setting.nodes.max(1) as f64,
             traffic: traffic(repetitions, node_updates),
             cpu_us_per_node_update: per_update(|r| r.cpu_us),
             shared_tree: repetitions.iter().any(|r| r.used_shared_tree),

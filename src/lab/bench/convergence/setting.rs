@@ -6,7 +6,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::bench::convergence::ConvergenceArgs;
-use crate::bench::list::List;
+use crate::bench::convergence::cities::Cities;
 use crate::bench::pool::plan::Schedule;
 
 /// How the gateways are connected.
@@ -57,9 +57,15 @@ pub(super) struct Setting {
     /// With `sim`: true if all regions but the first have joined later, and only connect outwards.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hub: bool,
-    /// With `sim`: number of places, if a flat cluster is spread over several. Otherwise each region is at one place.
+    /// With `sim`: true if all regions but the first have joined later, and all can dial each other.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub joined: bool,
+    /// With `sim`: number of places over which a flat cluster is spread, or of those of `--places` that are in use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub places: Option<usize>,
+    /// True if the delays between places are those of `--places`. Then `far_ms` is their mean.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub real_places: bool,
     /// With `tcp`: number of processes in which the gateways run; 0 for this process.
     pub processes: usize,
     /// Number of neighbours that a gateway keeps in its region.
@@ -82,6 +88,8 @@ pub(super) struct Setting {
     pub loss: f64,
 }
 
+/// The default of `--nodes`; with `--places`, for each region.
+const DEFAULT_NODES: usize = 3;
 /// The default of `--degree`, which the name of a run leaves out.
 const DEFAULT_DEGREE: usize = 6;
 
@@ -93,6 +101,9 @@ impl fmt::Display for Setting {
         }
         if self.hub {
             write!(f, " with a hub")?;
+        }
+        if self.joined {
+            write!(f, " joined")?;
         }
         // A run in a live cluster sets no degree.
         if self.degree != DEFAULT_DEGREE && self.degree > 0 {
@@ -124,9 +135,10 @@ pub(super) enum SettingError {
 }
 
 impl Setting {
-    /// This setting with its n gateways split into about sqrt(n) regions; `None` if they cannot have regions.
+    /// This flat setting with a region at each of its places, or else with its n gateways split into about sqrt(n)
+    /// regions; `None` if they cannot have regions.
     pub(crate) fn in_regions(&self) -> Option<Self> {
-        let regions = ((self.nodes as f64).sqrt().round() as usize).clamp(2, SWEEP_REGIONS_MAX);
+        let regions = self.places.unwrap_or(((self.nodes as f64).sqrt().round() as usize).clamp(2, SWEEP_REGIONS_MAX));
         (self.nodes > 1 && self.transport != Transport::Model).then_some(Self { regions, ..*self })
     }
 
@@ -137,8 +149,23 @@ impl Setting {
         Self { places, ..*self }
     }
 
+    /// The number of simulated places. Each region has its own, also if it shares a city with others.
     pub(super) fn place_count(&self) -> usize {
-        self.places.unwrap_or(self.regions)
+        self.regions.max(self.places.unwrap_or(1))
+    }
+
+    /// True if the first region founds the cluster alone.
+    pub(super) fn has_joined_regions(&self) -> bool {
+        self.hub || self.joined
+    }
+
+    /// Says how far apart the places are.
+    pub(super) fn distances(&self) -> String {
+        if self.real_places {
+            format!("real places {} ms apart on average", self.far_ms)
+        } else {
+            format!("places {} ms apart", self.far_ms)
+        }
     }
 
     /// The share of lost messages, without the rounding error of a multiplication.
@@ -205,38 +232,70 @@ impl Setting {
 }
 
 /// All combinations of the values, in the order in which they are measured.
-pub(super) fn grid(args: &ConvergenceArgs) -> Vec<Setting> {
+pub(super) fn grid(args: &ConvergenceArgs, cities: Option<&Cities>) -> Vec<Setting> {
     let mut all = Vec::new();
     for &transport in &args.transport {
         let mut settings = vec![Setting { transport, ..Setting::default() }];
-        settings =
-            combine(&settings, &args.regions, |it, regions| Setting { regions, hub: args.hub && regions > 1, ..it });
-        settings = combine(&settings, &args.degree, |it, degree| Setting { degree, ..it });
+        settings = combine(&settings, &region_counts(args, cities), |it, regions| Setting {
+            regions,
+            hub: args.hub && regions > 1,
+            joined: args.joined && regions > 1,
+            ..it
+        });
+        settings = combine(&settings, &args.degree.0, |it, degree| Setting { degree, ..it });
         if transport.is_virtual() {
             let ConvergenceArgs { link_ms, far_ms, jitter, .. } = *args;
-            settings = combine(&settings, &args.loss, |it, loss| Setting { loss, link_ms, far_ms, jitter, ..it });
+            settings = combine(&settings, &args.loss.0, |it, loss| Setting { loss, link_ms, far_ms, jitter, ..it });
         }
         // The model counts messages and knows no bytes.
         if transport != Transport::Model {
-            settings = combine(&settings, &args.payload, |it, payload| Setting { payload, ..it });
+            settings = combine(&settings, &args.payload.0, |it, payload| Setting { payload, ..it });
         }
-        settings = combine(&settings, &args.rate, |it, rate| Setting { rate, ..it });
+        settings = combine(&settings, &args.rate.0, |it, rate| Setting { rate, ..it });
 
-        all.extend(combine(&settings, &args.nodes, |setting, nodes| {
-            let processes = match (transport, args.processes) {
-                (Transport::Tcp, Some(0)) => nodes,
-                (Transport::Tcp, Some(processes)) => processes.min(nodes),
-                _ => 0,
-            };
-            Setting { nodes, processes, ..setting }
-        }));
+        for setting in settings {
+            let default_nodes = [if cities.is_some() { DEFAULT_NODES * setting.regions } else { DEFAULT_NODES }];
+            let nodes = args.nodes.as_ref().map_or(&default_nodes[..], |nodes| &nodes.0);
+            all.extend(nodes.iter().map(|nodes| with_nodes(setting, *nodes, args, cities)));
+        }
     }
     all
 }
 
+/// The values of `--regions`, or their default.
+fn region_counts(args: &ConvergenceArgs, cities: Option<&Cities>) -> Vec<usize> {
+    match (&args.regions, cities) {
+        (Some(regions), _) => regions.0.clone(),
+        // A sweep begins with flat settings, and adds those with regions.
+        (None, Some(cities)) if !args.sweep => vec![cities.count()],
+        (None, _) => vec![1],
+    }
+}
+
+/// Completes a setting with its number of gateways, and with all that depends on that.
+fn with_nodes(mut setting: Setting, nodes: usize, args: &ConvergenceArgs, cities: Option<&Cities>) -> Setting {
+    setting.nodes = nodes;
+    setting.processes = match (setting.transport, args.processes) {
+        (Transport::Tcp, Some(0)) => nodes,
+        (Transport::Tcp, Some(processes)) => processes.min(nodes),
+        _ => 0,
+    };
+
+    if let Some(cities) = cities {
+        if args.regions.is_none() {
+            setting.regions = setting.regions.min(nodes);
+        }
+        let is_flat = setting.regions == 1;
+        setting.places = Some(cities.count().min(if is_flat { nodes } else { setting.regions }));
+        setting.real_places = true;
+        setting.far_ms = cities.mean_ms();
+    }
+    setting
+}
+
 /// Each setting with each value.
-fn combine<T: Copy>(settings: &[Setting], values: &List<T>, with: impl Fn(Setting, T) -> Setting) -> Vec<Setting> {
-    settings.iter().flat_map(|setting| values.0.iter().map(|value| with(*setting, *value))).collect()
+fn combine<T: Copy>(settings: &[Setting], values: &[T], with: impl Fn(Setting, T) -> Setting) -> Vec<Setting> {
+    settings.iter().flat_map(|setting| values.iter().map(|value| with(*setting, *value))).collect()
 }
 
 #[cfg(test)]
@@ -244,6 +303,23 @@ mod tests {
     use clap::{Args, FromArgMatches};
 
     use super::*;
+    use crate::bench::list::List;
+
+    #[test]
+    fn real_places_get_a_region_each_unless_there_are_more_regions_or_fewer_gateways() {
+        let world = Cities::load("world".as_ref()).unwrap();
+        let sizes = |flags: &[&str]| {
+            let command = ConvergenceArgs::augment_args(clap::Command::new("bench"));
+            let matches = command.get_matches_from([&["bench", "--places=world"], flags].concat());
+            let setting = grid(&ConvergenceArgs::from_arg_matches(&matches).unwrap(), Some(&world))[0];
+            (setting.nodes, setting.regions, setting.places, setting.place_count())
+        };
+
+        assert_eq!(sizes(&[]), (30, 10, Some(10), 10));
+        assert_eq!(sizes(&["--nodes=4"]), (4, 4, Some(4), 4));
+        assert_eq!(sizes(&["--regions=40"]), (120, 40, Some(10), 40));
+        assert_eq!(sizes(&["--regions=1", "--nodes=50"]), (50, 1, Some(10), 10));
+    }
 
     #[test]
     fn rates_are_lowered_in_round_steps_and_not_for_ever() {
@@ -264,7 +340,7 @@ mod tests {
             let lists = ["--nodes=3,10", "--rate=100, 1_000", "--payload=0,200", "--processes", "--loss=0,0.1"];
             let command = ConvergenceArgs::augment_args(clap::Command::new("bench"));
             let matches = command.get_matches_from([&["bench", "--transport", transport], &lists[..]].concat());
-            grid(&ConvergenceArgs::from_arg_matches(&matches).unwrap())
+            grid(&ConvergenceArgs::from_arg_matches(&matches).unwrap(), None)
         };
         let grid = grid_of("tcp,memory");
         assert_eq!(grid.len(), 16);

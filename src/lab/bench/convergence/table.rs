@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use crate::bench::convergence::live::show;
-use crate::bench::convergence::real;
 use crate::bench::convergence::result::{FIGURES, Report, Run};
 use crate::bench::convergence::setting::{Setting, Transport};
+use crate::bench::convergence::{pairs, real};
 use crate::figure;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
@@ -73,6 +73,7 @@ const MEASURED: &[Column<Run>] = &[
     wide(number("far copies", |run| run.render("far_copies"))),
     wide(number("messages", |run| run.render("messages"))),
     wide(number("bytes", |run| run.render("bytes"))),
+    wide(number("bytes/s", |run| run.render("bytes_per_s"))),
     wide(number("CPU", |run| run.render("cpu_us"))),
     wide(number("memory", |run| run.render("rss_kib"))),
     wide(number("late", |run| run.render("missed"))),
@@ -204,7 +205,7 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
     notes.extend(differences);
 
     notes.extend(report.runs.iter().filter_map(|run| model_note(report, run)));
-    notes.extend(report.runs.iter().filter_map(regions_note));
+    notes.extend(report.runs.iter().filter_map(run_note));
     notes.extend(report.runs.iter().filter_map(|run| Some(format!("{}: {}", run.setting, run.caveat()?))));
     notes.extend(report.runs.iter().filter_map(|run| run.overload(report.host.cores)));
     notes
@@ -243,10 +244,10 @@ fn column_notes(report: &Report) -> Vec<String> {
     }
     if let Some(run) = report.runs.iter().find(|run| run.between_places.is_some()) {
         notes.push(format!(
-            "Each region is at one place{}; places are about {} ms apart. DIRECT is the p99 of the network delay to \
+            "Each region is at one place{}, with {}. DIRECT is the p99 of the network delay to \
              the farthest place{}, a lower bound. FAR BYTES is all traffic between places, with heartbeats, per write.",
             if report.sweep { ", and the flat cluster is spread over the same places" } else { "" },
-            run.setting.far_ms,
+            run.setting.distances(),
             if run.setting.hub { " through the hub" } else { "" },
         ));
     }
@@ -264,21 +265,36 @@ fn model_note(report: &Report, model: &Run) -> Option<String> {
     Some(format!("N={}: the model's P50 TO ALL is {ratio:.2} times that of sim", model.setting.nodes))
 }
 
-/// The times to the writer's region and to the others; `None` unless the run has both.
-fn regions_note(run: &Run) -> Option<String> {
+/// Further figures of a run with several regions or places, for which the table has no room.
+fn run_note(run: &Run) -> Option<String> {
     if run.invalid_reason().is_some() {
         return None;
     }
 
-    let (own, others) = run.own_region.zip(run.other_regions)?;
-    Some(format!(
-        "{}: own region p50 {} p99 {}, other regions p50 {} p99 {}",
-        run.as_run(),
-        duration_us(own.p50_us),
-        duration_us(own.p99_us),
-        duration_us(others.p50_us),
-        duration_us(others.p99_us)
-    ))
+    let mut parts = Vec::new();
+    if let Some((own, others)) = run.own_region.zip(run.other_regions) {
+        parts.push(format!(
+            "own region p50 {} p99 {}, other regions p50 {} p99 {}",
+            duration_us(own.p50_us),
+            duration_us(own.p99_us),
+            duration_us(others.p50_us),
+            duration_us(others.p99_us)
+        ));
+    }
+    if let Some(pair) = run.between_places.as_ref().and_then(|between| between.worst_pair.as_ref()) {
+        let pairs::Pair { from, to, p50_us, direct_us } = pair;
+        parts.push(format!(
+            "worst pair {from} to {to}: p50 {}, direct {}",
+            duration_us(*p50_us),
+            duration_us(*direct_us)
+        ));
+    }
+    if parts.is_empty() {
+        return None;
+    }
+
+    let kilobytes = run.bytes_per_node_second / 1000.0;
+    Some(format!("{}: {}; a gateway receives {kilobytes:.1} kB a second", run.as_run(), parts.join("; ")))
 }
 
 /// Says how a large simulation was shortened.

@@ -65,41 +65,52 @@ impl Times {
         logs: &[ArrivalLog],
         region_of: impl Fn(usize) -> usize,
     ) -> Result<Self, NotReceived> {
+        Self::of_each(schedule, logs, region_of, |_, _| {})
+    }
+
+    /// Like [`Times::of`]. Also calls `on_update` with each update's writer, and its delay at each gateway.
+    pub(super) fn of_each(
+        schedule: Schedule,
+        logs: &[ArrivalLog],
+        region_of: impl Fn(usize) -> usize,
+        mut on_update: impl FnMut(usize, &[(usize, u64)]),
+    ) -> Result<Self, NotReceived> {
         let received: Vec<(usize, ByWriter)> = logs.iter().map(|log| (log.node_index, by_writer(log))).collect();
         let mut times = Self { heat: HeatMap::new(schedule.nodes), ..Self::default() };
-        let mut arrivals = Vec::with_capacity(received.len());
+        let mut delays = Vec::with_capacity(received.len());
 
         for (update, writer, due) in schedule.updates() {
-            arrivals.clear();
-            let mut accepted = due;
-            let mut last_in_region = due;
-            let mut last_elsewhere = due;
+            delays.clear();
+            let mut accepted = 0;
+            let mut last_in_region = 0;
+            let mut last_elsewhere = 0;
 
             for &(node_index, ref received) in &received {
                 let seen = received.get(&writer).map(Vec::as_slice).unwrap_or_default();
-                let at = first_arrival(seen, update).ok_or(NotReceived { update, node_index })?;
-                times.heat.record(writer, node_index, at.saturating_sub(due));
-                arrivals.push(at);
+                let delay = first_arrival(seen, update).ok_or(NotReceived { update, node_index })?.saturating_sub(due);
+                times.heat.record(writer, node_index, delay);
+                delays.push((node_index, delay));
 
                 if region_of(node_index) == region_of(writer) {
-                    last_in_region = last_in_region.max(at);
+                    last_in_region = last_in_region.max(delay);
                 } else {
-                    last_elsewhere = last_elsewhere.max(at);
+                    last_elsewhere = last_elsewhere.max(delay);
                 }
                 if node_index == writer {
-                    accepted = at;
+                    accepted = delay;
                 }
             }
+            on_update(writer, &delays);
 
-            arrivals.sort_unstable();
-            let reached = |share: f64| arrivals[((arrivals.len() as f64 * share).ceil() as usize).max(1) - 1];
-            record(&mut times.to_all, reached(1.0).saturating_sub(due));
-            record(&mut times.to_99, reached(0.99).saturating_sub(due));
-            record(&mut times.to_90, reached(0.9).saturating_sub(due));
-            record(&mut times.to_50, reached(0.5).saturating_sub(due));
-            record(&mut times.accepted_to_all, reached(1.0).saturating_sub(accepted));
-            record(&mut times.own_region, last_in_region.saturating_sub(due));
-            record(&mut times.other_regions, last_elsewhere.saturating_sub(due));
+            delays.sort_unstable_by_key(|(_, delay)| *delay);
+            let reached = |share: f64| delays[((delays.len() as f64 * share).ceil() as usize).max(1) - 1].1;
+            record(&mut times.to_all, reached(1.0));
+            record(&mut times.to_99, reached(0.99));
+            record(&mut times.to_90, reached(0.9));
+            record(&mut times.to_50, reached(0.5));
+            record(&mut times.accepted_to_all, reached(1.0) - accepted);
+            record(&mut times.own_region, last_in_region);
+            record(&mut times.other_regions, last_elsewhere);
         }
         Ok(times)
     }

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use indicatif::ProgressBar;
 
+use crate::bench::convergence::cities::Cities;
+use crate::bench::convergence::pairs::{self, Pair, PairTimes};
 use crate::bench::convergence::phases::{Phase, Phases, RunOptions, warm_up_rate};
 use crate::bench::convergence::result::{BetweenPlaces, Healed, Healing, Repetition, Run};
 use crate::bench::convergence::setting::Setting;
@@ -46,27 +48,34 @@ fn links(setting: &Setting) -> Links {
 }
 
 /// Simulates full gateways. Blocks until that is computed.
-pub(super) fn crowd(setting: Setting, options: RunOptions, progress: &ProgressBar) -> Result<Run, CliError> {
+pub(super) fn crowd(
+    setting: Setting,
+    options: RunOptions,
+    cities: Option<&Cities>,
+    progress: &ProgressBar,
+) -> Result<Run, CliError> {
     let phases = Phases { setting, options };
     let (clusters, repetitions_each) = phases.clusters();
 
     let mut frame_bytes = 0;
     let mut repetitions = Vec::new();
     let mut healings = Vec::new();
+    let mut worst_pairs = Vec::new();
     for i in 0..clusters {
-        let mut cluster = Cluster::start(phases, options.seed.wrapping_add(i as u64), progress)?;
+        let mut cluster = Cluster::start(phases, options.seed.wrapping_add(i as u64), cities, progress)?;
         frame_bytes = cluster.warm_up();
         for _ in 0..repetitions_each {
             let name = format!("{} of {}", repetitions.len() + 1, options.repetitions);
             repetitions.push(cluster.measure(&name)?);
         }
+        worst_pairs.extend(cluster.worst_pair(cities));
         if let Some(duration) = options.partition {
             healings.push(cluster.split_and_heal(duration)?);
         }
     }
 
     Ok(Run {
-        between_places: BetweenPlaces::of(&setting, &repetitions),
+        between_places: BetweenPlaces::of(&setting, &repetitions, pairs::worst_of(worst_pairs, setting.jitter)),
         sampled_writers: phases.is_sampled().then(|| phases.writers()),
         members_known: phases.is_sampled(),
         overlays: Some(clusters),
@@ -80,6 +89,7 @@ struct Cluster<'a> {
     sim: ScaleSim,
     plan: Plan,
     places: Places,
+    pair_times: PairTimes,
     phases: Phases,
     progress: &'a ProgressBar,
     /// Number of updates so far.
@@ -88,7 +98,7 @@ struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     /// Starts the gateways, and waits until they have joined and chosen their neighbours.
-    fn start(phases: Phases, seed: u64, progress: &'a ProgressBar) -> Result<Self, CliError> {
+    fn start(phases: Phases, seed: u64, cities: Option<&Cities>, progress: &'a ProgressBar) -> Result<Self, CliError> {
         let setting = phases.setting;
         let plan = Plan {
             nodes: setting.nodes,
@@ -99,22 +109,30 @@ impl<'a> Cluster<'a> {
             disk_us: DISK_US,
             seed,
         };
-        let places = Places::new(setting.place_count(), &plan);
-        let places = if setting.hub { places.behind_nat() } else { places };
+        let mut places = Places::new(setting.place_count(), &plan);
+        if setting.hub {
+            places = places.behind_nat();
+        }
+        if let Some(cities) = cities {
+            places = places.in_cities(cities.delays_us.clone());
+        }
 
         let starting = phases.begin_waiting(progress, "starting");
         let mut sim = if phases.is_sampled() {
             let on_prepared = |prepared| starting.reach(prepared as f64 / setting.nodes as f64);
-            ScaleSim::with_known_members(plan.clone(), START_INTERVAL_US, places, on_prepared)
-        } else if setting.hub {
-            ScaleSim::around_hub(plan.clone(), START_INTERVAL_US, places)
+            ScaleSim::with_known_members(plan.clone(), START_INTERVAL_US, places.clone(), on_prepared)
+        } else if setting.has_joined_regions() {
+            ScaleSim::around_hub(plan.clone(), START_INTERVAL_US, places.clone())
                 .ok_or_else(|| CliError::unreachable("a region did not join the hub in five virtual minutes"))?
         } else {
-            ScaleSim::at_places(plan.clone(), START_INTERVAL_US, places)
+            ScaleSim::at_places(plan.clone(), START_INTERVAL_US, places.clone())
         };
+
         // Regions that have added each other also hold entries that stay in each region.
-        while !(sim.is_whole() || (setting.hub && sim.are_equal())) {
-            if sim.now() > CONVERGE_TIMEOUT_US {
+        let is_one_cluster = |sim: &ScaleSim| sim.is_whole() || (setting.has_joined_regions() && sim.are_equal());
+        let timeout = sim.now() + CONVERGE_TIMEOUT_US;
+        while !(is_one_cluster(&sim) && sim.has_all_leaders()) {
+            if sim.now() > timeout {
                 return Err(CliError::unreachable("the nodes did not become one cluster in five virtual minutes"));
             }
             // In short steps, since most of the work falls into the first virtual second.
@@ -128,7 +146,8 @@ impl<'a> Cluster<'a> {
         let settling = phases.begin_waiting(progress, "settling");
         let end = sim.now() + SETTLE_US;
         run_until(&mut sim, end, &settling);
-        Ok(Self { sim, plan, places, phases, progress, written: 0 })
+        let pair_times = PairTimes::new(setting.place_count());
+        Ok(Self { sim, plan, places, pair_times, phases, progress, written: 0 })
     }
 
     /// Lets each writer build its tree. Returns the size of a frame with one update.
@@ -148,20 +167,40 @@ impl<'a> Cluster<'a> {
         let schedule = self.schedule(self.phases.options.writes);
         self.reset_counters();
         self.write(schedule, &self.phases.begin(self.progress, name, schedule.count));
+        let mut received = self.take_traffic();
+        let bytes_while_writing = received.bytes();
         self.await_delivery(schedule);
+        received.add(&self.take_traffic());
 
         let arrivals = self.sim.take_held().into_iter().enumerate();
         let logs: Vec<ArrivalLog> =
             arrivals.map(|(node_index, arrivals)| ArrivalLog { node_index, arrivals }).collect();
-        let sent = self.sim.take_traffic().into_iter();
+        let on_update = |writer, delays_us: &[(usize, u64)]| self.pair_times.record(writer, delays_us);
         Ok(Repetition {
-            times: Times::of(schedule, &logs, |index| self.plan.region_of(index))?,
-            received: Traffic(sent.map(|(kind, sums)| (kind.to_owned(), sums)).collect()),
+            times: Times::of_each(schedule, &logs, |index| self.plan.region_of(index), on_update)?,
+            received,
+            bytes_while_writing,
+            writing_us: schedule.duration_us(),
             rss_kib: resident_kib(),
             direct_us: schedule.updates().filter_map(|(_, writer, _)| self.places.farthest_us(writer)).collect(),
             crossings: self.sim.take_crossings(),
             ..Repetition::default()
         })
+    }
+
+    /// The worst pair of places in all repetitions so far.
+    fn worst_pair(&self, cities: Option<&Cities>) -> Option<Pair> {
+        let setting = self.phases.setting;
+        let name = |place: usize| match cities {
+            Some(cities) if setting.place_count() <= cities.count() => cities.name_of(place).to_owned(),
+            Some(cities) => format!("{} {}", cities.name_of(place), place / cities.count() + 1),
+            None => format!("place {}", place + 1),
+        };
+        self.pair_times.worst(setting.jitter, |from, to| self.places.direct_us(from, to), name)
+    }
+
+    fn take_traffic(&mut self) -> Traffic {
+        Traffic(self.sim.take_traffic().into_iter().map(|(kind, sums)| (kind.to_owned(), sums)).collect())
     }
 
     /// Cuts every other place off while all writers write once, and then waits until all gateways are equal.
@@ -311,7 +350,7 @@ mod tests {
 
     fn run(setting: Setting, options: RunOptions) -> Run {
         let progress = ProgressBar::hidden();
-        let run = crowd(setting, options, &progress).unwrap();
+        let run = crowd(setting, options, None, &progress).unwrap();
         assert_eq!(progress.position(), Phases { setting, options }.steps(), "the phases fill the bar");
         run
     }
@@ -349,6 +388,19 @@ mod tests {
 
         assert_eq!(joined.copies_per_place, 1.0);
         assert!(founded.direct.max_us < 38_000 && joined.direct.max_us > 45_000, "{founded:?}, {joined:?}");
+    }
+
+    #[test]
+    fn the_worst_pair_is_named_by_its_cities_and_is_near_its_direct_delay() {
+        let world = Cities::load("world".as_ref()).unwrap();
+        let setting = Setting { joined: true, ..setting(3, 3) };
+        let run = crowd(setting, options(), Some(&world), &ProgressBar::hidden()).unwrap();
+
+        let pair = run.between_places.unwrap().worst_pair.unwrap();
+        assert!(["Dallas", "Toronto", "Washington"].contains(&pair.from.as_str()), "{pair:?}");
+        assert!((pair.direct_us..pair.direct_us + 5_000).contains(&pair.p50_us), "{pair:?}");
+        // Two of three readings arrive at each gateway, in messages of about 150 bytes.
+        assert!((5_000.0..20_000.0).contains(&run.bytes_per_node_second), "{}", run.bytes_per_node_second);
     }
 
     #[test]

@@ -36,7 +36,7 @@ pub(super) struct FailoverArgs {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..=5))]
     nodes: u32,
     /// Number of regions
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=20))]
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
     regions: u32,
     /// Kinds of victims [default: all, one after another]
     #[arg(long, value_enum, value_delimiter = ',')]
