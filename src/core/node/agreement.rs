@@ -208,7 +208,7 @@ impl Node {
         self.ledgers.on_committed(cx, topology!(self), &mut self.archive, &self.region.id(), position, document);
         self.sessions.on_committed();
         self.replication.flush_own_early(cx);
-        self.pin_voters();
+        self.pin_voters(cx.now.wall);
 
         self.clients.find_own_writes(cx, &mut self.archive, &self.me.node, document);
         self.answer_voting(cx);
@@ -247,7 +247,7 @@ impl Node {
             self.answer_voting(cx);
             return self.clients.abort_growing(cx);
         }
-        self.pin_voters();
+        self.pin_voters(cx.now.wall);
     }
 
     /// Replies to completed voter-change requests.

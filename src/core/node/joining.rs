@@ -318,7 +318,7 @@ impl Node {
         cx.notice(Notice::Joined { cluster, founded });
         self.replication.gossip.on_joined();
         self.sessions.join(cx, cluster);
-        self.pin_voters();
+        self.pin_voters(cx.now.wall);
     }
 
     /// Others have founded a cluster with the same name, and it has committed something (T8). Leaves our own cluster if

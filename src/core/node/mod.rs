@@ -461,7 +461,7 @@ impl Node {
         self.queries.drop_expired(cx.now.mono);
         self.borders.drop_expired(&self.replication);
         self.update_borders(cx);
-        self.pin_voters();
+        self.pin_voters(cx.now.wall);
         self.tick_alarms(cx);
         self.restart_leases.tick(cx, &self.region, &mut self.replication);
         self.replication.restore_shared_tree(cx);

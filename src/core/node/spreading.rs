@@ -173,7 +173,7 @@ impl Node {
                 self.region.on_claim(&key.origin, claim.clone());
                 self.on_region_entry(cx, from, &key.origin, &system_value);
                 if self.is_leader() {
-                    self.pin_voters();
+                    self.pin_voters(cx.now.wall);
                 }
             }
             // The neighbour that sent the entry is asked for the document, and not the leader (H10).
@@ -257,7 +257,7 @@ impl Node {
 
     /// Keeps direct links among the voters of our region, between leaders of regions, and between border gateways (O6,
     /// H15, B2).
-    pub(super) fn pin_voters(&mut self) {
+    pub(super) fn pin_voters(&mut self, now: Wall) {
         let Some(group) = self.region.group() else { return };
         let voters = group.voters();
         let mut pinned = BTreeSet::new();
@@ -276,7 +276,9 @@ impl Node {
         }
 
         pinned.extend(quiet::leaders_to_pin(self.topology()).into_iter().filter(|node| *node != self.me.node));
-        pinned.extend(self.borders.gateways_to_pin(self.topology()));
+        let borders = self.borders.gateways_to_pin(now, self.topology());
+        pinned.extend(borders.always);
+        self.replication.gossip_mut().pin_if_reachable(&borders.if_reachable);
         pinned.extend(self.history.iter().flat_map(History::keepers).cloned());
         self.replication.pin(pinned, votes);
     }

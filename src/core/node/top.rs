@@ -167,7 +167,7 @@ impl Node {
         self.reports.on_top_leadership_changed();
         publish_top(cx, &self.me.node, hierarchy, &mut self.replication);
         self.tick_top(cx);
-        self.pin_voters();
+        self.pin_voters(cx.now.wall);
         self.answer_regions(cx);
         self.tick_rules(cx);
     }

@@ -5,28 +5,47 @@
 //!
 //! Invariant: a pair of regions has a border link only while both of its ends say so, and neither is dead.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::data::state::entry::{Key, Scope, Value};
-use crate::data::system::{self, BorderClaim, Feature};
+use crate::data::system::{self, BorderClaim, Feature, Metering};
 use crate::id::{NodeId, RegionId};
 use crate::interface::cx::Cx;
 use crate::protocol::gossip::{Border, BorderMap};
 use crate::protocol::replication::Replication;
 use crate::protocol::topology::Topology;
+use crate::time::{Mono, Wall};
 use crate::vec_map::{VecMap, VecSet};
 
-/// More first regions than this get no border links, since their number grows with the square. Nor does a region that
-/// joins beyond this number, so that no border gateway has a link to each of hundreds of sites.
-const REGIONS_MAX: usize = 16;
+/// With more regions than this, no further one gets a border gateway. Each of those keeps a link to all others, which
+/// costs its uplink about 5 MB a day for each. Filtered and metered sites do not count.
+const REGIONS_MAX: usize = 128;
+/// The limit while a gateway of level 5 or below runs. Those take a time for each `@border` entry that is cubic in the
+/// number of regions.
+const REGIONS_MAX_WITH_OLDER_VERSIONS: usize = 16;
 /// A link becomes a border link at this age. Each change makes two regions learn their trees anew, which a link that
 /// keeps breaking must not cause.
 const LINK_AGE_MIN: Duration = Duration::from_secs(3);
+/// A link waits for younger ones until this age, so that one claim adds them all. Every claim goes to every gateway, and
+/// at a power-up a hundred links come up within seconds.
+const LINK_AGE_MAX: Duration = Duration::from_secs(6);
+/// Among many regions, a border gateway gets its links once it has run for this long. A gateway that starts has no trees
+/// yet, so each of its first entries would come back to every border gateway from a hundred others.
+const UPTIME_MIN: Duration = Duration::from_secs(5);
 
 /// The `@border` entries of all gateways.
 #[derive(Debug, Default)]
 pub(crate) struct Borders {
     claims: VecMap<NodeId, BorderClaim>,
+}
+
+/// The border gateways of other regions to which a border gateway keeps links.
+#[derive(Default)]
+pub(crate) struct GatewaysToPin {
+    pub always: Vec<NodeId>,
+    /// Those that may be behind NAT.
+    pub if_reachable: Vec<NodeId>,
 }
 
 /// For each region, the gateway with the highest claim.
@@ -36,7 +55,7 @@ impl Borders {
     /// Reads a gateway's claim from the replica.
     pub(crate) fn load(&mut self, replication: &Replication, node: &NodeId) {
         match replication.replica().system::<BorderClaim>(node) {
-            Some(claim) if claim.term > 0 => self.claims.insert(node.clone(), claim),
+            Some(claim) if claim.term > 0 => self.claims.insert(node.clone(), sorted(claim)),
             _ => self.claims.remove(node),
         };
     }
@@ -70,18 +89,38 @@ impl Borders {
             return self.has_claim_of(me).then(|| Value::of(&BorderClaim::default()));
         }
 
-        let gossip = topology.replication.gossip();
-        let mut links = Vec::new();
-        for (node, _) in partners(topology, &claimants) {
-            if gossip.linked_since(node).is_some_and(|up| up + LINK_AGE_MIN <= cx.now.mono) {
-                links.push(node.clone());
-            }
-        }
-        let claim = BorderClaim { term, links, joined: has_joined(topology) };
+        let links = self.links_to_list(cx.now.mono, topology, &claimants);
+        let claim = sorted(BorderClaim { term, links: links.into(), joined: has_joined(topology) });
 
         let renew_before = cx.now.wall - topology.params.retain * 2 / 5;
         let is_old = topology.replica().get(&key_of(me)).is_some_and(|entry| entry.stamp.wall() < renew_before);
         (is_old || self.claims.get(me) != Some(&claim)).then(|| Value::of(&claim))
+    }
+
+    /// The partners that this node's claim lists: those of its former claim that are still linked, and new ones.
+    fn links_to_list(&self, now: Mono, topology: Topology<'_>, claimants: &Claimants<'_>) -> Vec<NodeId> {
+        let former = self.claims.get(&topology.me.node).map_or(&[][..], |claim| &claim.links);
+        let mut listed = Vec::new();
+        let mut new = Vec::new();
+        let mut has_young_link = false;
+        let mut is_overdue = false;
+
+        for (node, _) in partners(topology, claimants) {
+            let Some(up) = topology.replication.gossip().linked_since(node) else { continue };
+            if now < up + LINK_AGE_MIN {
+                has_young_link = true;
+            } else if former.binary_search(node).is_ok() {
+                listed.push(node.clone());
+            } else {
+                is_overdue |= up + LINK_AGE_MAX <= now;
+                new.push(node.clone());
+            }
+        }
+
+        if is_overdue || !has_young_link {
+            listed.append(&mut new);
+        }
+        listed
     }
 
     /// The border gateway of our region, unless it is dead.
@@ -91,38 +130,43 @@ impl Borders {
     }
 
     /// The gateways to which this node keeps links, if it is the border gateway of its region.
-    pub(crate) fn gateways_to_pin(&self, topology: Topology<'_>) -> Vec<NodeId> {
+    pub(crate) fn gateways_to_pin(&self, now: Wall, topology: Topology<'_>) -> GatewaysToPin {
         let me = &topology.me.node;
-        let Some(own) = self.claims.get(me) else { return Vec::new() };
+        let mut pinned = GatewaysToPin::default();
+        let Some(own) = self.claims.get(me) else { return pinned };
         if self.local_gateway(topology).as_ref() != Some(me) {
-            return Vec::new();
+            return pinned;
         }
 
-        // A joined region may be behind NAT. So its link is kept once it is there, and is not dialed from here.
-        let mut pinned = partners(topology, &self.claimants(topology));
-        pinned.retain(|(node, claim)| !claim.joined || own.links.contains(node));
-        pinned.into_iter().map(|(node, _)| node.clone()).collect()
+        let partners = partners(topology, &self.claimants(topology));
+        let is_ready = |node: &NodeId| {
+            // A start in the future is from a wrong clock, and must not delay anything.
+            let uptime_ms = topology.replication.info_of(node).map(|info| now.millis_after(info.start.wall()));
+            partners.len() < REGIONS_MAX_WITH_OLDER_VERSIONS
+                || uptime_ms.is_some_and(|ms| Duration::from_millis(ms.unsigned_abs()) >= UPTIME_MIN)
+        };
+
+        for &(node, claim) in partners.iter().filter(|(node, _)| is_ready(node) && is_ready(me)) {
+            if claim.joined && own.joined {
+                pinned.if_reachable.push(node.clone());
+            } else if !claim.joined || own.links.contains(node) {
+                // Every joined region dials the first regions. So these only keep its link, and need not try to dial it.
+                pinned.always.push(node.clone());
+            }
+        }
+        pinned
     }
 
     /// The border links of the cluster.
     pub(crate) fn links(&self, topology: Topology<'_>) -> BorderMap {
-        let mut living = self.claimants(topology);
-        living.retain(|_, (node, _)| !topology.is_down(node));
-
-        let mut borders = BorderMap::new();
-        for (region, (node, claim)) in &living {
-            let mut linked = VecSet::new();
-            for (other_region, (other, other_claim)) in &living {
-                if other_region != region && claim.links.contains(other) && other_claim.links.contains(node) {
-                    linked.insert((*other_region).clone());
-                }
-            }
-            if !linked.is_empty() {
-                borders
-                    .insert((*region).clone(), Border { gateway: (*node).clone(), linked, has_joined: claim.joined });
+        let mut living = Vec::new();
+        for (region, (node, claim)) in &self.claimants(topology) {
+            if !topology.is_down(node) {
+                let border = Border { gateway: (*node).clone(), listed: claim.links.clone(), has_joined: claim.joined };
+                living.push(((*region).clone(), border));
             }
         }
-        borders
+        BorderMap::new(&living)
     }
 
     fn claimants<'a>(&'a self, topology: Topology<'a>) -> Claimants<'a> {
@@ -148,6 +192,12 @@ fn key_of(node: &NodeId) -> Key {
     Key::new(node.clone(), system::channel(system::BORDER))
 }
 
+/// Sorts the links of a claim by name, so that one is found by a binary search. Older versions sort them by region.
+fn sorted(mut claim: BorderClaim) -> BorderClaim {
+    Arc::make_mut(&mut claim.links).sort_unstable();
+    claim
+}
+
 fn is_first_living_voter(topology: Topology<'_>) -> bool {
     let Some(group) = topology.group().filter(|group| group.is_voter()) else { return false };
     let voters = group.voters();
@@ -169,21 +219,40 @@ fn may_have_border(topology: Topology<'_>, claimants: &Claimants<'_>) -> bool {
     }
 
     if has_joined(topology) {
-        // A region keeps its border gateway when further ones join.
-        let has_room = topology.count_regions() <= REGIONS_MAX || claimants.contains_key(&params.region);
-        return has_room && region_supports(topology, Feature::JoinedBorders);
+        return has_room(topology, claimants) && region_supports(topology, Feature::JoinedBorders);
     }
 
     // A hub whose sites are all filtered or metered has nobody to link to.
-    let first_regions = params.initial_voters.len();
-    let has_partner = first_regions > 1 || claimants.values().any(|(_, claim)| claim.joined);
-    has_partner && first_regions <= REGIONS_MAX && region_supports(topology, Feature::Borders)
+    let has_partner = params.initial_voters.len() > 1 || claimants.values().any(|(_, claim)| claim.joined);
+    has_partner && has_room(topology, claimants) && region_supports(topology, Feature::Borders)
 }
 
-/// The living border gateways with which ours may have a border link (B2). Two joined regions have none, since both may
-/// be behind NAT.
+/// True if the cluster is not too large for a border gateway in this node's region.
+fn has_room(topology: Topology<'_>, claimants: &Claimants<'_>) -> bool {
+    // A region keeps its border gateway when further ones join.
+    if claimants.contains_key(&topology.params.region) {
+        return true;
+    }
+
+    // However many sites have joined, the first regions serve those that got a border gateway in time.
+    let regions = if has_joined(topology) { topology.count_regions() } else { topology.params.initial_voters.len() };
+    if regions <= REGIONS_MAX_WITH_OLDER_VERSIONS {
+        return true;
+    }
+
+    let members = topology.replication.members().map(|(_, info)| info);
+    let without_border: VecSet<&RegionId> =
+        members.filter(|info| info.metered.is_some() || info.filtered).map(|info| &info.region).collect();
+    topology.count_regions().saturating_sub(without_border.len()) <= REGIONS_MAX && cluster_has_more_borders(topology)
+}
+
+/// The living border gateways with which ours may have a border link (B2).
 fn partners<'a>(topology: Topology<'_>, claimants: &Claimants<'a>) -> Vec<(&'a NodeId, &'a BorderClaim)> {
-    let accepts_joined = !has_joined(topology) && region_supports(topology, Feature::JoinedBorders);
+    let accepts_joined = if has_joined(topology) {
+        cluster_has_more_borders(topology)
+    } else {
+        region_supports(topology, Feature::JoinedBorders)
+    };
 
     let mut partners = Vec::new();
     for (region, (node, claim)) in claimants {
@@ -192,6 +261,16 @@ fn partners<'a>(topology: Topology<'_>, claimants: &Claimants<'a>) -> Vec<(&'a N
         }
     }
     partners
+}
+
+/// True if no living gateway is of an older version, except behind a single uplink, where no routes are computed.
+///
+/// One older gateway anywhere is too many: it would take a joined region that is linked to two others for their transit
+/// region. If it is the hub's border gateway, each of the two would leave those entries to the other.
+fn cluster_has_more_borders(topology: Topology<'_>) -> bool {
+    topology.replication.members().all(|(node, info)| {
+        info.supports(Feature::MoreBorders) || info.metered == Some(Metering::On) || topology.is_down(node)
+    })
 }
 
 /// True if all living gateways of this node's region have a feature. An older version would go on using spares, and its

@@ -51,6 +51,8 @@ pub enum Feature {
     JoinedBorders,
     /// Recomputes estimates of edition 7.
     SeventhEdition,
+    /// Knows border links between two joined regions, and among more than 16 regions (B1, B2).
+    MoreBorders,
 }
 
 impl NodeInfo {
@@ -67,7 +69,7 @@ impl NodeInfo {
             Feature::FilteredUplinks => (3, false),
             Feature::Borders => (4, false),
             Feature::Succession | Feature::SixthEdition | Feature::JoinedBorders => (5, false),
-            Feature::SeventhEdition => (6, false),
+            Feature::SeventhEdition | Feature::MoreBorders => (6, false),
         };
         self.level >= level || is_announced
     }

@@ -264,7 +264,7 @@ pub(crate) struct BorderClaim {
     /// One more than the highest that the writer knew in its region; 0 if it has withdrawn.
     pub term: u64,
     /// The border gateways of other regions to which it has a link.
-    pub links: Vec<NodeId>,
+    pub links: Arc<[NodeId]>,
     /// True if its region is not among the first regions. Not every gateway's settings list those.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub joined: bool,

@@ -91,8 +91,7 @@ fn readings_take_spares_where_the_border_gateways_cannot_reach_each_other() {
 }
 
 #[test]
-fn many_regions_and_those_that_keep_their_readings_have_no_border_links() {
-    assert_eq!(border_links(&regions_with(17, 1, 0, |_| {})), 0);
+fn regions_that_keep_their_readings_have_no_border_links() {
     assert_eq!(border_links(&regions_with(3, 1, 0, |params| params.scope = Scope::Region)), 0);
     assert_eq!(border_links(&regions_with(3, 1, 0, |_| {})), 3);
 }
@@ -112,38 +111,83 @@ fn metered_and_filtered_regions_have_no_border_link() {
     assert_eq!((border_links(&world), remote_peers(&world, "r2-1").len()), (1, 1));
 }
 
-#[test]
-fn a_joined_region_dials_the_first_regions_and_no_other() {
+/// Two first regions, and the joined regions `r2-` and `r3-`, of which these are behind NAT.
+fn two_sites(behind_nat: &[&str]) -> World {
     let mut world = regions_with(2, 1, 0, |_| {});
-    world.undialable =
-        ["r0-1", "r1-1"].iter().flat_map(|from| ["r2-1", "r3-1"].map(|to| ((*from).into(), to.into()))).collect();
+    for from in ["r0-1", "r1-1", "r2-1", "r3-1"] {
+        world.undialable.extend(behind_nat.iter().map(|to| (from.into(), (*to).into())));
+    }
     join(&mut world, 2);
     join(&mut world, 3);
     world.pass(SECONDS(20));
-
-    assert_eq!(border_links(&world), 5);
-    assert_eq!(world.nodes["r2-1"].view(world.now).border_links, [name("r0-1"), name("r1-1")]);
-    for node in ["r0-1", "r1-1", "r2-1", "r3-1"] {
-        put_and_assert_pushed(&mut world, node, Ack::Memory);
-        let pushes: usize = world.nodes.keys().map(|node| pushes_of(&world, node)).sum();
-        assert_eq!(pushes, 3, "each other region gets the reading of {node} once");
-    }
-
-    world.dialed.clear();
-    world.pass(SECONDS(60));
-    assert_eq!(world.dialed, []);
+    world
 }
 
 #[test]
-fn a_seventeenth_region_gets_no_border_link_and_turns_none_off() {
-    let mut world = regions_with(15, 1, 0, |_| {});
-    join(&mut world, 15);
-    world.run_until(SECONDS(20), |w| border_links(w) == 120);
+fn two_joined_regions_are_linked_if_one_can_dial_the_other() {
+    for (behind_nat, links) in [(&[][..], 6), (&["r2-1"], 6), (&["r3-1"], 6), (&["r2-1", "r3-1"], 5)] {
+        let mut world = two_sites(behind_nat);
+        assert_eq!(border_links(&world), links, "{behind_nat:?}");
 
+        for node in ["r0-1", "r1-1", "r2-1", "r3-1"] {
+            put_and_assert_pushed(&mut world, node, Ack::Memory);
+            let pushes: usize = world.nodes.keys().map(|node| pushes_of(&world, node)).sum();
+            assert_eq!(pushes, 3, "each other region gets the reading of {node} once");
+        }
+
+        world.dialed.clear();
+        world.pass(SECONDS(60));
+        assert_eq!(world.dialed, [], "{behind_nat:?}");
+    }
+}
+
+#[test]
+fn a_link_between_joined_regions_returns_soon_after_a_reset() {
+    for behind_nat in [&[][..], &["r2-1"], &["r3-1"]] {
+        let mut world = two_sites(behind_nat);
+        world.cut(world.nodes["r2-1"].sessions.link_of(&name("r3-1")).unwrap());
+        world.drain();
+        world.pass(Duration::from_millis(100));
+        put_and_assert_pushed(&mut world, "r2-1", Ack::Memory);
+
+        world.run_until(SECONDS(10), |w| border_links(w) == 6);
+    }
+}
+
+#[test]
+fn a_site_behind_nat_is_dialed_less_and_less_but_found_when_its_port_opens() {
+    let mut world = two_sites(&["r2-1", "r3-1"]);
+    world.dialed.clear();
+    world.pass(SECONDS(1200));
+    let dials = world.dialed.iter().filter(|(from, to)| from == "r2-1" && to == "r3-1").count();
+    assert!(dials <= 3, "{dials}");
+
+    world.undialable.clear();
+    world.run_until(SECONDS(2500), |w| border_links(w) == 6);
+}
+
+#[test]
+fn joined_regions_are_not_linked_while_a_gateway_of_level_5_runs() {
+    let mut world = two_sites(&[]);
+    start_with_level(&mut world, "r0-2", 5);
+    assert_eq!(border_links(&world), 5);
+    put_and_assert_pushed(&mut world, "r2-1", Ack::Memory);
+
+    world.kill("r0-2");
+    world.run_until(SECONDS(20), |w| border_links(w) == 6);
+}
+
+#[test]
+fn a_seventeenth_region_gets_border_links_once_no_gateway_of_level_5_runs() {
+    let mut world = regions_with(16, 1, 0, |_| {});
+    start_with_level(&mut world, "r0-2", 5);
     join(&mut world, 16);
     world.pass(SECONDS(10));
-    assert_eq!(border_links(&world), 120);
+    assert_eq!(border_links(&world), 120, "the others keep theirs");
     put_and_assert_pushed(&mut world, "r16-1", Ack::Memory);
+
+    world.kill("r0-2");
+    world.run_until(SECONDS(30), |w| border_links(w) == 136);
 }
 
 #[test]

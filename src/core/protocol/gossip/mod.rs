@@ -5,6 +5,7 @@
 //! do not know each other. [`merge`] takes the entries that come, and tells the node which of them were new.
 //! [`routes`] keeps push off the spare links between regions.
 
+mod border_map;
 #[cfg(test)]
 mod congestion_tests;
 mod merge;
@@ -40,8 +41,8 @@ use crate::protocol::session::Peer;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 
+pub(crate) use border_map::{Border, BorderMap};
 pub(crate) use push::SharedTreeState;
-pub(crate) use routes::{Border, BorderMap};
 
 /// Something that the node has to act on.
 #[derive(Clone, Debug, PartialEq)]
@@ -117,8 +118,12 @@ impl Gossip {
             return self.on_hub_up(cx, replica, peer);
         }
 
+        if foreign && self.overlay.is_pinned(&peer.node) && self.routes.has_many_links() {
+            self.push.on_surplus_link_up(cx.now.mono, peer.link, &peer.node);
+        } else {
+            self.push.on_link_up(cx.now.mono, peer.link, &peer.node, foreign);
+        }
         self.routes.on_link_up(&peer);
-        self.push.on_link_up(cx.now.mono, peer.link, &peer.node, foreign);
         if self.overlay.is_temporary(peer.link) {
             self.push.on_temporary(peer.link, true);
         }
@@ -214,6 +219,11 @@ impl Gossip {
     /// Keeps direct links to these nodes (O6).
     pub fn pin(&mut self, nodes: BTreeSet<NodeId>) {
         self.overlay.pin(nodes);
+    }
+
+    /// Keeps direct links to those of these nodes that can be reached (B2).
+    pub(crate) fn pin_if_reachable(&mut self, nodes: &[NodeId]) {
+        self.overlay.pin_if_reachable(nodes);
     }
 
     /// Something is to be sent to a node without a link: makes a temporary one (O7).

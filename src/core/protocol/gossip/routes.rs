@@ -1,30 +1,23 @@
 //! Which link carries the entries of one region into another (B3, B4, B6).
 //!
 //! Two regions whose border gateways are linked use only that *border link*. All other links into either region are
-//! *spares* for the entries of the other. Two joined regions have no border link, and use those to one first region,
-//! their *transit region*. Between other regions, push chooses the links as it does within a region.
+//! *spares* for the entries of the other. Two joined regions that cannot reach each other use their border links to
+//! one first region, their *transit region*. Between other regions, push chooses the links as it does within a region.
 //!
 //! Invariant: sender and receiver decide by the same entries, so a spare needs no PRUNE, and is no parent.
+
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::data::replica::Replica;
 use crate::id::{LinkId, NodeId, RegionId};
 use crate::interface::cx::Cx;
 use crate::protocol::gossip::Gossip;
+use crate::protocol::gossip::border_map::BorderMap;
 use crate::protocol::session::Peer;
 use crate::vec_map::{VecMap, VecSet};
 
-/// The regions that have a border link.
-pub(crate) type BorderMap = VecMap<RegionId, Border>;
-
-/// The border links of one region.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Border {
-    pub gateway: NodeId,
-    /// The regions to which it is linked.
-    pub linked: VecSet<RegionId>,
-    /// True if the region is not among the first regions.
-    pub has_joined: bool,
-}
+/// A border gateway with many border links learns the trees of third regions on about this many of them.
+const LEARNING_LINKS: usize = 12;
 
 /// What a link is for the entries of one origin, in one direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +41,7 @@ pub(super) struct Routes {
 
 impl Routes {
     pub(super) fn new(node: NodeId, region: RegionId) -> Self {
-        Self { me: (node, region), borders: BorderMap::new(), remote_links: VecMap::new() }
+        Self { me: (node, region), borders: BorderMap::default(), remote_links: VecMap::new() }
     }
 
     pub(super) fn on_link_up(&mut self, peer: &Peer) {
@@ -59,6 +52,11 @@ impl Routes {
 
     pub(super) fn on_link_down(&mut self, link: LinkId) {
         self.remote_links.remove(&link);
+    }
+
+    /// True if this node has more links to other regions than it needs to learn their trees.
+    pub(super) fn has_many_links(&self) -> bool {
+        self.remote_links.len() > LEARNING_LINKS
     }
 
     /// The region of an origin. `None` also if it does not matter, which saves most nodes a lookup for each entry.
@@ -83,12 +81,12 @@ impl Routes {
 
     /// True if the entries of the region `home` enter our region at this node.
     pub(super) fn enter_here(&self, home: Option<&RegionId>) -> bool {
-        home.and_then(|home| self.ends(home, &self.me.1)).is_some_and(|(_, entrance)| *entrance == self.me.0)
+        home.and_then(|home| self.borders.ends(home, &self.me.1)).is_some_and(|(_, entrance)| *entrance == self.me.0)
     }
 
     /// True if border links connect our region with this one.
     pub(super) fn has_border_route_to(&self, region: &RegionId) -> bool {
-        self.ends(&self.me.1, region).is_some()
+        self.borders.ends(&self.me.1, region).is_some()
     }
 
     /// True if a border link of this node may be the only one that carries the entries of the region `home` into
@@ -97,22 +95,18 @@ impl Routes {
         let Some(own) = self.borders.get(&self.me.1).filter(|own| own.gateway == self.me.0) else { return false };
         let Some(home) = home else { return false };
 
-        let may_be_transit = own.linked.contains(home) && self.borders.get(home).is_some_and(|far| far.has_joined);
-        *home == self.me.1 || may_be_transit
+        let is_of_linked_site = self.borders.get(home).is_some_and(|far| far.has_joined && far.is_linked_to(own));
+        *home == self.me.1 || (!own.has_joined && is_of_linked_site)
     }
 
     fn route(&self, home: &RegionId, (sender, from): &End, (receiver, to): &End) -> Route {
-        match self.ends(home, to) {
+        match self.borders.ends(home, to) {
             Some(ends) if ends == (sender, receiver) => Route::Border,
             Some(_) => Route::Spare,
             // What came over a border link need not go back.
-            None if to == home && self.ends(home, from).is_some() => Route::Spare,
+            None if to == home && self.borders.ends(home, from).is_some() => Route::Spare,
             None => Route::Ordinary,
         }
-    }
-
-    fn ends(&self, home: &RegionId, to: &RegionId) -> Option<(&NodeId, &NodeId)> {
-        ends_in(&self.borders, home, to)
     }
 
     /// Our own border links, each with its peer.
@@ -126,30 +120,36 @@ impl Routes {
     fn replace(&mut self, borders: BorderMap) -> VecSet<RegionId> {
         let former = std::mem::replace(&mut self.borders, borders);
         let own = &self.me.1;
-        let regions = former.keys().chain(self.borders.keys());
-        regions.filter(|region| ends_in(&former, region, own) != self.ends(region, own)).cloned().collect()
+        let regions = former.regions().chain(self.borders.regions());
+        regions.filter(|region| former.ends(region, own) != self.borders.ends(region, own)).cloned().collect()
+    }
+
+    /// Our border links beyond those that are enough to keep all border gateways connected.
+    ///
+    /// A tree is learned by sending on all links. With a hundred linked regions, each entry of a site that has just lost its
+    /// border links would be sent ten thousand times.
+    fn surplus_links(&self) -> Vec<LinkId> {
+        let Some(own) = self.borders.get(&self.me.1) else { return Vec::new() };
+        let is_surplus = |(node, region): &End| {
+            let far_links = self.borders.get(region).map_or(0, |far| far.listed.len());
+            // Both ends choose alike. With powers of two, they mostly do so even while they count different links.
+            let one_in = (own.listed.len().min(far_links) / LEARNING_LINKS).next_power_of_two();
+            let pair = xxh3_64(node.as_str().as_bytes()).wrapping_add(xxh3_64(self.me.0.as_str().as_bytes()));
+            !xxh3_64(&pair.to_le_bytes()).is_multiple_of(one_in as u64)
+        };
+        self.border_links().map(|(link, _)| link).filter(|link| is_surplus(&self.remote_links[link])).collect()
+    }
+
+    /// True if a link leads to the region `home`, or is the border link for its entries.
+    fn is_needed_for(&self, home: &RegionId, link: LinkId) -> bool {
+        let peer = &self.remote_links[&link];
+        peer.1 == *home || [self.route(home, peer, &self.me), self.route(home, &self.me, peer)].contains(&Route::Border)
     }
 
     /// Our links to the regions for which `is_wanted` holds.
     fn links_to(&self, is_wanted: impl Fn(&RegionId) -> bool) -> Vec<LinkId> {
         self.remote_links.iter().filter(|(_, (_, region))| is_wanted(region)).map(|(link, _)| *link).collect()
     }
-}
-
-/// Sender and receiver of the border link on which the entries of the region `home` enter the region `to`.
-fn ends_in<'a>(borders: &'a BorderMap, home: &RegionId, to: &RegionId) -> Option<(&'a NodeId, &'a NodeId)> {
-    let source = borders.get(home)?;
-    let target = borders.get(to)?;
-    if source.linked.contains(to) {
-        return Some((&source.gateway, &target.gateway));
-    }
-    if home == to || !source.has_joined || !target.has_joined {
-        return None;
-    }
-
-    // The transit region is the first by name that is linked to both (B6).
-    let transit = source.linked.iter().find(|region| target.linked.contains(*region))?;
-    Some((&borders.get(transit)?.gateway, &target.gateway))
 }
 
 impl Gossip {
@@ -165,17 +165,20 @@ impl Gossip {
         }
 
         let own = &self.params.region;
-        let linked = self.routes.borders.get(own).map(|border| border.linked.clone());
-        self.overlay.set_bordered_regions(linked.unwrap_or_default());
+        self.overlay.set_bordered_regions(self.routes.borders.linked_to(own));
         self.push.set_border_links(&self.routes.border_links().map(|(link, _)| link).collect::<Vec<_>>());
 
         // Sites have no part in this, and must not pay for it.
         let to_sites =
-            self.routes.links_to(|region| !changed.contains(region) && !self.routes.borders.contains_key(region));
+            self.routes.links_to(|region| !changed.contains(region) && self.routes.borders.get(region).is_none());
+        let surplus = self.routes.surplus_links();
         let to_changed = self.routes.links_to(|region| changed.contains(region));
         for (origin, info) in replica.members() {
             if changed.contains(&info.region) {
-                self.push.relearn(origin, &to_sites);
+                let is_unneeded = |link: &LinkId| !self.routes.is_needed_for(&info.region, *link);
+                let left_alone: Vec<LinkId> =
+                    surplus.iter().copied().filter(is_unneeded).chain(to_sites.clone()).collect();
+                self.push.relearn(origin, &left_alone);
             } else if info.region == *own {
                 self.push.resume(origin, &to_changed);
             }
@@ -200,6 +203,7 @@ impl Gossip {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::gossip::Border;
 
     fn end(name: &str) -> End {
         (NodeId::new(name).unwrap(), RegionId::new(&name[..1]).unwrap())
@@ -207,15 +211,15 @@ mod tests {
 
     /// The routes of border gateways with their links. The regions `x`, `y` and `z` have joined later.
     fn routes_of(borders: &[(&str, &[&str])]) -> Routes {
-        let mut map = BorderMap::new();
+        let mut candidates = Vec::new();
         for (name, linked) in borders {
             let (gateway, region) = end(name);
-            let linked = linked.iter().map(|other| end(other).1).collect();
-            map.insert(region, Border { gateway, linked, has_joined: *name >= "x" });
+            let listed = linked.iter().map(|other| end(&format!("{other}1")).0).collect();
+            candidates.push((region, Border { gateway, listed, has_joined: *name >= "x" }));
         }
 
         let mut routes = Routes::new(end("a1").0, end("a1").1);
-        routes.replace(map);
+        routes.replace(BorderMap::new(&candidates));
         routes
     }
 
@@ -264,5 +268,63 @@ mod tests {
         ] {
             assert_eq!(routes.route(&end(home).1, &end(from), &end(to)), expected, "{home}: {from} to {to}");
         }
+    }
+
+    #[test]
+    fn joined_regions_prefer_their_own_link_and_give_no_transit() {
+        // The hub `a` is down in the second case. Only `x` can be dialed, and `y` and `z` are behind NAT.
+        let sites: [(&str, &[&str]); 3] = [("x1", &["a", "y", "z"]), ("y1", &["a", "x"]), ("z1", &["a", "x"])];
+        let with_hub = routes_of(&[&[("a1", &["x", "y", "z"][..])], &sites[..]].concat());
+        let without_hub = routes_of(&sites);
+
+        for (routes, home, from, to, expected) in [
+            (&with_hub, "y", "y1", "x1", Route::Border),
+            (&with_hub, "y", "a1", "x1", Route::Spare),
+            (&with_hub, "y", "a1", "z1", Route::Border),
+            (&with_hub, "y", "x1", "z1", Route::Spare),
+            (&without_hub, "y", "y1", "x1", Route::Border),
+            (&without_hub, "y", "x1", "z1", Route::Ordinary),
+        ] {
+            assert_eq!(routes.route(&end(home).1, &end(from), &end(to)), expected, "{home}: {from} to {to}");
+        }
+    }
+
+    /// The border gateways with which one of `count` regions, which are all linked, learns the trees of the others.
+    fn learning_peers(own: usize, count: usize) -> Vec<usize> {
+        let end = |number: usize| {
+            (NodeId::new(&format!("gw-{number:03}")).unwrap(), RegionId::new(&format!("r{number}")).unwrap())
+        };
+        let others = |own: usize| (0..count).filter(move |other| *other != own);
+        let borders = (0..count).map(|number| {
+            let listed = others(number).map(|other| end(other).0).collect();
+            (end(number).1, Border { gateway: end(number).0, listed, has_joined: false })
+        });
+
+        let mut routes = Routes::new(end(own).0, end(own).1);
+        routes.replace(BorderMap::new(&borders.collect::<Vec<_>>()));
+        routes.remote_links = others(own).map(|other| (LinkId(other as u64), end(other))).collect();
+        let surplus = routes.surplus_links();
+        others(own).filter(|other| !surplus.contains(&LinkId(*other as u64))).collect()
+    }
+
+    #[test]
+    fn border_gateways_learn_trees_on_a_few_links_that_both_ends_choose() {
+        for count in [3, 16, 24] {
+            assert_eq!(learning_peers(0, count).len(), count - 1);
+        }
+
+        for count in [25, 40, 100] {
+            let peers: Vec<Vec<usize>> = (0..count).map(|own| learning_peers(own, count)).collect();
+            for (own, chosen) in peers.iter().enumerate() {
+                assert!((2..=2 * LEARNING_LINKS).contains(&chosen.len()), "{count}: {chosen:?}");
+                assert!(chosen.iter().all(|other| peers[*other].contains(&own)));
+            }
+        }
+    }
+
+    #[test]
+    fn a_link_that_only_one_end_lists_is_none() {
+        let routes = routes_of(&[("a1", &["a", "b"]), ("b1", &[])]);
+        assert!(routes.borders.is_empty());
     }
 }

@@ -61,7 +61,11 @@ impl Overlay {
     }
 
     pub(super) fn is_kept(&self, node: &NodeId) -> bool {
-        self.pinned.contains(node) || self.wanted.contains_key(node)
+        self.is_pinned(node) || self.wanted.contains_key(node)
+    }
+
+    pub(crate) fn is_pinned(&self, node: &NodeId) -> bool {
+        self.pinned.contains(node) || self.optional.contains_key(node)
     }
 
     pub(super) fn is_small(&self) -> bool {
@@ -83,7 +87,7 @@ impl Overlay {
         }
         // Beside a border link, the others are only spares, and pinned ones serve as well (B5).
         let bordered = self.links.iter().filter(|(_, n)| self.bordered_regions.contains(&n.region));
-        let pinned = bordered.filter(|(_, n)| self.pinned.contains(&n.node)).count();
+        let pinned = bordered.filter(|(_, n)| self.is_pinned(&n.node)).count();
         self.params.gossip.cross_links.saturating_sub(pinned)
     }
 
@@ -97,7 +101,7 @@ impl Overlay {
     pub(super) fn promote_needed_links(&mut self) {
         let needs_near_links = self.free(false).next().is_none() || self.is_small();
         let temporary = self.links.iter().filter(|(_, n)| n.temporary);
-        let needed = temporary.filter(|(_, n)| (needs_near_links && !n.foreign) || self.pinned.contains(&n.node));
+        let needed = temporary.filter(|(_, n)| (needs_near_links && !n.foreign) || self.is_pinned(&n.node));
         let needed: Vec<LinkId> = needed.map(|(link, _)| link).collect();
 
         for link in needed {

@@ -5,6 +5,7 @@
 //!
 //! - [`degree`]: how many neighbours a node has, and which.
 //! - [`reach`]: nodes that must be reached, and lost and dead ones that are tried again.
+//! - [`optional`]: nodes that may be behind NAT, and are linked if that is possible.
 //! - [`founders`]: which of the links stay by which the cluster was founded.
 //! - [`hub`]: the one link of a metered region.
 //! - [`last_seen`] and [`unmentioned`]: addresses of earlier neighbours, for a node that comes back when its bootstrap
@@ -19,6 +20,7 @@ mod dials;
 mod last_seen;
 mod unmentioned;
 mod reach;
+mod optional;
 mod degree;
 mod founders;
 mod hub;
@@ -39,6 +41,7 @@ use crate::protocol::gossip::overlay::hub::Hubs;
 use crate::protocol::gossip::overlay::last_seen::LastSeen;
 use crate::protocol::gossip::overlay::links::{Links, Neighbour};
 use crate::protocol::gossip::overlay::members::{Members, Membership};
+use crate::protocol::gossip::overlay::optional::OptionalNodes;
 use crate::protocol::gossip::overlay::unmentioned::Unmentioned;
 use crate::protocol::session::Peer;
 use crate::rng::Rng;
@@ -67,6 +70,8 @@ pub(super) struct Overlay {
     hubs: Option<Hubs>,
     /// Nodes to which a direct link is kept (O6).
     pinned: BTreeSet<NodeId>,
+    /// Nodes that count as pinned, except that they are rarely dialed (B2).
+    optional: OptionalNodes,
     /// Nodes to which a temporary link is made (O7), and until when it is needed.
     wanted: BTreeMap<NodeId, Mono>,
     /// Regions with which ours has a border link (B5).
@@ -136,6 +141,7 @@ impl Overlay {
             unmentioned: Unmentioned::new(&last_seen),
             last_seen: LastSeen::recover(last_seen),
             pinned: BTreeSet::new(),
+            optional: OptionalNodes::new(),
             wanted: BTreeMap::new(),
             bordered_regions: VecSet::new(),
             remote_hold_until: Mono::ZERO,
@@ -176,6 +182,7 @@ impl Overlay {
             }
         }
         self.retries.remove(&peer.node);
+        self.reset_attempts(cx.now.mono, &peer.node);
         self.record_addr(&peer.node, &peer.addr, foreign);
 
         let neighbour = Neighbour {
@@ -191,7 +198,7 @@ impl Overlay {
             uplink: false,
         };
         self.links.insert(peer.link, neighbour);
-        let wanted = self.wanted.contains_key(&peer.node) && !self.pinned.contains(&peer.node);
+        let wanted = self.wanted.contains_key(&peer.node) && !self.is_pinned(&peer.node);
         if wanted && self.is_spare(peer.link) {
             self.on_temporary(peer.link);
         }
@@ -279,6 +286,7 @@ impl Overlay {
     /// A dial succeeded. The address is not redialed while that link is open, in use or not.
     pub(super) fn on_connected(&mut self, link: LinkId, addr: &Addr) {
         self.dials.on_connected(link, addr);
+        self.note_answer(addr);
     }
 
     /// A connection is gone. If it was dialed to a lost neighbour and never got into use, the neighbour may be dead all
@@ -340,6 +348,7 @@ impl Overlay {
         // The backoff was for the former address.
         if self.members.record_addr(node, addr, foreign) {
             self.retries.remove(node);
+            self.optional.entry(node.clone()).and_modify(|attempts| *attempts = Default::default());
             self.due = Mono::ZERO;
         }
     }
@@ -496,6 +505,7 @@ impl Overlay {
         self.dial_last_seen(cx);
         self.probe_after_deaths(cx);
         self.dial_wanted(cx);
+        self.dial_optional(cx);
         self.dial_hub(cx);
         self.pick(cx);
         self.try_dead(cx);

@@ -204,8 +204,18 @@ impl Push {
     /// nearly all 200, each to be answered by a PRUNE. The peer's own entries are wanted, since no path is shorter than
     /// the direct one. Whether the link is faster for other origins is found out later, by [`Push::retest_links`].
     pub(super) fn on_link_up(&mut self, now: Mono, link: LinkId, node: &NodeId, foreign: bool) {
+        self.add_link(now, link, node, foreign, |origin| origin.parent.is_some());
+    }
+
+    /// Like [`Push::on_link_up`], for a link to another region beside many such. It begins pruned for origins without a
+    /// parent too: after a power-up, a hundred border gateways would each get their next entries from all others.
+    pub(super) fn on_surplus_link_up(&mut self, now: Mono, link: LinkId, node: &NodeId) {
+        self.add_link(now, link, node, true, |_| true);
+    }
+
+    fn add_link(&mut self, now: Mono, link: LinkId, node: &NodeId, foreign: bool, is_unwanted: fn(&Origin) -> bool) {
         let numbered = (0..).zip(&self.origins);
-        let unwanted = numbered.filter(|(_, origin)| origin.parent.is_some() && origin.node != *node);
+        let unwanted = numbered.filter(|(_, origin)| is_unwanted(origin) && origin.node != *node);
         let unwanted: Vec<u32> = unwanted.map(|(number, _)| number).collect();
 
         let mut push_link = PushLink::new(now, node.clone(), foreign);
