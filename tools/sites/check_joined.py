@@ -48,10 +48,7 @@ def set_up(bed: Fleet, site_count: int, size: int) -> tuple[list[Machine], list[
 
 
 def probe_enters_each_region_once(bed: Fleet, writer: Machine, token: str) -> None:
-    body = json.dumps({"wait_for": [machine.name for machine in bed.machines], "timeout_ms": 5000})
-    headers = ["-H", "Content-Type: application/json", "-H", f"Authorization: Bearer {token}"]
-    curl = ["ip", "netns", "exec", writer.namespace, "curl", "-sSf", *headers, "-d", body, "http://127.0.0.1:7501/v1/probes"]
-    arrivals = json.loads(subprocess.check_output(curl))["arrivals"]
+    arrivals = writer.probe([machine.name for machine in bed.machines], token)
 
     regions = {machine.name: machine.region for machine in bed.machines}
     entered = Counter(it["region"] for it in arrivals if it.get("from") and regions[it["from"]] != it["region"])

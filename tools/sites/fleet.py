@@ -45,6 +45,14 @@ def kill_all(namespace: str) -> None:
                 os.close(process)
 
 
+def start_relay(namespace: str, port: int, out_ms: int, back_ms: int) -> subprocess.Popen[bytes]:
+    """Runs delay.py, and returns once it listens."""
+    command = ["ip", "netns", "exec", namespace, sys.executable, str(Path(__file__).with_name("delay.py"))]
+    relay = subprocess.Popen([*command, str(port), str(out_ms), str(back_ms)], stdout=subprocess.PIPE)
+    assert relay.stdout and relay.stdout.readline(), "the relay does not start"
+    return relay
+
+
 def eventually(check: Callable[[], object], seconds: float = 60) -> None:
     """Repeats a check until it raises no AssertionError, or the time is over."""
     end = time.monotonic() + seconds
@@ -106,6 +114,16 @@ class Machine:
     def get(self, path: str) -> Any:
         """The JSON that the gateway's API answers."""
         return json.loads(run(f"ip netns exec {self.namespace} curl -sSf -m 30 http://127.0.0.1:7501{path}"))
+
+    def probe(self, wait_for: list[str], token: str) -> list[dict[str, Any]]:
+        """Sends a probe, and returns its arrivals once these gateways have answered, or after five seconds."""
+        body = json.dumps({"wait_for": wait_for, "timeout_ms": 5000})
+        headers = ["-H", "Content-Type: application/json", "-H", f"Authorization: Bearer {token}"]
+        curl = ["ip", "netns", "exec", self.namespace, "curl", "-sSf", *headers, "-d", body, "http://127.0.0.1:7501/v1/probes"]
+        done = subprocess.run(curl, text=True, capture_output=True)
+        # A new token takes a moment to reach other regions.
+        assert done.returncode == 0, done.stderr
+        return list(json.loads(done.stdout)["arrivals"])
 
     def poll_as_page(self) -> dict[str, Any]:
         """Asks what the first screen of the page asks, and returns the alarms."""
@@ -184,9 +202,7 @@ class Fleet:
     def delay_uplink(self, region: str, out_ms: int, back_ms: int) -> None:
         """Delays the connections that a site makes from now on. The relay ends with the site's router."""
         router = next(namespace for namespace in self.namespaces if namespace.endswith(f"-{region}"))
-        command = ["ip", "netns", "exec", router, sys.executable, str(Path(__file__).with_name("delay.py"))]
-        relay = subprocess.Popen([*command, "7400", str(out_ms), str(back_ms)], stdout=subprocess.PIPE)
-        assert relay.stdout and relay.stdout.readline(), "the relay does not start"
+        start_relay(router, 7400, out_ms, back_ms)
         run(f"ip netns exec {router} nft -f -", DELAY)
 
     @contextlib.contextmanager
