@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 /// Matching names that occur twice is NP-complete, so such a template does not match if it needs more steps than this.
 const REPEATED_STEPS_MAX: usize = 20_000;
+/// The search for all ways in which a name fits gives up after this many steps.
+const ALL_FITS_STEPS_MAX: usize = 1000;
 
 /// A glob in which `{name}` stands for one part of a path, or for a piece of it.
 ///
@@ -120,6 +122,36 @@ impl Template {
         let found = vec![None; self.names.len()];
         let mut search = Search { repeated: &self.repeated, found, failed: BTreeMap::new(), steps: 0 };
         search.fit(&self.tokens, text).then(|| search.found.into_iter().flatten().collect())
+    }
+
+    /// All values of the placeholders from which [`Template::fill`] makes `text`: `{floor}-{room}` makes `1-a-b` in two
+    /// ways. `None` if that takes too long to find out.
+    pub(crate) fn all_fits<'a>(&self, text: &'a str) -> Option<Vec<Vec<&'a str>>> {
+        let mut fits = Vec::new();
+        let mut open = vec![(&self.tokens[..], text, Vec::new())];
+        for _ in 0..ALL_FITS_STEPS_MAX {
+            let Some((tokens, rest, values)) = open.pop() else { return Some(fits) };
+            let Some((token, tokens)) = tokens.split_first() else {
+                fits.extend(rest.is_empty().then_some(values));
+                continue;
+            };
+
+            let after = match token {
+                Token::Literal(letter) => rest.strip_prefix(*letter),
+                Token::AnyChar | Token::Star | Token::DoubleStar => return None,
+                // Names are numbered in the order in which they first occur.
+                Token::Name(at) if *at < values.len() => rest.strip_prefix(values[*at]),
+                Token::Name(_) => {
+                    let part = rest.split('/').next().unwrap_or_default();
+                    for (value, after) in (1..=part.len()).filter_map(|end| rest.split_at_checked(end)) {
+                        open.push((tokens, after, [&values[..], &[value]].concat()));
+                    }
+                    continue;
+                }
+            };
+            open.extend(after.map(|after| (tokens, after, values)));
+        }
+        None
     }
 
     /// The value of one placeholder in `text`; `None` if it does not match, or has no such placeholder.

@@ -29,6 +29,26 @@ impl Rules {
         })
     }
 
+    /// Globs that match all channels of the groups with this name, or with any name, each with its rule.
+    #[doc(hidden)]
+    pub fn channel_globs(&self, group: Option<&str>) -> Vec<(&GroupRule, String)> {
+        let mut globs = Vec::new();
+        for (rule, compiled) in self.params.groups.iter().zip(&*self.groups) {
+            // No values stand for any.
+            let fits = match (group, &compiled.name) {
+                (Some(group), None) if group != rule.name => continue,
+                (Some(group), Some(name)) => name.all_fits(group).unwrap_or_else(|| vec![Vec::new()]),
+                _ => vec![Vec::new()],
+            };
+
+            let names = compiled.name.as_ref().map_or(&[][..], Template::names);
+            for values in fits {
+                globs.extend(rule.channels.iter().map(|pattern| (rule, with_values(pattern, names, &values))));
+            }
+        }
+        globs
+    }
+
     /// How the estimates of a group are computed: of the group that a rule makes, or of a channel.
     pub fn terms(&self, group: Option<&str>) -> Terms {
         let rule = group.and_then(|name| self.rule_of(name));
@@ -144,6 +164,18 @@ impl Compiled {
             })))
         })
     }
+}
+
+/// A channel pattern as a glob, with these values for the first of `names`, and `*` for all other placeholders.
+fn with_values(pattern: &str, names: &[String], values: &[&str]) -> String {
+    let value_of = |name: &str| {
+        let value = values.get(names.iter().position(|known| known == name)?)?;
+        // In a glob, these letters would not stand for themselves.
+        (!value.contains(['*', '?', '[', '%'])).then_some(*value)
+    };
+
+    let pieces = pattern.split(['{', '}']).enumerate();
+    pieces.map(|(index, piece)| if index % 2 == 0 { piece } else { value_of(piece).unwrap_or("*") }).collect()
 }
 
 fn sorted_names(template: &Template) -> Vec<String> {

@@ -120,17 +120,15 @@ pub(crate) fn patterns(rules: &Rules, wanted: &EstimateFilter) -> Vec<String> {
         return everything;
     }
 
-    let named_rule = group.and_then(|name| rules.rule_of(name));
     let mut found = BTreeSet::new();
-    for rule in &rules.params().groups {
-        let makes_group = group.is_none() || named_rule.is_some_and(|named| named.name == rule.name);
-        if makes_group && wanted.quantity.as_ref().is_none_or(|quantity| may_measure(rule, quantity)) {
-            found.extend(rule.channels.iter().map(|template| without_placeholders(template)));
+    for (rule, glob) in rules.channel_globs(group) {
+        if wanted.quantity.as_ref().is_none_or(|quantity| may_measure(rule, quantity)) {
+            found.insert(glob);
         }
     }
 
     // Without a rule, a group is named after its region, and its quantity is its channel.
-    if named_rule.is_none() || wanted.group == wanted.region {
+    if group.and_then(|name| rules.rule_of(name)).is_none() || wanted.group == wanted.region {
         let Some(quantity) = &wanted.quantity else { return everything };
         let ending = format!("/{quantity}");
         found.retain(|pattern| !pattern.ends_with(&ending));
@@ -152,16 +150,13 @@ fn may_measure(rule: &GroupRule, wanted: &str) -> bool {
     }
 }
 
-/// A channel pattern with `*` for each `{name}`.
-fn without_placeholders(template: &str) -> String {
-    template.split(['{', '}']).enumerate().map(|(index, part)| if index % 2 == 0 { part } else { "*" }).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::spans::Spans;
     use sensorctl_core::fusion::params::FusionParams;
+    use sensorctl_core::id::Channel;
+    use sensorctl_core::pattern::Pattern;
     use sensorctl_core::time::Wall;
 
     #[test]
@@ -213,9 +208,43 @@ mod tests {
         };
 
         assert_eq!(of(Some("hall"), Some("temperature")), ["shelly/**"]);
-        assert_eq!(of(Some("cold/top"), None), ["cold/*/temp"]);
+        assert_eq!(of(Some("cold/top"), None), ["cold/top/temp"]);
         assert_eq!(of(None, Some("temp")), ["**/temp", "shelly/**"]);
         assert_eq!(of(None, Some("lobby/temp")), ["**/lobby/temp"]);
         assert_eq!(of(Some("main"), None), ["**"]);
+    }
+
+    #[test]
+    fn the_patterns_of_a_room_match_all_its_channels_and_no_others_however_its_name_is_made() {
+        let rule = |name: &str, channel: &str| GroupRule {
+            name: name.into(),
+            channels: vec![channel.into()],
+            ..GroupRule::default()
+        };
+        let parts = ["a", "b", "a-b", "b-a", "ä"];
+        let channels = parts.iter().flat_map(|first| parts.map(|second| format!("{first}/{second}/temp")));
+        let channels: Vec<Channel> = channels.map(|name| name.parse().unwrap()).collect();
+        let node = "gw-1".parse().unwrap();
+
+        for groups in [
+            vec![rule("{room}", "{room}/**/temp")],
+            vec![rule("room", "{floor}/{room}/temp")],
+            vec![rule("{floor}-{room}", "{floor}/{room}/temp")],
+            vec![rule("{room}", "{floor}/{room}/temp")],
+            vec![rule("{room}", "{room}/{room}/temp")],
+            vec![rule("{room}", "{room}/a/temp"), rule("{place}", "b/{place}/temp"), rule("a", "ä/ä/temp")],
+        ] {
+            let rules = Rules::new(FusionParams { groups, ..FusionParams::default() }).unwrap();
+            let rooms_of = |channel| Vec::from_iter(rules.groups_of(&node, channel).map(|(name, _)| name.into_owned()));
+
+            for room in channels.iter().flat_map(rooms_of) {
+                let wanted = EstimateFilter { group: Some(room.clone()), ..EstimateFilter::default() };
+                let found = Vec::from_iter(patterns(&rules, &wanted).iter().map(|text| Pattern::parse(text).unwrap()));
+                for channel in &channels {
+                    let is_read = found.iter().any(|pattern| pattern.matches("main", "gw-1", &channel.written()));
+                    assert_eq!(is_read, rooms_of(channel).contains(&room), "{channel} in {room}");
+                }
+            }
+        }
     }
 }
