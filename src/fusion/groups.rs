@@ -5,6 +5,7 @@
 mod notable;
 #[cfg(test)]
 mod rebuild_tests;
+mod steady;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -22,6 +23,8 @@ use sensorctl_values::reading::Reading;
 use sensorctl_values::time::Wall;
 use sensorctl_values::vec_map::{VecMap, VecSet};
 
+#[doc(hidden)]
+pub use crate::groups::steady::{Steady, SteadyCache};
 pub use crate::places::{GLOBAL, GroupKey, is_meant, quantity};
 
 /// All groups, with the newest reading of each of their sensors.
@@ -35,6 +38,8 @@ pub struct Groups {
     notable: BTreeSet<(GroupKey, RegionId)>,
     /// The groups that are inputs of all values of a derived rule with placeholders.
     shared_inputs: BTreeSet<GroupKey>,
+    /// Counts the calls of `put` and `remove`.
+    revision: u64,
 }
 
 /// The groups of one sensor.
@@ -63,12 +68,19 @@ impl Groups {
             placements: BTreeMap::new(),
             notable: BTreeSet::new(),
             shared_inputs: BTreeSet::new(),
+            revision: 0,
         }
     }
 
     /// The grouping rules.
     pub fn rules(&self) -> &Rules {
         &self.rules
+    }
+
+    /// A number that grows with every change.
+    #[doc(hidden)]
+    pub fn revision(&self) -> u64 {
+        self.revision
     }
 
     /// Takes a sensor's newest reading.
@@ -83,6 +95,7 @@ impl Groups {
             }
         };
 
+        self.revision += 1;
         let params = self.rules.params();
         let own = member(&self.rules, region, sensor, reading);
         for (group, rule) in placement.groups.iter().zip(&placement.rules) {
@@ -92,6 +105,7 @@ impl Groups {
 
             let was_notable = notable::is_notable(key, members);
             members.insert(held(&own, reading.unit.as_deref(), rule.map(|at| &params.groups[at]), params.edition));
+            members.revision = self.revision;
             notable::update(&mut self.notable, group, was_notable, members);
         }
     }
@@ -147,12 +161,14 @@ impl Groups {
     /// Takes a sensor out.
     pub fn remove(&mut self, sensor: &Sensor) {
         let Some(placement) = self.placements.remove(sensor) else { return };
+        self.revision += 1;
         for group in &placement.groups {
             let (key, region) = group;
             let Some(regions) = self.groups.get_mut(key) else { continue };
             if let Some(members) = regions.get_mut(region) {
                 let was_notable = notable::is_notable(key, members);
                 members.remove(sensor);
+                members.revision = self.revision;
                 notable::update(&mut self.notable, group, was_notable, members);
             }
 
@@ -186,6 +202,12 @@ impl Groups {
     /// How many sensors a group has: in one region, or in all.
     pub fn len_of(&self, key: &GroupKey, region: Option<&RegionId>) -> usize {
         self.regions(key, region).map(|(_, sensors)| sensors.len()).sum()
+    }
+
+    /// The time of the newest reading in a group of one region.
+    #[doc(hidden)]
+    pub fn newest_of(&self, key: &GroupKey, region: &RegionId) -> Option<Wall> {
+        self.groups.get(key)?.get(region)?.iter().map(|held| held.member.time).max()
     }
 
     /// The sensor that is alone in a group.

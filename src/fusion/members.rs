@@ -8,8 +8,12 @@ use crate::partial::Sensor;
 use crate::places::MemberWithUnit;
 
 /// Members in the order of their sensors. They are boxed, since a tree node has room for eleven.
-#[derive(Clone, Debug)]
-pub(super) struct Members(Repr);
+#[derive(Clone, Debug, Default)]
+pub(super) struct Members {
+    repr: Repr,
+    /// The revision of all groups at the last change of this one.
+    pub revision: u64,
+}
 
 #[derive(Clone, Debug)]
 enum Repr {
@@ -21,9 +25,9 @@ enum Repr {
 #[derive(Clone, Debug)]
 struct BySensor(Box<MemberWithUnit>);
 
-impl Default for Members {
+impl Default for Repr {
     fn default() -> Self {
-        Self(Repr::Tree(BTreeSet::new()))
+        Self::Tree(BTreeSet::new())
     }
 }
 
@@ -31,7 +35,7 @@ impl Members {
     /// Adds a member, or replaces that of the same sensor.
     pub(crate) fn insert(&mut self, held: MemberWithUnit) {
         let new = BySensor(Box::new(held));
-        self.0 = match std::mem::take(self).0 {
+        self.repr = match std::mem::take(&mut self.repr) {
             Repr::One(old) if old != new => Repr::Tree(BTreeSet::from([old, new])),
             Repr::Tree(mut tree) if !tree.is_empty() => {
                 tree.replace(new);
@@ -42,8 +46,8 @@ impl Members {
     }
 
     pub(crate) fn remove(&mut self, sensor: &Sensor) {
-        match &mut self.0 {
-            Repr::One(one) if one.0.member.sensor == *sensor => *self = Self::default(),
+        match &mut self.repr {
+            Repr::One(one) if one.0.member.sensor == *sensor => self.repr = Repr::default(),
             Repr::One(_) => {}
             Repr::Tree(tree) => {
                 tree.remove(sensor);
@@ -52,14 +56,14 @@ impl Members {
     }
 
     pub(crate) fn get(&self, sensor: &Sensor) -> Option<&MemberWithUnit> {
-        match &self.0 {
+        match &self.repr {
             Repr::One(one) => (one.0.member.sensor == *sensor).then_some(&one.0),
             Repr::Tree(tree) => Some(&tree.get(sensor)?.0),
         }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &MemberWithUnit> + Clone {
-        let (one, tree) = match &self.0 {
+        let (one, tree) = match &self.repr {
             Repr::One(one) => (Some(one), Default::default()),
             Repr::Tree(tree) => (None, tree.iter()),
         };
@@ -76,7 +80,7 @@ impl Members {
     }
 
     pub(crate) fn len(&self) -> usize {
-        match &self.0 {
+        match &self.repr {
             Repr::One(_) => 1,
             Repr::Tree(tree) => tree.len(),
         }

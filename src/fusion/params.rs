@@ -27,13 +27,14 @@ pub use crate::edition::Edition;
 use crate::interval::Method;
 use crate::kind::Kind;
 use crate::params::groups::Compiled;
-use crate::params::index::RuleIndex;
 use crate::params::stored::StoredParams;
 use sensorctl_values::id::Channel;
 use sensorctl_values::pattern::{Glob, Pattern};
 use sensorctl_values::time::Wall;
 
 pub use crate::params::compile::RuleError;
+#[doc(hidden)]
+pub use crate::params::index::RuleIndex;
 #[doc(hidden)]
 pub use crate::params::retention::{Retention, RetentionError};
 pub use crate::params::ttl::{Ttl, TtlError};

@@ -11,7 +11,7 @@ use tokio::sync::Mutex as AsyncMutex;
 
 use crate::membership::regions::Regions;
 use sensorctl_core::fusion::estimate::{Contribution, Estimate, Status, Subject};
-use sensorctl_core::fusion::groups::{GroupKey, Groups, is_meant};
+use sensorctl_core::fusion::groups::{GroupKey, Groups, SteadyCache, is_meant};
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::fusion::smooth::Smoother;
@@ -100,6 +100,10 @@ struct Subscribed {
     checked_at: Mono,
     requested_at: Mono,
     smoothers: BTreeMap<Subject, Smoother>,
+    /// The results of [`Fuser::verdicts_of`].
+    verdicts: SteadyCache<EstimateView>,
+    /// The revision of the groups at the last call of [`Fuser::with_changed_groups`].
+    seen_revision: u64,
 }
 
 impl Fuser {
@@ -149,6 +153,29 @@ impl Fuser {
         Ok(views.into_iter().map(|view| following.smooth(view, self.smoothing, now)).collect())
     }
 
+    /// Like [`Fuser::estimates_of`] with contributions, for a task that polls. The statuses and the reasons for which
+    /// sensors are left out are current. The numbers of a steady group may be as old as its last reading.
+    pub(crate) async fn verdicts_of(
+        &self,
+        subjects: impl FnOnce(&Groups) -> Vec<(GroupKey, Option<RegionId>)>,
+    ) -> Result<Vec<EstimateView>, AskError> {
+        // Smoothing has no other regular source of estimates.
+        if self.smoothing > 0.0 {
+            return self.estimates_of(subjects, true).await;
+        }
+
+        let mut state = self.state.lock().await;
+        let now = self.catch_up(&mut state).await?;
+        let Subscribed { groups, verdicts, .. } = state.as_mut().expect("the state was just updated");
+
+        verdicts.update(groups, subjects(groups), now, |key, region| {
+            let view = show(groups, key, region, now, true);
+            let steady = groups.steady(key, region, &view.estimate, now);
+            (view, steady)
+        });
+        Ok(verdicts.results().cloned().collect())
+    }
+
     /// The sensors of the wanted estimates.
     pub async fn sensors(&self, wanted: &EstimateFilter) -> Result<BTreeSet<Sensor>, AskError> {
         let mut state = self.state.lock().await;
@@ -166,6 +193,17 @@ impl Fuser {
         let mut state = self.state.lock().await;
         let now = self.catch_up(&mut state).await?;
         Ok(inspect(&state.as_ref().expect("the state was just updated").groups, now))
+    }
+
+    /// Like [`Fuser::with_groups`], and also passes the revision that the groups had at the last call. For one caller only.
+    pub(crate) async fn with_changed_groups<T>(
+        &self,
+        inspect: impl FnOnce(&Groups, u64, Wall) -> T,
+    ) -> Result<T, AskError> {
+        let mut state = self.state.lock().await;
+        let now = self.catch_up(&mut state).await?;
+        let Subscribed { groups, seen_revision, .. } = state.as_mut().expect("the state was just updated");
+        Ok(inspect(groups, std::mem::replace(seen_revision, groups.revision()), now))
     }
 
     /// Applies pending changes, or all readings on the first call. Returns the node's wall time.
@@ -267,6 +305,8 @@ impl Subscribed {
             checked_at: now,
             requested_at: now,
             smoothers: BTreeMap::new(),
+            verdicts: SteadyCache::default(),
+            seen_revision: 0,
         }
     }
 

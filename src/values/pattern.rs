@@ -111,6 +111,12 @@ impl Pattern {
         }
     }
 
+    /// The glob for channels.
+    #[doc(hidden)]
+    pub fn channel_glob(&self) -> &str {
+        self.channel.as_str()
+    }
+
     /// The text of this pattern, narrowed to one region.
     pub fn for_region(&self, region: &str) -> String {
         format!("{region}/{}:{}", self.node.as_ref().map_or("*", Part::as_str), self.channel.as_str())

@@ -63,12 +63,17 @@ impl Groups {
         })
     }
 
-    /// The sensors of a gateway that share a group with another sensor.
+    /// The sensors of a gateway that share with another sensor a group that has changed after this [`Groups::revision`].
     #[doc(hidden)]
-    pub fn sensors_sharing_a_group(&self, node: &NodeId) -> BTreeSet<&Sensor> {
+    pub fn sensors_sharing_a_group(&self, node: &NodeId, changed_after: u64) -> BTreeSet<&Sensor> {
         let mut sensors = BTreeSet::new();
+        if self.revision <= changed_after {
+            return sensors;
+        }
+
+        let is_wanted = |members: &Members| members.len() > 1 && members.revision > changed_after;
         for (key, region) in &self.notable {
-            for (_, members) in self.regions(key, Some(region)).filter(|(_, members)| members.len() > 1) {
+            for (_, members) in self.regions(key, Some(region)).filter(|(_, members)| is_wanted(members)) {
                 sensors.extend(members.iter().map(|held| &held.member.sensor).filter(|sensor| sensor.node == *node));
             }
         }

@@ -95,7 +95,7 @@ proptest! {
 
         for sensor in newest.keys() {
             let has_peer = kept.of(sensor).iter().any(|(key, region)| kept.len_of(key, Some(region)) > 1);
-            prop_assert_eq!(kept.sensors_sharing_a_group(&sensor.node).contains(sensor), has_peer);
+            prop_assert_eq!(kept.sensors_sharing_a_group(&sensor.node, 0).contains(sensor), has_peer);
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::fusion::{EstimateView, Fuser};
 use crate::offload::offload;
 use crate::status::reasons::stale_after;
 use crate::status::regions::RegionState;
-use crate::status::rooms::{all, is_automatic};
+use crate::status::rooms::{candidates, is_automatic, worthy};
 use sensorctl_core::fusion::estimate::{Contribution, Status};
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::rejection::Rejection;
@@ -105,7 +105,8 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
         offload(async move { audit.note_rules(&rule_set) }).await;
 
         let fusing = fuser.clone();
-        let Ok(rooms) = offload(async move { all(&fusing).await }).await else { return };
+        let rooms = offload(async move { fusing.verdicts_of(candidates).await.map(|all| worthy(all, false)) });
+        let Ok(rooms) = rooms.await else { return };
         let mut active = of_gateways(&view);
         active.extend(of_saving(&node, &view, now));
         active.extend(of_sensors(&view, &rules, &rooms, &mut silent_together));
@@ -280,7 +281,10 @@ fn of_sensors(
     let mut seen = BTreeSet::new();
     let mut silent = BTreeMap::<&NodeId, Vec<Condition>>::new();
 
-    for room in rooms {
+    let has_trouble = |room: &&EstimateView| {
+        room.estimate.status == Status::Inconsistent || room.contributions.iter().any(|part| part.reason.is_some())
+    };
+    for room in rooms.iter().filter(has_trouble) {
         let subject = &room.estimate.subject;
         let group = room_name(room);
         let name = room.label(rules).unwrap_or_else(|| group.clone());

@@ -1,7 +1,7 @@
 //! Diagnosis of this gateway's own sensors: readings are checked on intake, and those of faulty sensors are marked.
 //!
 //! Each arriving reading is checked against its sensor's past. The comparison with peers, the sensors that measure the
-//! same thing, runs in the background every two seconds, once per group, so that no reading waits for it. [`store`]
+//! same thing, runs in the background every two seconds, once per changed group, so that no reading waits for it. [`store`]
 //! persists the learned state across restarts.
 
 mod store;
@@ -448,8 +448,9 @@ impl Shared {
     async fn compare(&self) -> Result<(), AskError> {
         let drift_after_ms = self.config.drift_after.as_millis() as u64;
         let mono = self.node.clock().now().mono;
-        let comparisons = self.fuser.with_groups(|groups, now| {
-            let own = groups.sensors_sharing_a_group(&self.node.params().node).into_iter();
+        let comparisons = self.fuser.with_changed_groups(|groups, last_revision, now| {
+            // A reading is compared only once, so a group without a new one has nothing to say.
+            let own = groups.sensors_sharing_a_group(&self.node.params().node, last_revision).into_iter();
             let with_peers: Vec<_> = own
                 .filter(|sensor| Levels::has_peers(groups, sensor))
                 .filter_map(|sensor| self.with_unit(sensor, mono))
