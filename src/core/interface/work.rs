@@ -2,12 +2,14 @@
 //!
 //! Invariant: the result depends on the work alone, and not on when or where it is done.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use crate::data::alarm::about::About;
 use crate::data::alarm::absence::Absences;
-use crate::data::alarm::evaluation::{ARCHIVE_AGE, Findings, Scene, add_expired, evaluate_with_units, excursions};
+use crate::data::alarm::cache::{Cache, Evaluated};
+use crate::data::alarm::evaluation::{ARCHIVE_AGE, Findings, Scene, add_expired};
 use crate::data::alarm::queued;
 use crate::data::alarm::rule::Checked;
 use crate::data::fusion::document::{Chosen, Fused, Summary, fuse_region, summarize};
@@ -81,13 +83,16 @@ pub struct Sights {
     pub gateways: BTreeMap<NodeId, bool>,
     /// All regions, and whether each one is lost.
     pub regions: BTreeMap<RegionId, bool>,
-    /// The readings of the last evaluation, if a rule needs them, and those that have arrived since, in order.
-    pub before: Vec<(Key, Entry)>,
+    /// The readings that have arrived since the last evaluation, in order, if a rule needs them.
     pub changes: Vec<(Key, Entry)>,
     /// Readings that have expired from the replica.
     pub expired: Vec<(Key, Entry)>,
     /// The gateways whose values have stopped coming.
     pub(crate) absences: Absences,
+    /// The groups that have an alarm.
+    pub(crate) alarmed: BTreeSet<About>,
+    /// What the last evaluation has kept.
+    pub(crate) cache: Box<Cache>,
 }
 
 /// What the rules of alarms have found.
@@ -101,6 +106,8 @@ pub struct Looked {
     pub found: Findings,
     /// Limit violations since the last evaluation.
     pub excursions: Findings,
+    /// What is kept for the next evaluation.
+    pub(crate) cache: Box<Cache>,
 }
 
 /// The bytes from which a body is made.
@@ -190,10 +197,8 @@ impl Work {
             Self::Seal { pieces } | Self::SealRetained { pieces, .. } => {
                 pieces.iter().map(|segment| segment.samples.len()).sum::<usize>() * 100
             }
-            // Each reading is assigned to its group, and included in the group's estimate.
-            Self::Look(observations) => {
-                (observations.entries.len() + observations.before.len() + observations.changes.len()) * 3000
-            }
+            // At worst, each reading is assigned to its group, and included in the group's estimate.
+            Self::Look(observations) => (observations.entries.len() + observations.changes.len()) * 3000,
         };
         nanos as u64 / 1000
     }
@@ -213,13 +218,19 @@ impl fmt::Debug for Sights {
 
 impl Sights {
     fn evaluate(self) -> Looked {
+        let Self { mut rules, mut cache, at, .. } = self;
         let readings = recent_readings(&self.entries);
-        let before = recent_readings(&self.before);
-        let Self { at, region, fusion: rules, gateways, regions, .. } = &self;
-        let scene = Scene { at: *at, region, rules, readings: &readings, gateways, regions };
+        let scene = Scene {
+            at,
+            region: &self.region,
+            rules: &self.fusion,
+            readings: &readings,
+            gateways: &self.gateways,
+            regions: &self.regions,
+        };
 
-        let mut rules = self.rules.to_vec();
-        let mut found = evaluate_with_units(&mut rules, &scene);
+        let Evaluated { mut found, excursions } =
+            cache.evaluate(&mut rules, &scene, &recent_readings(&self.changes), &self.alarmed);
         self.absences.qualify(&rules, &scene, &mut found);
         if !self.expired.is_empty() {
             let still_read: VecSet<_> = readings.iter().filter_map(|(_, reading)| reading.device.as_ref()).collect();
@@ -228,8 +239,8 @@ impl Sights {
             add_expired(&rules, &Scene { readings: &expired, ..scene.clone() }, &mut found);
         }
 
-        let excursions = excursions(&rules, &Scene { readings: &before, ..scene }, &recent_readings(&self.changes));
-        Looked { found, excursions, at: *at, rules: rules.into() }
+        cache.keep(readings);
+        Looked { found, excursions, at, rules, cache }
     }
 }
 

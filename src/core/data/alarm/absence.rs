@@ -122,9 +122,7 @@ fn without(is_absent: impl Fn(&Key, &Reading) -> bool, rules: &[Checked], scene:
     }
 
     let readings: Vec<(Key, Reading)> = scene.readings.iter().filter(|sensor| !is_left_out(sensor)).cloned().collect();
-    let mut found = Findings::new();
-    evaluate_groups(rules, &Scene { readings: &readings, ..scene.clone() }, &mut found);
-    Some(found)
+    Some(evaluate_groups(rules, &Scene { readings: &readings, ..scene.clone() }))
 }
 
 /// Whether a finding has a value within the rule's limits, of sensors that can outvote each other.

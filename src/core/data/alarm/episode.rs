@@ -2,7 +2,6 @@
 //!
 //! Invariant: a missing value neither ends, restarts nor fires an episode.
 
-use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,8 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::data::alarm::about::{About, Detail, Observation};
 use crate::data::alarm::evaluation::{Finding, Findings, Scene, Verdict, evaluate, of_groups_with, of_reading};
+use crate::data::alarm::index::{AlarmIndex, IndexedRules};
 use crate::data::alarm::queued;
-use crate::data::alarm::rule::{Checked, group_names};
+use crate::data::alarm::rule::{Checked, position_of};
 use crate::data::alarm::state::{Alarm, State, is_zero, next_state};
 use crate::data::fusion::groups::Groups;
 use crate::data::fusion::params::Rules;
@@ -174,27 +174,50 @@ impl Episode {
 /// The rules with limits, and what is needed to compare readings with them.
 #[derive(Debug)]
 pub(crate) struct Limits {
+    /// Sorted by name.
     pub rules: Vec<Checked>,
     pub region: RegionId,
     pub fusion: Arc<Rules>,
+    index: AlarmIndex,
+    /// Whether a rule watches a group that any sensor can be in.
+    watches_any_sensor: bool,
 }
 
 impl Limits {
+    pub(crate) fn new(rules: Vec<Checked>, region: RegionId, fusion: Arc<Rules>) -> Self {
+        let index = AlarmIndex::new(&rules);
+        let watches_any_sensor = rules.iter().any(|rule| rule.watches_any_sensor(&region, &fusion));
+        Self { rules, region, fusion, index, watches_any_sensor }
+    }
+
     pub(crate) fn rule(&self, name: &str) -> Option<&Checked> {
-        self.rules.iter().find(|rule| rule.rule().name == name)
+        Some(&self.rules[position_of(&self.rules, name)?])
     }
 
     /// Whether a rule on groups, or else one on sensors, needs a sensor's readings.
     pub(crate) fn watch(&self, key: &Key, as_group: bool) -> bool {
-        let groups = LazyCell::new(|| if as_group { group_names(&self.fusion, key) } else { Vec::new() });
-        let mut rules = self.rules.iter().filter(|rule| rule.watches_groups() == as_group);
-        !key.channel.is_system() && rules.any(|rule| rule.watches_sensor_in(&self.region, key, &self.fusion, &groups))
+        let is_watched = if as_group {
+            self.watches_any_sensor || !self.of_groups(key).is_empty()
+        } else {
+            !self.indexed().of_sensor(&self.region, key).is_empty()
+        };
+        is_watched && !key.channel.is_system()
     }
 
     /// Whether every rule that needs the readings of `own` needs those of `other` too.
     pub(crate) fn watch_alike(&self, own: &Key, other: &Key) -> bool {
-        let mut watching = self.rules.iter().filter(|rule| rule.watches_sensor(&self.region, own, &self.fusion));
-        watching.all(|rule| rule.watches_sensor(&self.region, other, &self.fusion))
+        let mut watching = self.indexed().of_sensor(&self.region, own).into_iter().chain(self.of_groups(own));
+        watching.all(|index| self.rules[index].watches_sensor(&self.region, other, &self.fusion))
+    }
+
+    /// The indexes of the rules that name one of the groups which a rule of fusion puts a sensor into.
+    fn of_groups(&self, key: &Key) -> Vec<usize> {
+        let groups = self.fusion.groups_of(&key.origin, &key.channel);
+        groups.flat_map(|(name, _)| self.indexed().of_group(&name)).collect()
+    }
+
+    fn indexed(&self) -> IndexedRules<'_> {
+        self.index.with(&self.rules)
     }
 
     /// The last time at which a reading is current.
@@ -248,14 +271,14 @@ impl Series {
 
     /// Compares a reading that arrives `now` with the limits on its sensor.
     pub(crate) fn check_sensor(&mut self, limits: &Limits, key: &Key, reading: &Reading, now: Wall) {
-        let found = of_reading(&limits.rules, Checked::has_limit, key, reading, &limits.scene(reading.time));
+        let found = of_reading(limits.indexed(), Checked::has_limit, key, reading, &limits.scene(reading.time));
         self.apply(limits, found, key, reading, now.millis_after(reading.time).max(0) as u64);
     }
 
     /// Continues or ends the open episodes of the sensor `own` by a reading that another gateway has taken of it.
     pub(crate) fn check_other_reader(&mut self, limits: &Limits, own: &Key, other: &OtherReading<'_>) {
         let reading = &other.reading;
-        let mut found = of_reading(&limits.rules, Checked::has_limit, own, reading, &limits.scene(reading.time));
+        let mut found = of_reading(limits.indexed(), Checked::has_limit, own, reading, &limits.scene(reading.time));
         found.retain(|(index, about), finding| {
             let rule = &limits.rules[*index];
             let subject = (rule.rule().name.clone(), about.clone());
@@ -303,7 +326,8 @@ impl Series {
                 groups.put(&limits.region, &key.origin, &key.channel, reading);
             }
             for (key, reading) in together {
-                let found = of_groups_with(&limits.rules, Checked::has_limit, key, groups, &limits.scene(reading.time));
+                let found =
+                    of_groups_with(limits.indexed(), Checked::has_limit, key, groups, &limits.scene(reading.time));
                 self.apply(limits, found, key, reading, 0);
             }
         }
@@ -381,7 +405,7 @@ impl Series {
 
         let mut groups = Groups::new((*limits.fusion).clone());
         groups.put(&limits.region, &key.origin, &key.channel, reading);
-        let found = of_groups_with(&limits.rules, Checked::has_limit, key, &groups, &limits.scene(reading.time));
+        let found = of_groups_with(limits.indexed(), Checked::has_limit, key, &groups, &limits.scene(reading.time));
         self.give_up(|episode| found.keys().any(|(_, about)| *about == episode.about));
     }
 
@@ -523,7 +547,7 @@ mod tests {
         let sensor = Some("temp".into());
         let rule = Rule { name: "n".into(), sensor, above: Some(5.0), until: Some(3.0), ..Rule::default() };
         let rules = vec![Rule { for_ms: 120_000, ..rule }.check().unwrap()];
-        let limits = Limits { rules, region: RegionId::new("main").unwrap(), fusion: Arc::default() };
+        let limits = Limits::new(rules, RegionId::new("main").unwrap(), Arc::default());
         let key = Key::new(NodeId::new("gw-1").unwrap(), Channel::new("temp").unwrap());
         let mut series = Series::default();
         for (minute, value) in values.iter().enumerate() {

@@ -2,16 +2,18 @@
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::contradiction::Contradiction;
+use crate::data::alarm::index::{AlarmIndex, IndexedRules};
 use crate::data::alarm::problems::ProblemId;
 use crate::data::alarm::rule::{Checked, Condition, Names, Selector};
 use crate::data::alarm::{flapping, gap, limit_units, queued, readers};
 use crate::data::fusion::derived::Operation;
 use crate::data::fusion::estimate::{Contribution, Estimate, Status};
-use crate::data::fusion::groups::{GroupKey, Groups};
+use crate::data::fusion::groups::{GroupKey, Groups, Steady, SteadyCache};
 use crate::data::fusion::kind::Kind;
 use crate::data::fusion::params::Rules;
 use crate::data::fusion::partial::Sensor;
@@ -146,29 +148,48 @@ impl Finding {
 /// All findings, by rule index and subject.
 pub type Findings = BTreeMap<(usize, About), Finding>;
 
+/// The findings about one estimate.
+#[derive(Clone, Debug)]
+pub(super) struct GroupFindings {
+    pub about: About,
+    by_rule: Vec<(usize, Finding)>,
+    /// Whether they count only if their subject has no other: a failed sensor reports no unit, so it is grouped apart from
+    /// the others.
+    is_unitless: bool,
+}
+
 /// Evaluates the rules for all their subjects.
 pub fn evaluate(rules: &[Checked], scene: &Scene<'_>) -> Findings {
-    let mut found = Findings::new();
+    let index = AlarmIndex::new(rules);
+    let mut of_groups = SteadyCache::default();
     if rules.iter().any(Checked::watches_groups) {
-        let unitless = evaluate_groups(rules, scene, &mut found);
-        for (subject, finding) in unitless {
-            found.entry(subject).or_insert(finding);
-        }
+        update_groups(index.with(rules), scene, &scene.groups(), &mut of_groups);
+    }
+    evaluate_beside(index.with(rules), scene, &of_groups)
+}
+
+/// Like [`evaluate`], given the current findings about groups.
+pub(super) fn evaluate_beside(
+    rules: IndexedRules<'_>,
+    scene: &Scene<'_>,
+    of_groups: &SteadyCache<GroupFindings>,
+) -> Findings {
+    let mut found = Findings::new();
+    let (unitless, others): (Vec<_>, Vec<_>) = of_groups.results().partition(|group| group.is_unitless);
+    for (subject, finding) in others.into_iter().flat_map(GroupFindings::to_findings) {
+        add_worst(&mut found, subject, finding);
+    }
+    for (subject, finding) in unitless.into_iter().flat_map(GroupFindings::to_findings) {
+        found.entry(subject).or_insert(finding);
     }
 
-    for (index, rule) in rules.iter().enumerate() {
+    if rules.all.iter().any(|rule| matches!(*rule.selector, Selector::Sensors(_))) {
+        evaluate_sensors(rules, scene, &mut found);
+    }
+
+    for (index, rule) in rules.all.iter().enumerate() {
         match &*rule.selector {
-            Selector::Groups(_) => {}
-            Selector::Sensors(pattern) => {
-                let watched = scene.readings.iter().filter(|(key, _)| {
-                    pattern.matches(scene.region.as_str(), key.origin.as_str(), &key.channel.written())
-                });
-                for readers::Sensor { key, reading, aliases } in readers::sensors(watched) {
-                    let mut finding = Finding { aliases, ..of_sensor(rule, key, reading, scene) };
-                    queued::qualify(&mut finding, [(key, reading)].into_iter(), true, scene);
-                    add_worst(&mut found, (index, About::of_sensor(key)), finding);
-                }
-            }
+            Selector::Groups(_) | Selector::Sensors(_) => {}
             Selector::Gateways(names) => {
                 for (node, is_lost) in scene.gateways.iter().filter(|(node, _)| names.matches(node.as_str())) {
                     let about = About { gateway: Some(node.to_string()), ..About::default() };
@@ -189,89 +210,158 @@ pub fn evaluate(rules: &[Checked], scene: &Scene<'_>) -> Findings {
 
 /// Adds a finding, unless its rule and subject have one with the same or a higher verdict.
 fn add_worst(found: &mut Findings, subject: (usize, About), finding: Finding) {
-    if found.get(&subject).is_none_or(|existing| finding.verdict > existing.verdict) {
-        found.insert(subject, finding);
+    match found.entry(subject) {
+        Entry::Vacant(entry) => drop(entry.insert(finding)),
+        Entry::Occupied(mut entry) if finding.verdict > entry.get().verdict => drop(entry.insert(finding)),
+        Entry::Occupied(_) => {}
     }
 }
 
-/// Adds the findings about groups. Returns those that count only if their subject has no other: a failed sensor
-/// reports no unit, so it is grouped apart from the others.
-pub(super) fn evaluate_groups(
-    rules: &[Checked],
-    scene: &Scene<'_>,
-    found: &mut Findings,
-) -> Vec<((usize, About), Finding)> {
-    let groups = scene.groups();
-    let newest = newest_readings(&groups);
-    let has_queued = scene.readings.iter().any(|(_, reading)| reading.queued_s.is_some() || reading.may_be_cached());
-    let readings =
-        LazyCell::new(|| scene.readings.iter().map(|sensor| (&sensor.0, sensor)).collect::<BTreeMap<_, _>>());
+/// Adds the findings about sensors.
+fn evaluate_sensors(rules: IndexedRules<'_>, scene: &Scene<'_>, found: &mut Findings) {
+    let mut watched = Vec::new();
+    for sensor in scene.readings {
+        watched.extend(rules.of_sensor(scene.region, &sensor.0).into_iter().map(|index| (index, sensor)));
+    }
+    watched.sort_by_key(|(index, _)| *index);
 
-    let mut unitless = Vec::new();
-    for (key, _) in groups.subjects().into_iter().filter(|(_, region)| region.is_some()) {
-        let (about, watching) = watching_rules(rules, &key, scene.region);
-        if watching.is_empty() {
-            continue;
-        }
-
-        // Most findings need only the estimate, so the sensors are looked up on demand.
-        let estimate = groups.estimate(&key, Some(scene.region), scene.at);
-        let parts = LazyCell::new(|| parts(&groups, &key, scene));
-        let sensors = |is_selected: fn(&Contribution) -> bool| -> Vec<&(Key, Reading)> {
-            let selected = parts.iter().filter(|part| is_selected(part)).map(|part| part.sensor.clone());
-            selected.filter_map(|sensor| readings.get(&Key::new(sensor.node, sensor.channel)).copied()).collect()
-        };
-        let current = LazyCell::new(|| sensors(|part| !is_stale(part)));
-        let retry_s = LazyCell::new(|| {
-            let retries = sensors(|_| true).into_iter().filter_map(|(_, reading)| reading.retry_s);
-            retries.filter(|retry_s| gap::is_soon(*retry_s)).max()
-        });
-
-        let has_failed =
-            !estimate.rejected.is_empty() && current.iter().any(|(_, reading)| reading.quality == Quality::Bad);
-        // An estimate also changes when the reading of one sensor expires.
-        let time = newest.get(&key).copied().unwrap_or(scene.at);
-        let is_partial = estimate.stale > 0;
-        let has_only_switches = estimate.subject.unit.is_none() && {
-            let mut values = current.iter().filter_map(|(_, reading)| reading.value).peekable();
-            values.peek().is_some() && values.all(flapping::is_switch_value)
-        };
-
-        for index in watching {
-            let rule = &rules[index];
-            let mut finding = of_group(rule, &estimate, || &parts).measured_at(time, is_partial);
-            finding.is_partial = is_partial;
-            finding.has_only_switches = has_only_switches;
-            finding.is_of_mean = is_of_mean(&estimate);
-            finding.has_outvoted = has_outvoted(&estimate);
-            finding.failed_member = has_failed.then(|| gap::grace(*retry_s));
-
-            if estimate.status != Status::Ok {
-                let why = if is_contradiction(&estimate) { "the sensors differ: " } else { "" };
-                let described = gap::describe_all(&sensors(|_| true), scene).map(|all| format!("{why}{all}").into());
-                finding.sight.detail = finding.sight.detail.or(described);
-            }
-            if finding.sight.value.is_none() {
-                qualify_missing(&mut finding, rule, &estimate, &current, *retry_s, scene);
-            }
-            if is_partial && finding.verdict == Verdict::Right {
-                finding.contradicted_until = contradicted_until(rule, &estimate, &sensors(is_stale), scene);
-            }
-            if has_queued {
-                let voters = sensors(|part| !is_stale(part) && part.rejection() != Some(Rejection::Copy));
-                let members = voters.into_iter().map(|(key, reading)| (key, reading));
-                let needs_all = estimate.derived.is_some() || estimate.kind == Kind::Alarm || has_only_switches;
-                queued::qualify(&mut finding, members, needs_all, scene);
-            }
-
-            if key.measures.is_none() && estimate.status == Status::Insufficient {
-                unitless.push(((index, about.clone()), finding));
-            } else {
-                add_worst(found, (index, about.clone()), finding);
-            }
+    for of_rule in watched.chunk_by(|(a, _), (b, _)| a == b) {
+        let index = of_rule[0].0;
+        for readers::Sensor { key, reading, aliases } in readers::sensors(of_rule.iter().map(|(_, sensor)| *sensor)) {
+            let mut finding = Finding { aliases, ..of_sensor(&rules.all[index], key, reading, scene) };
+            queued::qualify(&mut finding, [(key, reading)].into_iter(), true, scene);
+            add_worst(found, (index, About::of_sensor(key)), finding);
         }
     }
-    unitless
+}
+
+/// The findings about groups, except the unitless ones.
+pub(super) fn evaluate_groups(rules: &[Checked], scene: &Scene<'_>) -> Findings {
+    let mut of_groups = SteadyCache::default();
+    update_groups(AlarmIndex::new(rules).with(rules), scene, &scene.groups(), &mut of_groups);
+
+    let mut found = Findings::new();
+    for (subject, finding) in
+        of_groups.results().filter(|group| !group.is_unitless).flat_map(GroupFindings::to_findings)
+    {
+        add_worst(&mut found, subject, finding);
+    }
+    found
+}
+
+/// Brings the findings about `groups`, which hold the readings of the scene, up to date.
+pub(super) fn update_groups(
+    rules: IndexedRules<'_>,
+    scene: &Scene<'_>,
+    groups: &Groups,
+    findings: &mut SteadyCache<GroupFindings>,
+) {
+    // Every sensor is also in a group without a rule. Hardly any alarm watches those.
+    let watches_region = rules.all.iter().any(|rule| rule.rule().group.as_deref() == Some(scene.region.as_str()));
+    let mut subjects = groups.subjects();
+    subjects.retain(|(key, region)| {
+        region.is_some()
+            && (key.rule.is_some() || watches_region)
+            && !watching_rules(rules, key, scene.region).is_empty()
+    });
+
+    let has_queued = scene.readings.iter().any(|(_, reading)| reading.queued_s.is_some() || reading.may_be_cached());
+    let by_key = LazyCell::new(|| scene.readings.iter().map(|sensor| (&sensor.0, sensor)).collect::<BTreeMap<_, _>>());
+    let reading_of = |sensor: &Sensor| by_key.get(&Key::new(sensor.node.clone(), sensor.channel.clone())).copied();
+
+    findings.update(groups, subjects, scene.at, |key, _| {
+        evaluate_group(rules, scene, groups, key, has_queued, &reading_of)
+    });
+}
+
+/// The findings about a group, and for how long they stay as they are. `has_queued` is false if no reading of any group has
+/// waited at a broker or in a cache.
+fn evaluate_group<'a>(
+    rules: IndexedRules<'_>,
+    scene: &Scene<'a>,
+    groups: &Groups,
+    key: &GroupKey,
+    has_queued: bool,
+    reading_of: &impl Fn(&Sensor) -> Option<&'a (Key, Reading)>,
+) -> (GroupFindings, Option<Steady>) {
+    // Most findings need only the estimate, so the sensors are looked up on demand.
+    let estimate = groups.estimate(key, Some(scene.region), scene.at);
+    let parts = LazyCell::new(|| parts(groups, key, scene));
+    let sensors = |is_selected: fn(&Contribution) -> bool| -> Vec<&(Key, Reading)> {
+        parts.iter().filter(|part| is_selected(part)).filter_map(|part| reading_of(&part.sensor)).collect()
+    };
+    let current = LazyCell::new(|| sensors(|part| !is_stale(part)));
+    let retry_s = LazyCell::new(|| {
+        let retries = sensors(|_| true).into_iter().filter_map(|(_, reading)| reading.retry_s);
+        retries.filter(|retry_s| gap::is_soon(*retry_s)).max()
+    });
+
+    let has_failed =
+        !estimate.rejected.is_empty() && current.iter().any(|(_, reading)| reading.quality == Quality::Bad);
+    // An estimate also changes when the reading of one sensor expires.
+    let time = groups.newest_of(key, scene.region).unwrap_or(scene.at);
+    let is_partial = estimate.stale > 0;
+    let has_only_switches = estimate.subject.unit.is_none() && {
+        let mut values = current.iter().filter_map(|(_, reading)| reading.value).peekable();
+        values.peek().is_some() && values.all(flapping::is_switch_value)
+    };
+
+    let watching = watching_rules(rules, key, scene.region);
+    let mut by_rule = Vec::with_capacity(watching.len());
+    for index in watching {
+        let rule = &rules.all[index];
+        let mut finding = of_group(rule, &estimate, || &parts).measured_at(time, is_partial);
+        finding.is_partial = is_partial;
+        finding.has_only_switches = has_only_switches;
+        finding.is_of_mean = is_of_mean(&estimate);
+        finding.has_outvoted = has_outvoted(&estimate);
+        finding.failed_member = has_failed.then(|| gap::grace(*retry_s));
+
+        if estimate.status != Status::Ok {
+            let why = if is_contradiction(&estimate) { "the sensors differ: " } else { "" };
+            let described = gap::describe_all(&sensors(|_| true), scene).map(|all| format!("{why}{all}").into());
+            finding.sight.detail = finding.sight.detail.or(described);
+        }
+        if finding.sight.value.is_none() {
+            qualify_missing(&mut finding, rule, &estimate, &current, *retry_s, scene);
+        }
+        if is_partial && finding.verdict == Verdict::Right {
+            finding.contradicted_until = contradicted_until(rule, &estimate, &sensors(is_stale), scene);
+        }
+        if has_queued {
+            let voters = sensors(|part| !is_stale(part) && part.rejection() != Some(Rejection::Copy));
+            let members = voters.into_iter().map(|(key, reading)| (key, reading));
+            let needs_all = estimate.derived.is_some() || estimate.kind == Kind::Alarm || has_only_switches;
+            queued::qualify(&mut finding, members, needs_all, scene);
+        }
+        by_rule.push((index, finding));
+    }
+
+    // Only good findings are kept: the others tell ages. A queued value counts or not by its age, too.
+    let is_good = by_rule.iter().all(|(_, finding)| finding.verdict == Verdict::Right);
+    let may_keep = is_good && !(has_queued && current.iter().any(|(_, reading)| reading.queued_s.is_some()));
+    let steady = may_keep.then(|| groups.steady(key, Some(scene.region), &estimate, scene.at)).flatten();
+    let steady =
+        steady.filter(|steady| by_rule.iter().all(|(index, _)| stays_right(&rules.all[*index], &estimate, steady)));
+
+    let is_unitless = key.measures.is_none() && estimate.status == Status::Insufficient;
+    (GroupFindings { about: about_group(key, scene.region), by_rule, is_unitless }, steady)
+}
+
+/// Whether a rule is satisfied by every value that a steady estimate can take as its readings age.
+fn stays_right(rule: &Checked, estimate: &Estimate, steady: &Steady) -> bool {
+    let is_right = |value: f64| {
+        let observation =
+            Observation { value: Some(value), unit: estimate.subject.unit.clone(), ..Observation::default() };
+        compare(rule, observation, estimate.is_difference()).verdict == Verdict::Right
+    };
+    !rule.has_limit() || steady.values.is_some_and(|values| is_right(values.lo) && is_right(values.hi))
+}
+
+impl GroupFindings {
+    fn to_findings(&self) -> impl Iterator<Item = ((usize, About), Finding)> {
+        self.by_rule.iter().map(|(index, finding)| ((*index, self.about.clone()), finding.clone()))
+    }
 }
 
 /// Sets how long a group with these `current` sensors may be without a value.
@@ -375,18 +465,6 @@ fn contradicted_until(
     if is_outvoted { None } else { expiries.into_iter().max() }
 }
 
-/// The time of the newest reading in each group.
-fn newest_readings(groups: &Groups) -> BTreeMap<&GroupKey, Wall> {
-    let mut newest = BTreeMap::new();
-    for (sensor, time) in groups.sensors() {
-        for (group, _) in groups.of(sensor) {
-            let known = newest.entry(group).or_insert(time);
-            *known = time.max(*known);
-        }
-    }
-    newest
-}
-
 /// Adds the subjects whose last readings have `expired`. Their alarms become pending, so documents record them from
 /// then on.
 pub(crate) fn add_expired(rules: &[Checked], expired: &Scene<'_>, found: &mut Findings) {
@@ -408,21 +486,24 @@ pub(crate) fn add_expired(rules: &[Checked], expired: &Scene<'_>, found: &mut Fi
 /// Maximum number of estimates computed for the changes between two evaluations.
 const EXCURSION_ESTIMATES_MAX: usize = 2000;
 
-/// The limit violations of rules without delay that occur while `changes` are applied to `before`, in order.
-#[doc(hidden)]
-pub fn excursions(rules: &[Checked], before: &Scene<'_>, changes: &[(Key, Reading)]) -> Findings {
+/// The limit violations of rules without delay that occur while `changes` arrive, in order. They are put into `groups`,
+/// which hold the readings from before them.
+pub(super) fn excursions(
+    rules: IndexedRules<'_>,
+    scene: &Scene<'_>,
+    mut groups: Option<&mut Groups>,
+    changes: &[(Key, Reading)],
+) -> Findings {
     let mut found = Findings::new();
-    let needs_groups = !changes.is_empty() && rules.iter().any(|rule| rule.is_instant() && rule.watches_groups());
-    let mut groups = needs_groups.then(|| before.groups());
     let mut estimates = 0;
 
     for (key, reading) in changes {
-        let mut findings = of_reading(rules, Checked::is_instant, key, reading, before);
+        let mut findings = of_reading(rules, Checked::is_instant, key, reading, scene);
         if estimates < EXCURSION_ESTIMATES_MAX
             && let Some(groups) = &mut groups
         {
-            groups.put(before.region, &key.origin, &key.channel, reading);
-            let of_groups = of_groups_with(rules, Checked::is_instant, key, groups, before);
+            groups.put(scene.region, &key.origin, &key.channel, reading);
+            let of_groups = of_groups_with(rules, Checked::is_instant, key, groups, scene);
             estimates += usize::from(!of_groups.is_empty());
             findings.extend(of_groups);
         }
@@ -439,25 +520,23 @@ pub fn excursions(rules: &[Checked], before: &Scene<'_>, changes: &[(Key, Readin
 }
 
 /// Evaluates the selected sensor rules for one reading.
-pub(crate) fn of_reading(
-    rules: &[Checked],
+pub(super) fn of_reading(
+    rules: IndexedRules<'_>,
     is_selected: fn(&Checked) -> bool,
     key: &Key,
     reading: &Reading,
     scene: &Scene<'_>,
 ) -> Findings {
     let mut found = Findings::new();
-    for (index, rule) in rules.iter().enumerate() {
-        if is_selected(rule) && !rule.watches_groups() && rule.watches_sensor(scene.region, key, scene.rules) {
-            found.insert((index, About::of_sensor(key)), of_sensor(rule, key, reading, scene));
-        }
+    for index in rules.of_sensor(scene.region, key).into_iter().filter(|index| is_selected(&rules.all[*index])) {
+        found.insert((index, About::of_sensor(key)), of_sensor(&rules.all[index], key, reading, scene));
     }
     found
 }
 
 /// Evaluates the selected rules for a sensor's groups.
-pub(crate) fn of_groups_with(
-    rules: &[Checked],
+pub(super) fn of_groups_with(
+    rules: IndexedRules<'_>,
     is_selected: fn(&Checked) -> bool,
     key: &Key,
     groups: &Groups,
@@ -465,8 +544,8 @@ pub(crate) fn of_groups_with(
 ) -> Findings {
     let mut found = Findings::new();
     for (group, _) in groups.of(&Sensor { node: key.origin.clone(), channel: key.channel.clone() }) {
-        let (about, mut watching) = watching_rules(rules, group, scene.region);
-        watching.retain(|index| is_selected(&rules[*index]));
+        let mut watching = watching_rules(rules, group, scene.region);
+        watching.retain(|index| is_selected(&rules.all[*index]));
         if watching.is_empty() {
             continue;
         }
@@ -474,23 +553,28 @@ pub(crate) fn of_groups_with(
         let estimate = groups.estimate(group, Some(scene.region), scene.at);
         let parts = LazyCell::new(|| parts(groups, group, scene));
         for index in watching {
-            found.insert((index, about.clone()), of_group(&rules[index], &estimate, || &parts));
+            found.insert((index, about_group(group, scene.region)), of_group(&rules.all[index], &estimate, || &parts));
         }
     }
     found
 }
 
-/// A group as an alarm subject, and the indexes of the rules that watch it.
-fn watching_rules(rules: &[Checked], key: &GroupKey, region: &RegionId) -> (About, Vec<usize>) {
+/// The indexes of the rules that watch a group.
+fn watching_rules(rules: IndexedRules<'_>, key: &GroupKey, region: &RegionId) -> Vec<usize> {
+    let name = key.rule.as_deref().unwrap_or(region.as_str());
+    let mut indices = rules.of_group(name);
+    indices.retain(|index| rules.all[*index].watches_group(name, key.rule.is_some(), &key.quantity));
+    indices
+}
+
+/// A group as an alarm subject.
+fn about_group(key: &GroupKey, region: &RegionId) -> About {
     let name = key.rule.clone().unwrap_or_else(|| region.to_string());
-    let indices = (0..rules.len())
-        .filter(|index| rules[*index].watches_group(&name, key.rule.is_some(), &key.quantity))
-        .collect();
-    (About { group: Some(name), quantity: Some(key.quantity.clone()), ..About::default() }, indices)
+    About { group: Some(name), quantity: Some(key.quantity.clone()), ..About::default() }
 }
 
 impl Scene<'_> {
-    fn groups(&self) -> Groups {
+    pub(super) fn groups(&self) -> Groups {
         let mut groups = Groups::new(self.rules.clone());
         for (key, reading) in self.readings {
             groups.put(self.region, &key.origin, &key.channel, reading);
@@ -736,7 +820,8 @@ mod tests {
         let (gateways, regions) = (&BTreeMap::new(), &BTreeMap::new());
         let scene = Scene { at: NOW, region: &region, rules: &rules, readings: &[], gateways, regions };
         let changes = [0.0, 1.0, 0.0].map(|value| reading("gw-1", "door", value, 0));
-        let found = excursions(&checked, &scene, &changes).into_iter();
+        let found = excursions(AlarmIndex::new(&checked).with(&checked), &scene, Some(&mut scene.groups()), &changes)
+            .into_iter();
         let found: Vec<_> = found.map(|((at, _), finding)| (at, finding.sight.value)).collect();
         assert_eq!(found, [(0, Some(1.0)), (1, Some(1.0))]);
     }

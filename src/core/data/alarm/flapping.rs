@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::data::alarm::about::{About, Detail, Observation};
 use crate::data::alarm::evaluation::Findings;
-use crate::data::alarm::rule::{Checked, Rule};
+use crate::data::alarm::rule::{Checked, Rule, position_of};
 use crate::data::alarm::state::{ALARMS_MAX, Alarm, Alarms, Ending, State, is_zero};
 use crate::time::Wall;
 
@@ -117,7 +117,7 @@ impl Before {
 }
 
 impl Alarms {
-    /// Decides which messages wait, after an evaluation was applied.
+    /// Decides which messages wait, after an evaluation was applied. The rules are sorted by name.
     pub(crate) fn hold_flapping(&mut self, rules: &[Checked], before: &Before, now: Wall) {
         let mut subjects: BTreeMap<Subject, Flapping> = self.flapping.drain(..).collect();
         let mut by_subject = BTreeMap::<Subject, Vec<&mut Alarm>>::new();
@@ -126,7 +126,7 @@ impl Alarms {
         }
 
         for (subject, alarms) in by_subject {
-            let rule = rules.iter().find(|rule| rule.rule().name == subject.0);
+            let rule = position_of(rules, &subject.0).map(|index| &rules[index]);
             let (mut past, mut present): (Vec<_>, Vec<_>) =
                 alarms.into_iter().partition(|alarm| alarm.ended == Some(Ending::Past));
             let flapping = subjects.entry(subject).or_default();

@@ -5,6 +5,8 @@
 //! - [`about`]: the subject of an alarm.
 //! - [`rule`]: rules and their validation.
 //! - [`evaluation`]: evaluates the rules at one instant.
+//! - `index`: finds the rules that watch a sensor or a group.
+//! - `cache`: what one evaluation keeps for the next.
 //! - [`state`]: the state machine of pending, firing and resolved alarms.
 //! - `episode`: cuts a series of readings into excursions.
 //! - `adoption`: makes alarms of them.
@@ -27,6 +29,8 @@
 pub mod about;
 pub mod rule;
 pub mod evaluation;
+mod index;
+pub(crate) mod cache;
 pub(crate) mod incident;
 pub(crate) mod merge;
 pub mod state;

@@ -209,7 +209,8 @@ impl Receipt {
 }
 
 impl Alarms {
-    /// The effective rules: the agreed ones and those of files. If two files use one name, the one changed last wins.
+    /// The effective rules, sorted by name: the agreed ones and those of files. If two files use one name, the one changed
+    /// last wins.
     pub fn rules(&self) -> Vec<Checked> {
         let of_files = self.rules_of_files().filter_map(|rule| Some((&rule.name, rule.clone().check().ok()?)));
         let agreed = self.agreed.iter().map(|rule| (&rule.rule().name, rule.clone()));

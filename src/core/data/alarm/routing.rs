@@ -15,7 +15,7 @@ use crate::data::alarm::rule::Rule;
 use crate::data::alarm::state::{Alarm, Alarms, Delivery};
 use crate::id::NodeId;
 use crate::time::Wall;
-use crate::vec_map::{VecMap, VecSet};
+use crate::vec_map::VecSet;
 
 /// A notification that has waited this long counts as undelivered, also if no attempt has failed.
 const OVERDUE_AFTER: Duration = Duration::from_secs(60);
@@ -44,15 +44,18 @@ impl Alarms {
         is_due: impl Fn(&Alarm, &str) -> bool,
         now: Wall,
     ) {
+        if self.alarms.iter().all(|alarm| alarm.number.is_none()) {
+            return;
+        }
+
         let mut alarms = std::mem::take(&mut self.alarms);
         let senders = Senders::new(&self.said, alive, reports);
-        let rules: VecMap<_, _> =
-            self.rules_by_name().into_iter().map(|(name, rule)| (name, (rule, self.receivers_of(rule)))).collect();
+        let rules = self.rules_by_name();
 
         for alarm in alarms.iter_mut().filter(|alarm| alarm.number.is_some()) {
-            let rule = rules.get(alarm.rule.as_str());
+            let rule = rules.get(alarm.rule.as_str()).map(|rule| (rule, self.receivers_of(rule)));
             if !alarm.is_provisional()
-                && let Some((rule, first)) = rule
+                && let Some((rule, first)) = &rule
             {
                 if alarm.needs_attention() {
                     senders.add_receivers(alarm, first, &is_due);

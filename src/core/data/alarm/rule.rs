@@ -1,6 +1,5 @@
 //! An `[[alarm]]` rule: its subjects, condition and receivers.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -188,14 +187,18 @@ impl Names {
         Ok(Self { glob, one: (!text.contains(['*', '?', '['])).then(|| text.to_owned()) })
     }
 
+    pub(super) fn as_str(&self) -> &str {
+        self.glob.as_str()
+    }
+
     pub(super) fn matches(&self, name: &str) -> bool {
         self.one.as_deref().map_or_else(|| self.glob.matches(name), |one| one == name)
     }
 }
 
-/// The names of the groups that rules put a sensor into.
-pub(super) fn group_names<'a>(fusion: &'a Rules, key: &'a Key) -> Vec<Cow<'a, str>> {
-    fusion.groups_of(&key.origin, &key.channel).map(|(name, _)| name).collect()
+/// The position of the rule with this name among `rules`, which are sorted by name.
+pub(crate) fn position_of(rules: &[Checked], name: &str) -> Option<usize> {
+    rules.binary_search_by(|rule| rule.rule().name.as_str().cmp(name)).ok()
 }
 
 fn refuse(key: &'static str, why: impl Into<String>) -> RuleError {
@@ -418,29 +421,22 @@ impl Checked {
     /// Whether a sensor's readings can affect this rule, given the groups in `fusion`.
     #[doc(hidden)]
     pub fn watches_sensor(&self, region: &RegionId, key: &Key, fusion: &Rules) -> bool {
-        let groups = if self.watches_groups() { group_names(fusion, key) } else { Vec::new() };
-        self.watches_sensor_in(region, key, fusion, &groups)
-    }
-
-    /// Like [`Checked::watches_sensor`], given the sensor's [`group_names`].
-    pub(super) fn watches_sensor_in(
-        &self,
-        region: &RegionId,
-        key: &Key,
-        fusion: &Rules,
-        groups: &[Cow<'_, str>],
-    ) -> bool {
         match &*self.selector {
             Selector::Sensors(pattern) => pattern.matches(region.as_str(), key.origin.as_str(), &key.channel.written()),
             Selector::Groups(names) => {
-                // Any sensor counts if the rule may watch a derived value, or the group that is named after the region.
-                fusion.params().derived.iter().any(|rule| names.matches(&rule.name))
-                    || names.one.as_deref().map_or(fusion.has_derived_placeholders(), |name| fusion.is_derived(name))
-                    || names.one.as_deref() == Some(region.as_str())
-                    || groups.iter().any(|name| names.matches(name))
+                self.watches_any_sensor(region, fusion)
+                    || fusion.groups_of(&key.origin, &key.channel).any(|(name, _)| names.matches(&name))
             }
             Selector::Gateways(_) | Selector::Regions(_) => false,
         }
+    }
+
+    /// Whether it may watch a derived value, or the group that is named after the region. Any sensor can be in those.
+    pub(super) fn watches_any_sensor(&self, region: &RegionId, fusion: &Rules) -> bool {
+        let Selector::Groups(names) = &*self.selector else { return false };
+        fusion.params().derived.iter().any(|rule| names.matches(&rule.name))
+            || names.one.as_deref().map_or(fusion.has_derived_placeholders(), |name| fusion.is_derived(name))
+            || names.one.as_deref() == Some(region.as_str())
     }
 
     /// Whether it needs estimates of groups.

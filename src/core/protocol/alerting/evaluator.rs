@@ -12,10 +12,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::data::alarm::about::About;
+use crate::data::alarm::cache::Cache;
 use crate::data::alarm::carried;
 use crate::data::alarm::flapping;
 use crate::data::alarm::notification::{Receipt, Receipts};
-use crate::data::alarm::rule::{Checked, When};
+use crate::data::alarm::rule::{Checked, When, position_of};
 use crate::data::alarm::state::{Alarm, Alarms, Ending};
 use crate::data::ledger::rules_report::{RuleWarnings, WARNINGS_MAX};
 use crate::data::state::entry::{Entry, Key};
@@ -32,7 +34,7 @@ use crate::protocol::alerting::presence::Presence;
 use crate::protocol::alerting::replay::{Recent, Replayed};
 use crate::protocol::alerting::{Fact, Inputs, Leadership};
 use crate::time::{Mono, Now, Wall};
-use crate::vec_map::{VecMap, VecSet};
+use crate::vec_map::VecSet;
 
 /// Base interval between evaluations. One more is added per `READINGS_PER_INTERVAL` readings.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -69,6 +71,8 @@ pub(super) struct Evaluator {
     is_outdated: bool,
     presence: Presence,
     readings: Readings,
+    /// It is with the evaluation while that runs.
+    cache: Option<Box<Cache>>,
 }
 
 /// The readings that an evaluation needs besides those of the replica.
@@ -76,8 +80,6 @@ pub(super) struct Evaluator {
 struct Readings {
     /// The readings since the last evaluation, while there is a rule without delay.
     changes: Option<Vec<(Key, Entry)>>,
-    /// The readings of the last evaluation, if such a rule watches groups.
-    last_entries: Vec<(Key, Entry)>,
     expired: Vec<(Key, Entry)>,
     /// Number of expired readings already evaluated, and when all are dropped.
     expired_evaluated: usize,
@@ -110,7 +112,7 @@ impl Evaluator {
 
     fn pause(&mut self) {
         self.readings.changes = None;
-        self.readings.last_entries = Vec::new();
+        self.cache = None;
         self.readings.expired_evaluated = 0;
         self.presence = Presence::default();
     }
@@ -172,7 +174,9 @@ impl Evaluator {
             return self.pause();
         }
         note_departing(alarms, inputs, cx.now.wall);
-        self.start(cx, inputs, superseded, rules);
+        let groups = alarms.alarms.iter().filter(|alarm| alarm.is_on() && alarm.about.group.is_some());
+        let alarmed = groups.map(|alarm| alarm.about.clone()).collect();
+        self.start(cx, inputs, superseded, rules, alarmed);
     }
 
     fn follow_leadership(&mut self, now: Mono, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
@@ -216,7 +220,14 @@ impl Evaluator {
     }
 
     /// Starts an evaluation with a snapshot of the rules' inputs.
-    fn start(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, superseded: &Superseded, rules: Vec<Checked>) {
+    fn start(
+        &mut self,
+        cx: &mut Cx<'_>,
+        inputs: &Inputs<'_>,
+        superseded: &Superseded,
+        rules: Vec<Checked>,
+        alarmed: BTreeSet<About>,
+    ) {
         let mut entries = Vec::new();
         if rules.iter().any(|rule| !rule.watches_gateways()) {
             let local = inputs
@@ -232,9 +243,6 @@ impl Evaluator {
 
         let readings = &mut self.readings;
         let changes = std::mem::replace(&mut readings.changes, rules.iter().any(Checked::is_instant).then(Vec::new));
-        let needs_entries = rules.iter().any(|rule| rule.is_instant() && rule.watches_groups());
-        let before =
-            std::mem::replace(&mut readings.last_entries, if needs_entries { entries.clone() } else { Vec::new() });
         let evaluated = std::mem::replace(&mut readings.expired_evaluated, readings.expired.len());
 
         let is_local = |(key, _): &(Key, Entry)| !inputs.cluster.is_remote(&key.origin);
@@ -253,7 +261,8 @@ impl Evaluator {
             regions: self.presence.lost_regions(),
             absences: self.presence.absences(),
             rules: rules.into(),
-            before,
+            cache: self.cache.take().unwrap_or_default(),
+            alarmed,
             entries,
         };
 
@@ -273,6 +282,7 @@ impl Evaluator {
         facts: &mut Vec<Fact>,
     ) {
         self.is_running = false;
+        self.cache = Some(std::mem::take(&mut evaluation.cache));
         if self.is_outdated {
             return;
         }
@@ -401,13 +411,15 @@ fn apply(
 
 /// Ends the alarms that are no longer watched, and advances the others by their findings.
 fn step(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, evaluation: Looked) {
-    let Looked { rules, at, mut found, excursions } = evaluation;
+    let Looked { rules, at, mut found, excursions, .. } = evaluation;
     let fixed = rules.iter().filter(|rule| !rule.units.is_empty() && rule.rule().unit.is_none());
-    alarms.units = fixed.map(|rule| (rule.rule().name.clone(), rule.units.clone())).collect();
+    let units = fixed.map(|rule| (&rule.rule().name, &rule.units));
+    if !units.clone().eq(&alarms.units) {
+        alarms.units = units.map(|(name, units)| (name.clone(), units.clone())).collect();
+    }
     alarms.add_excursions(&rules, &mut found, excursions);
 
-    let by_name: VecMap<&str, &Checked> = rules.iter().map(|rule| (rule.rule().name.as_str(), rule)).collect();
-    alarms.end_where(at, |alarm| ending(alarm, by_name.get(alarm.rule.as_str())?, inputs, presence));
+    alarms.end_where(at, |alarm| ending(alarm, &rules[position_of(&rules, &alarm.rule)?], inputs, presence));
     alarms.advance(&rules, found, at);
 }
 

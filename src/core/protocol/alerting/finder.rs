@@ -224,7 +224,7 @@ impl Finder {
             return;
         }
 
-        let limits = Arc::new(Limits { rules, region: inputs.params.region.clone(), fusion: inputs.fusion.clone() });
+        let limits = Arc::new(Limits::new(rules, inputs.params.region.clone(), inputs.fusion.clone()));
         let is_first = self.limits.replace(limits.clone()).is_none();
         self.live.on_new_limits(inputs, is_first);
 

@@ -12,7 +12,7 @@ use crate::data::alarm::about::About;
 use crate::data::alarm::adoption::Report;
 use crate::data::alarm::episode::{COPY_WITHIN, Episode};
 use crate::data::alarm::evaluation::{Finding, Verdict};
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::{Checked, position_of};
 use crate::data::alarm::state::{Alarm, Alarms};
 use crate::data::system::Feature;
 use crate::id::NodeId;
@@ -258,7 +258,7 @@ impl<'a> Intake<'a> {
     }
 
     fn report<'b>(&'b self, rules: &'b [Checked], episode: &Episode, id: Option<u64>) -> Option<Report<'b>> {
-        let rule = rules.iter().find(|rule| rule.rule().name == episode.rule)?;
+        let rule = &rules[position_of(rules, &episode.rule)?];
         let aliases = self.aliases.get(&episode.about).map_or(&[][..], Vec::as_slice);
         Some(Report { rule, episode: episode.clone(), id, aliases })
     }
@@ -304,8 +304,7 @@ fn follow_readers(alarm: &mut Alarm, names: &[About], episodes: &[&Episode], eva
 
 /// The key of an alarm's finding. `None` if its rule is gone.
 fn subject_of(alarm: &Alarm, evaluation: &Looked) -> Option<(usize, About)> {
-    let index = evaluation.rules.iter().position(|rule| rule.rule().name == alarm.rule)?;
-    Some((index, alarm.about.clone()))
+    Some((position_of(&evaluation.rules, &alarm.rule)?, alarm.about.clone()))
 }
 
 /// Whether there is a finding that rests on a reading of this time or later.

@@ -187,7 +187,14 @@ impl Alarms {
     /// Maintains one overflow alarm for each rule with omitted violations. The overflow alarm becomes pending and fires
     /// like any other alarm of the rule.
     fn count_omitted(&mut self, rules: &[Checked], omitted: &[Vec<Duration>], now: Wall) {
+        let listed = self.alarms.iter().filter(|alarm| alarm.is_overflow());
+        let listed: VecSet<String> = listed.map(|alarm| alarm.rule.clone()).collect();
+
         for (rule, graces) in rules.iter().zip(omitted) {
+            if graces.is_empty() && !listed.contains(&rule.rule().name) {
+                continue;
+            }
+
             let observation = Observation {
                 value: Some(graces.len() as f64),
                 cause: Some(Cause::Overflow),
@@ -205,7 +212,6 @@ impl Alarms {
             let existing = self.alarms.iter().position(|alarm| alarm.is_overflow() && alarm.rule == rule.rule().name);
             let index = match existing {
                 Some(index) => index,
-                None if graces.is_empty() => continue,
                 None => {
                     self.alarms.push(Alarm::begin(rule, About::default(), &finding, now));
                     self.alarms.len() - 1

@@ -1,0 +1,139 @@
+//! What one evaluation keeps for the next, so that a room without a new reading costs next to nothing.
+//!
+//! Invariant: the findings are those of an evaluation without a cache. Only a good finding about a group without an alarm
+//! may have the value and sigma of an earlier time, and nobody is shown those.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+use crate::data::alarm::about::About;
+use crate::data::alarm::evaluation::{Findings, GroupFindings, Scene, evaluate_beside, excursions, update_groups};
+use crate::data::alarm::index::AlarmIndex;
+use crate::data::alarm::limit_units;
+use crate::data::alarm::rule::Checked;
+use crate::data::fusion::groups::{Groups, SteadyCache};
+use crate::data::fusion::partial::Sensor;
+use crate::data::state::entry::Key;
+use crate::reading::Reading;
+
+/// The inputs of the last evaluation, and what it has made of them.
+#[derive(Clone, Default)]
+pub(crate) struct Cache {
+    rules: Arc<[Checked]>,
+    index: AlarmIndex,
+    /// The readings and their groups, if a rule watches groups.
+    readings: Vec<(Key, Reading)>,
+    groups: Option<Groups>,
+    findings: SteadyCache<GroupFindings>,
+}
+
+/// The result of an evaluation.
+pub(crate) struct Evaluated {
+    pub found: Findings,
+    /// The limit violations since the last evaluation.
+    pub excursions: Findings,
+}
+
+impl Cache {
+    /// Evaluates the rules, which adopt the units that are new to them. `changes` are the readings since the last evaluation
+    /// in the order of their arrival, and `alarmed` the groups that have an alarm.
+    ///
+    /// [`Cache::keep`] must follow.
+    pub(crate) fn evaluate(
+        &mut self,
+        rules: &mut Arc<[Checked]>,
+        scene: &Scene<'_>,
+        changes: &[(Key, Reading)],
+        alarmed: &BTreeSet<About>,
+    ) -> Evaluated {
+        // An alarm shows its group's value, and so does its all-clear.
+        self.findings.invalidate(|group| alarmed.contains(&group.about));
+
+        let evaluated = self.evaluate_once(rules, scene, changes);
+        if !limit_units::fix(Arc::make_mut(rules), &evaluated.found) {
+            return evaluated;
+        }
+
+        // The changes are compared again too, so the groups start from the former readings.
+        self.groups = None;
+        self.evaluate_once(rules, scene, changes)
+    }
+
+    /// Takes the readings of the scene that was just evaluated.
+    pub(crate) fn keep(&mut self, readings: Vec<(Key, Reading)>) {
+        self.readings = if self.groups.is_some() { readings } else { Vec::new() };
+    }
+
+    fn evaluate_once(&mut self, rules: &Arc<[Checked]>, scene: &Scene<'_>, changes: &[(Key, Reading)]) -> Evaluated {
+        self.follow_rules(rules, scene);
+        let indexed = self.index.with(rules);
+
+        let replays_groups = rules.iter().any(|rule| rule.is_instant() && rule.watches_groups());
+        let excursions = excursions(indexed, scene, self.groups.as_mut().filter(|_| replays_groups), changes);
+
+        if let Some(groups) = &mut self.groups {
+            let replayed = if replays_groups { changes } else { &[] };
+            follow_readings(groups, &self.readings, replayed, scene);
+            update_groups(indexed, scene, groups, &mut self.findings);
+        }
+        Evaluated { found: evaluate_beside(indexed, scene, &self.findings), excursions }
+    }
+
+    /// Drops what was made with other rules, and makes the groups of the last readings if they are missing.
+    fn follow_rules(&mut self, rules: &Arc<[Checked]>, scene: &Scene<'_>) {
+        if self.rules != *rules {
+            self.rules = rules.clone();
+            self.index = AlarmIndex::new(rules);
+            self.findings = SteadyCache::default();
+        }
+
+        let needs_groups = rules.iter().any(Checked::watches_groups);
+        if !needs_groups || self.groups.as_ref().is_none_or(|groups| groups.rules() != scene.rules) {
+            self.groups = needs_groups.then(|| Scene { readings: &self.readings, ..scene.clone() }.groups());
+            self.findings = SteadyCache::default();
+        }
+    }
+}
+
+/// Makes `groups` hold the readings of the scene. They have held `before`, and may have got some of `replayed` since.
+fn follow_readings(groups: &mut Groups, before: &[(Key, Reading)], replayed: &[(Key, Reading)], scene: &Scene<'_>) {
+    let mut replayed: BTreeSet<&Key> = replayed.iter().map(|(key, _)| key).collect();
+    let mut before = before.iter().peekable();
+    let mut gone = Vec::new();
+    let mut changed = Vec::new();
+
+    // Both lists are in key order.
+    for (key, reading) in scene.readings {
+        while let Some((skipped, _)) = before.next_if(|(former, _)| former < key) {
+            gone.push(skipped);
+        }
+        let is_same = before.next_if(|(former, _)| former == key).is_some_and(|(_, former)| former == reading);
+        if replayed.remove(key) || !is_same {
+            changed.push((key, reading));
+        }
+    }
+
+    for key in gone.into_iter().chain(before.map(|(key, _)| key)).chain(replayed) {
+        groups.remove(&Sensor { node: key.origin.clone(), channel: key.channel.clone() });
+    }
+    for (key, reading) in changed {
+        groups.put(scene.region, &key.origin, &key.channel, reading);
+    }
+}
+
+/// All else follows from the readings, and from the inputs of the next evaluation.
+impl PartialEq for Cache {
+    fn eq(&self, other: &Self) -> bool {
+        self.readings == other.readings
+    }
+}
+
+impl fmt::Debug for Cache {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Cache({} rules, {} readings)", self.rules.len(), self.readings.len())
+    }
+}
