@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::data::roster::{Assignment, Grant, Line};
+use crate::interface::cx::with_test_cx;
 use crate::protocol::gossip::SharedTreeState;
 
 const NODES: usize = 24;
@@ -148,9 +149,8 @@ fn nothing_is_lost_while_only_some_nodes_use_the_tree() {
     let (root, now) = (name(&region.root()), region.world.now);
     // Every second node stops using the shared tree until the root's next announcement.
     for node in region.world.nodes.values_mut().filter(|node| node.me.node != root).step_by(2) {
-        let (mut rng, mut fx) = (Rng::new(1), Vec::new());
-        let cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx };
-        node.replication.on_shared_tree(&cx, &root, stamp, &system::SharedTree { used: false });
+        let unused = system::SharedTree { used: false };
+        with_test_cx(now, &mut Vec::new(), |cx| node.replication.on_shared_tree(cx, &root, stamp, &unused));
     }
     assert_eq!(region.users(), NODES / 2);
     region.write_for(SECONDS(1));

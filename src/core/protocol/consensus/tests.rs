@@ -8,6 +8,7 @@ use super::*;
 use crate::data::hlc::Stamp;
 use crate::data::ledger::document::Counts;
 use crate::id::{Index, RegionId, StoreId};
+use crate::interface::cx::with_test_cx;
 use crate::interface::effect::Effect;
 use crate::interface::message::agreement::{
     CheckpointAck, CheckpointPropose, ElectionRequest, ElectionVote, Heartbeat, HeartbeatAck, Refusal,
@@ -76,13 +77,12 @@ impl Fixture {
     fn new(me: char, names: &str) -> Self {
         let genesis = Document::genesis("lab", BTreeMap::from([(main(), names.chars().map(voter).collect())])).unwrap();
         let (hard, params) = (HardState::new(genesis.hash()), ConsensusParams::default());
-        let (mut rng, mut fx) = (Rng::new(1), Vec::new());
         let now = Now { mono: Mono::ZERO, wall: Wall::from_millis(1) };
-        let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx };
         let id = GroupId::Region(main());
-        let group = Group::recover(&mut cx, id, voter(me), params, hard, genesis.clone(), None);
+        let recover = |cx: &mut Cx<'_>| Group::recover(cx, id, voter(me), params, hard, genesis.clone(), None);
+        let group = with_test_cx(now, &mut Vec::new(), recover);
         let (writes, shelf) = (Writes::default(), Shelf { documents: vec![genesis], has_bodies: true });
-        Self { group, writes, shelf, rng, now: Mono::ZERO, notices: Vec::new(), facts: Vec::new() }
+        Self { group, writes, shelf, rng: Rng::new(1), now: Mono::ZERO, notices: Vec::new(), facts: Vec::new() }
     }
 
     fn with(&mut self, act: impl FnOnce(&mut Group, &mut Cx<'_>, &mut Shelf)) {

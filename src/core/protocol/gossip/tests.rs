@@ -5,9 +5,8 @@ use crate::id::{Channel, RegionId, StoreId};
 use crate::interface::effect::Effect;
 use crate::interface::message::Message;
 use crate::reading::Reading;
-use crate::rng::Rng;
 
-use crate::interface::writes::Writes;
+use crate::interface::cx::with_test_cx;
 use crate::time::{Now, Wall};
 
 const LINK: LinkId = LinkId(1);
@@ -20,17 +19,16 @@ fn stored_of(region: &str, scope: Scope) -> (usize, Vec<Fact>) {
     let params = Params::new("lab", name("gw-1"), RegionId::new("eu").unwrap(), "a:1".into());
     let (mut gossip, mut replica) =
         (Gossip::new(&params, BTreeMap::new()), Replica::new(params.clock_skew_max, params.retain, 256));
-    let (mut rng, mut fx) = (Rng::new(1), Vec::new());
+    let mut fx = Vec::new();
     let now = Now { mono: Mono::ZERO, wall: WALL };
-    let mut cx = Cx { now, raw_wall: WALL, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx };
     let (node, addr) = (name("gw-2"), "b:1".into());
     let peer =
         Peer { link: LINK, node, store: StoreId(1), region, start: Hlc::ZERO, addr, dialed: None, founding: false };
-    gossip.on_link_up(&mut cx, &replica, peer);
+    with_test_cx(now, &mut fx, |cx| gossip.on_link_up(cx, &replica, peer));
     let key = Key::new(name("gw-3"), Channel::new("temp").unwrap());
     let entry = Entry { value: Value::of(&Reading::new(21.5, WALL)), stamp: Hlc::new(WALL, 0), scope };
     let update = SensorUpdate { entries: vec![KeyedEntry::new(&key, &entry)] };
-    gossip.on_sensor_update(&mut cx, &mut replica, LINK, update);
+    with_test_cx(now, &mut fx, |cx| gossip.on_sensor_update(cx, &mut replica, LINK, update));
     (replica.len(), gossip.take_facts())
 }
 
@@ -52,21 +50,20 @@ fn met_by_a_founder(founding: bool) -> (usize, usize) {
     params.initial_voters = (0..10).map(|r| (region(r), voters(r))).collect();
     let (mut gossip, mut replica) =
         (Gossip::new(&params, BTreeMap::new()), Replica::new(params.clock_skew_max, params.retain, 256));
-    let (mut rng, mut fx) = (Rng::new(1), Vec::new());
+    let mut fx = Vec::new();
     let now = Now { mono: Mono::ZERO, wall: WALL };
-    let mut cx = Cx { now, raw_wall: WALL, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx };
     let others = params.initial_voters.iter().flat_map(|(region, nodes)| nodes.iter().map(move |n| (region, n)));
     for (link, (region, node)) in (1..).zip(others.filter(|(_, node)| **node != params.node)) {
         let (addr, dialed) = (node.as_str().into(), None);
         let (region, node) = (region.clone(), node.clone());
         let (link, store_id, start) = (LinkId(link), StoreId(1), Hlc::ZERO);
         let peer = Peer { link, node, store: store_id, region, start, addr, dialed, founding };
-        gossip.on_link_up(&mut cx, &replica, peer);
+        with_test_cx(now, &mut fx, |cx| gossip.on_link_up(cx, &replica, peer));
     }
     let key = Key::new(params.node.clone(), Channel::new("temp").unwrap());
     let (value, stamp) = (Value::of(&Reading::new(21.5, WALL)), Hlc::new(WALL, 0));
     replica.insert_own(key.clone(), Entry { value, stamp, scope: Scope::Global });
-    gossip.on_local(&mut cx, &replica, &[(key, Scope::Global)], false);
+    with_test_cx(now, &mut fx, |cx| gossip.on_local(cx, &replica, &[(key, Scope::Global)], false));
     let pushed =
         |fx: &&Effect| matches!(fx, Effect::Send { message: Message::Gossip(GossipMessage::SensorUpdate(_)), .. });
     let given_up = |fx: &&Effect| matches!(fx, Effect::Hangup { .. });
@@ -87,17 +84,16 @@ fn linked(regions: &[&str], act: impl FnOnce(&mut Gossip, &mut Cx<'_>, &mut Repl
     let params = Params::new("lab", me, eu, "a:1".into());
     let (mut gossip, mut replica) =
         (Gossip::new(&params, BTreeMap::new()), Replica::new(params.clock_skew_max, params.retain, 256));
-    let (mut rng, mut fx) = (Rng::new(1), Vec::new());
+    let mut fx = Vec::new();
     let now = Now { mono: Mono::from_micros(1), wall: WALL };
-    let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx };
     for (n, region) in (1..).zip(regions) {
         let (node, region) = (NodeId::new(&format!("gw-{n}")).unwrap(), RegionId::new(region).unwrap());
         let (link, start, addr, dialed) = (LinkId(n), Hlc::ZERO, "b:1".into(), None);
         let peer = Peer { link, node, store: StoreId(1), region, start, addr, dialed, founding: false };
-        gossip.on_link_up(&mut cx, &replica, peer);
+        with_test_cx(now, &mut fx, |cx| gossip.on_link_up(cx, &replica, peer));
     }
-    cx.fx.clear();
-    act(&mut gossip, &mut cx, &mut replica);
+    fx.clear();
+    with_test_cx(now, &mut fx, |cx| act(&mut gossip, cx, &mut replica));
     fx
 }
 

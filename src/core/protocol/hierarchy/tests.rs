@@ -8,6 +8,7 @@ use crate::data::ledger::document::{Counts, RegionCheckpoint};
 use crate::data::system::{CheckpointRef, RegionVoters};
 use crate::data::voters::Voters;
 use crate::id::{Hash, Index, PersistSeq, Round, StoreId};
+use crate::interface::cx::with_test_cx;
 use crate::interface::effect::Effect;
 use crate::interface::hard_state::Accepted;
 use crate::interface::message::agreement::{
@@ -59,20 +60,19 @@ impl Leader {
     fn new(regions: usize) -> Self {
         let all = (0..regions).map(|r| (region(r), (0..3).map(|n| voter(r, n)).collect()));
         let genesis = Document::genesis("lab", all.collect()).unwrap();
-        let (mut rng, mut fx) = (Rng::new(1), Vec::new());
         let now = Mono::from_micros(1);
-        let at = Now { mono: now, wall: Wall::from_millis(1) };
-        let mut cx = Cx { now: at, raw_wall: at.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx };
         let hard = HardState::new(genesis.hash());
-        let (me, params) = (voter(0, 0), ConsensusParams::top());
-        let mut top = Hierarchy::recover(&mut cx, me, region(0), params, hard, genesis, None);
-        for r in 1..regions {
-            top.regions_mut().claim(&region(r), Term(1), &voter(r, 0).node);
-        }
-        // Its election timeout begins once it leads its region.
-        top.group_mut(&mut cx, LEADS);
+        let top = with_test_cx(Now { mono: now, wall: Wall::from_millis(1) }, &mut Vec::new(), |cx| {
+            let mut top = Hierarchy::recover(cx, voter(0, 0), region(0), ConsensusParams::top(), hard, genesis, None);
+            for r in 1..regions {
+                top.regions_mut().claim(&region(r), Term(1), &voter(r, 0).node);
+            }
+            // Its election timeout begins once it leads its region.
+            top.group_mut(cx, LEADS);
+            top
+        });
         let archive = Archive::recover(&region(0), 100, Vec::new(), Vec::new(), &[]);
-        Self { top, archive, writes: Writes::default(), rng, now, persisted: PersistSeq(0) }
+        Self { top, archive, writes: Writes::default(), rng: Rng::new(1), now, persisted: PersistSeq(0) }
     }
 
     fn act(&mut self, act: impl FnOnce(&mut Hierarchy, &mut Archive, &mut Cx<'_>)) {

@@ -9,11 +9,10 @@ mod retests;
 use super::*;
 use crate::data::state::entry::{Entry, Value};
 use crate::id::{Channel, RegionId};
+use crate::interface::cx::with_test_cx;
 use crate::interface::effect::Effect;
 use crate::interface::message::Message;
-use crate::interface::writes::Writes;
 use crate::reading::Reading;
-use crate::rng::Rng;
 use crate::time::{Now, Wall};
 
 struct World {
@@ -40,12 +39,9 @@ impl World {
     }
 
     fn flush(&mut self) -> Vec<(u64, Message)> {
-        let (mut rng, mut fx) = (Rng::new(1), Vec::new());
+        let mut fx = Vec::new();
         let now = Now { mono: self.now, wall: Wall::from_millis(1) };
-        self.push.flush(
-            &mut Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx },
-            &self.replica,
-        );
+        with_test_cx(now, &mut fx, |cx| self.push.flush(cx, &self.replica));
         let sent = |effect| match effect {
             Effect::Send { link, message, .. } => Some((link.get(), message)),
             _ => None,
