@@ -41,7 +41,6 @@ ROWS = [
     "processor ms a second, busiest gateway",
     "resident MB, largest gateway",
     "at its peak",
-    "MB a day to the device, busiest gateway",
 ]
 
 
@@ -55,9 +54,9 @@ def processor_s(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | 2)
 
 
-def number_in(pid: int, file: str, name: str) -> int:
-    """A number from a file of proc(5)."""
-    return int(re.findall(rf"^{name}:\s+(\d+)", Path(f"/proc/{pid}/{file}").read_text(), re.MULTILINE)[0])
+def memory_kb(pid: int, name: str) -> int:
+    """A field of proc_pid_status(5)."""
+    return int(re.findall(rf"{name}:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())[0])
 
 
 class Site:
@@ -65,7 +64,7 @@ class Site:
 
     def __init__(self, program: str, rooms: int, interval_s: int, cleanup: ExitStack) -> None:
         self.program, self.rooms, self.interval_s = program, rooms, interval_s
-        self.folder = Path(cleanup.enter_context(tempfile.TemporaryDirectory(dir="/var/tmp")))
+        self.folder = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
         self.apis = [f"127.0.0.1:{free_port()}" for _ in GATEWAYS]
         self.random = random.Random(1)
 
@@ -114,17 +113,15 @@ def measure(program: str, sensors: int, interval_s: int, seconds: int) -> list[f
         # A sensor's first reading costs more than the others.
         site.report(interval_s + 5)
 
-        before = [(processor_s(pid), number_in(pid, "io", "write_bytes")) for pid in site.pids]
+        before = [processor_s(pid) for pid in site.pids]
         begun = time.monotonic()
         readings = site.report(seconds)
         elapsed = time.monotonic() - begun
-        used = [processor_s(pid) - used for pid, (used, _) in zip(site.pids, before, strict=True)]
-        written = [number_in(pid, "io", "write_bytes") - written for pid, (_, written) in zip(site.pids, before, strict=True)]
+        used = [processor_s(pid) - earlier for pid, earlier in zip(site.pids, before, strict=True)]
 
-        resident_kb, peak_kb = (max(number_in(pid, "status", name) for pid in site.pids) for name in ("VmRSS", "VmHWM"))
+        resident_kb, peak_kb = (max(memory_kb(pid, name) for pid in site.pids) for name in ("VmRSS", "VmHWM"))
         site.ask("wait", "healthy")
-        daily_bytes = max(written) / elapsed * 86400
-        return [sum(used) / readings * 1e6, max(used) / elapsed * 1e3, resident_kb / 1e3, peak_kb / 1e3, daily_bytes / 1e6]
+        return [sum(used) / readings * 1e6, max(used) / elapsed * 1e3, resident_kb / 1e3, peak_kb / 1e3]
 
 
 def main() -> None:

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use sensorctl_values::lookup::Lookup;
+
 /// Stands for every gateway or channel.
 const ANY: &str = "";
 
 /// Rule indexes in ascending order, by the gateway that the rules name literally, and by the channel or one part of it.
 #[derive(Clone, Debug, Default)]
-pub struct RuleIndex(BTreeMap<String, BTreeMap<String, Vec<usize>>>);
+pub struct RuleIndex(BTreeMap<String, Lookup<String, Vec<usize>>>);
 
 impl RuleIndex {
     /// Adds a pair of patterns of the rule `at`. Rules must be added in order.
@@ -18,7 +20,10 @@ impl RuleIndex {
         // Of `site/fridge-7/*`, the first part would put the rules of all fridges into one list.
         let rarest_part = || literal_parts(channel).min_by_key(|part| lists.get(*part).map_or(0, Vec::len));
         let key = if is_literal(channel) { channel } else { rarest_part().unwrap_or(ANY) };
-        lists.entry(key.to_owned()).or_default().push(at);
+        match lists.position(key) {
+            Some(position) => lists.value_at(position).push(at),
+            None => lists.insert(key.to_owned(), vec![at]),
+        }
     }
 
     /// The first rule that `accepts` takes, of those that may match a sensor.

@@ -100,6 +100,18 @@ fn sites_behind_nat_exchange_readings_soon_after_a_border_gateway_is_killed_or_h
 }
 
 #[test]
+#[ignore = "takes a minute"]
+fn opt_in_a_hundred_sites_behind_nat_exchange_readings_soon_after_the_border_gateway_of_the_hub_hangs() {
+    let mut fleet = Fleet::around_hub(300, 100, 1, true);
+    assert_eq!(fleet.border_links().len(), 99);
+
+    let deaths = fleet.watch_deaths(0);
+    let (longest_us, recovered_us) = fleet.measure_failure(0, true);
+    println!("the longest delay is {longest_us} µs, and {} gateways were taken for dead", deaths.borrow().len());
+    assert!(recovered_us <= 15 * SECOND, "updates were late for {recovered_us} µs");
+}
+
+#[test]
 fn sites_that_reach_each_other_exchange_readings_while_the_hub_is_down() {
     for nodes in [3, 9] {
         let mut fleet = Fleet::around_hub(nodes, 3, 1, false);

@@ -112,12 +112,19 @@ impl Fleet {
         deaths
     }
 
+    /// Like [`Fleet::measure_failure`], and checks that no other gateway is taken for dead.
+    pub(super) fn fail(&mut self, victim: usize, hangs: bool) -> (u64, u64) {
+        let deaths = self.watch_deaths(victim);
+        let times = self.measure_failure(victim, hangs);
+        assert_eq!(*deaths.borrow(), BTreeSet::from([name(victim)]), "no other gateway is taken for dead");
+        times
+    }
+
     /// Lets `victim` fail while all others write for 20 s. Returns the longest delay of an update, and the time after
     /// which none was late any more.
-    pub(super) fn fail(&mut self, victim: usize, hangs: bool) -> (u64, u64) {
+    pub(super) fn measure_failure(&mut self, victim: usize, hangs: bool) -> (u64, u64) {
         const LATE_US: u64 = 200_000;
 
-        let deaths = self.watch_deaths(victim);
         let failed_at = self.sim.now();
         if hangs {
             self.sim.split(|node| node == victim);
@@ -128,7 +135,6 @@ impl Fleet {
         let others: Vec<usize> =
             self.all().into_iter().filter(|node| *node != victim && self.sim.node(*node).is_some()).collect();
         let delays = self.write_in_turn(&others, 500, 40_000);
-        assert_eq!(*deaths.borrow(), BTreeSet::from([name(victim)]), "no other gateway is taken for dead");
 
         let late = delays.iter().filter(|(_, delay)| *delay > LATE_US);
         let recovered = late.map(|(at, delay)| at + delay - failed_at).max().unwrap_or(0);

@@ -258,12 +258,8 @@ pub(super) fn update_groups(
 ) {
     // Every sensor is also in a group without a rule. Hardly any alarm watches those.
     let watches_region = rules.all.iter().any(|rule| rule.rule().group.as_deref() == Some(scene.region.as_str()));
-    let mut subjects = groups.subjects();
-    subjects.retain(|(key, region)| {
-        region.is_some()
-            && (key.rule.is_some() || watches_region)
-            && !watching_rules(rules, key, scene.region).is_empty()
-    });
+    let mut subjects = if watches_region { groups.subjects() } else { groups.informative_subjects(|_| false) };
+    subjects.retain(|(key, region)| region.is_some() && !watching_rules(rules, key, scene.region).is_empty());
 
     let has_queued = scene.readings.iter().any(|(_, reading)| reading.queued_s.is_some() || reading.may_be_cached());
     let by_key = LazyCell::new(|| scene.readings.iter().map(|sensor| (&sensor.0, sensor)).collect::<BTreeMap<_, _>>());
