@@ -40,6 +40,8 @@ pub struct Groups {
     shared_inputs: BTreeSet<GroupKey>,
     /// Counts the calls of `put` and `remove`.
     revision: u64,
+    /// Whether each sensor is also in the group of its channel, which no rule makes.
+    has_automatic: bool,
 }
 
 /// The groups of one sensor.
@@ -69,7 +71,14 @@ impl Groups {
             notable: BTreeSet::new(),
             shared_inputs: BTreeSet::new(),
             revision: 0,
+            has_automatic: true,
         }
+    }
+
+    /// Like [`Groups::new`], but only rules make groups, which takes half the memory. Derived values may lack inputs.
+    #[doc(hidden)]
+    pub fn without_automatic(rules: Rules) -> Self {
+        Self { has_automatic: false, ..Self::new(rules) }
     }
 
     /// The grouping rules.
@@ -116,7 +125,8 @@ impl Groups {
 
         let group_rules = &self.rules.params().groups;
         let mut placed: Vec<(GroupKey, Option<usize>)> = Vec::new();
-        for (group, rule) in places(&self.rules, region, &sensor.node, &sensor.channel, reading) {
+        let all = places(&self.rules, region, &sensor.node, &sensor.channel, reading);
+        for (group, rule) in all.filter(|(_, rule)| self.has_automatic || rule.is_some()) {
             placed.push((group.to_key(), rule.and_then(|rule| group_rules.element_offset(rule))));
         }
         // A derived value has the sensors of its inputs, so that it comes and goes with them.

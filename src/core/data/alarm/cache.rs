@@ -54,13 +54,8 @@ impl Cache {
         self.findings.invalidate(|group| alarmed.contains(&group.about));
 
         let evaluated = self.evaluate_once(rules, scene, changes);
-        if !limit_units::fix(Arc::make_mut(rules), &evaluated.found) {
-            return evaluated;
-        }
-
-        // The changes are compared again too, so the groups start from the former readings.
-        self.groups = None;
-        self.evaluate_once(rules, scene, changes)
+        let has_new_units = limit_units::fix(Arc::make_mut(rules), &evaluated.found);
+        if has_new_units { self.evaluate_once(rules, scene, changes) } else { evaluated }
     }
 
     /// Takes the readings of the scene that was just evaluated.
@@ -83,19 +78,20 @@ impl Cache {
         Evaluated { found: evaluate_beside(indexed, scene, &self.findings), excursions }
     }
 
-    /// Drops what was made with other rules, and makes the groups of the last readings if they are missing.
+    /// Starts anew if the rules of alarms or of fusion have changed.
     fn follow_rules(&mut self, rules: &Arc<[Checked]>, scene: &Scene<'_>) {
-        if self.rules != *rules {
-            self.rules = rules.clone();
-            self.index = AlarmIndex::new(rules);
-            self.findings = SteadyCache::default();
+        let has_other_fusion = self.groups.as_ref().is_some_and(|groups| groups.rules() != scene.rules);
+        if self.rules == *rules && !has_other_fusion {
+            return;
         }
 
-        let needs_groups = rules.iter().any(Checked::watches_groups);
-        if !needs_groups || self.groups.as_ref().is_none_or(|groups| groups.rules() != scene.rules) {
-            self.groups = needs_groups.then(|| Scene { readings: &self.readings, ..scene.clone() }.groups());
-            self.findings = SteadyCache::default();
-        }
+        self.rules = rules.clone();
+        self.index = AlarmIndex::new(rules);
+        self.findings = SteadyCache::default();
+
+        // The changes are applied to the groups as they were at the last evaluation.
+        let before = Scene { readings: &self.readings, ..scene.clone() };
+        self.groups = rules.iter().any(Checked::watches_groups).then(|| before.groups(rules));
     }
 }
 

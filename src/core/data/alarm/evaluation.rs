@@ -163,7 +163,7 @@ pub fn evaluate(rules: &[Checked], scene: &Scene<'_>) -> Findings {
     let index = AlarmIndex::new(rules);
     let mut of_groups = SteadyCache::default();
     if rules.iter().any(Checked::watches_groups) {
-        update_groups(index.with(rules), scene, &scene.groups(), &mut of_groups);
+        update_groups(index.with(rules), scene, &scene.groups(rules), &mut of_groups);
     }
     evaluate_beside(index.with(rules), scene, &of_groups)
 }
@@ -238,7 +238,7 @@ fn evaluate_sensors(rules: IndexedRules<'_>, scene: &Scene<'_>, found: &mut Find
 /// The findings about groups, except the unitless ones.
 pub(super) fn evaluate_groups(rules: &[Checked], scene: &Scene<'_>) -> Findings {
     let mut of_groups = SteadyCache::default();
-    update_groups(AlarmIndex::new(rules).with(rules), scene, &scene.groups(), &mut of_groups);
+    update_groups(AlarmIndex::new(rules).with(rules), scene, &scene.groups(rules), &mut of_groups);
 
     let mut found = Findings::new();
     for (subject, finding) in
@@ -256,9 +256,7 @@ pub(super) fn update_groups(
     groups: &Groups,
     findings: &mut SteadyCache<GroupFindings>,
 ) {
-    // Every sensor is also in a group without a rule. Hardly any alarm watches those.
-    let watches_region = rules.all.iter().any(|rule| rule.rule().group.as_deref() == Some(scene.region.as_str()));
-    let mut subjects = if watches_region { groups.subjects() } else { groups.informative_subjects(|_| false) };
+    let mut subjects = groups.subjects();
     subjects.retain(|(key, region)| region.is_some() && !watching_rules(rules, key, scene.region).is_empty());
 
     let has_queued = scene.readings.iter().any(|(_, reading)| reading.queued_s.is_some() || reading.may_be_cached());
@@ -570,8 +568,12 @@ fn about_group(key: &GroupKey, region: &RegionId) -> About {
 }
 
 impl Scene<'_> {
-    pub(super) fn groups(&self) -> Groups {
-        let mut groups = Groups::new(self.rules.clone());
+    /// The groups of its readings, as far as these rules may need them.
+    pub(super) fn groups(&self, rules: &[Checked]) -> Groups {
+        // Every sensor is also in the automatic group of its channel. Hardly any alarm watches those.
+        let needs_automatic = rules.iter().any(|rule| rule.watches_any_sensor(self.region, self.rules));
+        let fusion = self.rules.clone();
+        let mut groups = if needs_automatic { Groups::new(fusion) } else { Groups::without_automatic(fusion) };
         for (key, reading) in self.readings {
             groups.put(self.region, &key.origin, &key.channel, reading);
         }
@@ -816,8 +818,9 @@ mod tests {
         let (gateways, regions) = (&BTreeMap::new(), &BTreeMap::new());
         let scene = Scene { at: NOW, region: &region, rules: &rules, readings: &[], gateways, regions };
         let changes = [0.0, 1.0, 0.0].map(|value| reading("gw-1", "door", value, 0));
-        let found = excursions(AlarmIndex::new(&checked).with(&checked), &scene, Some(&mut scene.groups()), &changes)
-            .into_iter();
+        let found =
+            excursions(AlarmIndex::new(&checked).with(&checked), &scene, Some(&mut scene.groups(&checked)), &changes)
+                .into_iter();
         let found: Vec<_> = found.map(|((at, _), finding)| (at, finding.sight.value)).collect();
         assert_eq!(found, [(0, Some(1.0)), (1, Some(1.0))]);
     }

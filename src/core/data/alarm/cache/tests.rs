@@ -154,7 +154,7 @@ fn alarms_are_the_same_as_without_a_cache_after_any_readings_rules_losses_and_ti
         let mut site = Site::new(seed);
         let mut cache = Cache::default();
         let (mut alarms, mut expected_alarms) = (Alarms::default(), Alarms::default());
-        let mut before = Vec::new();
+        let mut before: Vec<(Key, Reading)> = Vec::new();
 
         for step in 0..120 {
             site.change();
@@ -164,7 +164,8 @@ fn alarms_are_the_same_as_without_a_cache_after_any_readings_rules_losses_and_ti
             let mut rules = site.rules.to_vec();
             let mut found = evaluate_with_units(&mut rules, &scene);
             site.absences.qualify(&rules, &scene, &mut found);
-            let mut groups = Scene { readings: &before, ..scene.clone() }.groups();
+            let mut groups = Groups::new(site.fusion.clone());
+            before.iter().for_each(|(key, reading)| groups.put(region, &key.origin, &key.channel, reading));
             let excursions = excursions(AlarmIndex::new(&rules).with(&rules), &scene, Some(&mut groups), &site.changes);
             let expected = Evaluated { found, excursions };
 
