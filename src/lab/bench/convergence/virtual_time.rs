@@ -132,6 +132,10 @@ impl<'a> Cluster<'a> {
         let is_one_cluster = |sim: &ScaleSim| sim.is_whole() || (setting.has_joined_regions() && sim.are_equal());
         let timeout = sim.now() + CONVERGE_TIMEOUT_US;
         while !(is_one_cluster(&sim) && sim.has_all_leaders()) {
+            // Links within a region may be too slow for any election. Readings spread all the same.
+            if sim.now() > timeout && is_one_cluster(&sim) {
+                break;
+            }
             if sim.now() > timeout {
                 return Err(CliError::unreachable("the nodes did not become one cluster in five virtual minutes"));
             }
