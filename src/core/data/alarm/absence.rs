@@ -27,11 +27,18 @@ pub(crate) struct Absences {
     pub lost: BTreeSet<NodeId>,
     /// All that are not known to run.
     pub missing: BTreeSet<NodeId>,
-    /// Those that have restarted or returned during an alarm without a value, each with the start of that alarm. Their readings from
-    /// before it are no news.
-    pub returned: BTreeMap<NodeId, Wall>,
+    /// Those that have restarted or returned during an alarm without a value.
+    pub returned: BTreeMap<NodeId, Return>,
     /// The groups that have such an alarm.
     pub undecided: BTreeSet<About>,
+}
+
+/// A gateway's restart, or its return after it was lost.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Return {
+    pub at: Wall,
+    /// The start of the newest alarm without a value that had begun by then. Readings from before it are no news.
+    pub alarm_since: Wall,
 }
 
 impl Absences {
@@ -52,7 +59,7 @@ impl Absences {
         // A new evaluator does not yet know which gateways are lost, and one that has returned has only its old values.
         let is_doubtful = |key: &Key, reading: &Reading| {
             self.missing.contains(&key.origin)
-                || self.returned.get(&key.origin).is_some_and(|since| reading.time < *since)
+                || self.returned.get(&key.origin).is_some_and(|back| reading.time < back.alarm_since)
         };
         if !self.undecided.is_empty()
             && let Some(live) = without(is_doubtful, rules, scene)

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::data::alarm::about::{About, Cause, DETAIL_CHARS_MAX, Observation};
-use crate::data::alarm::absence::Absences;
+use crate::data::alarm::absence::{Absences, Return};
 use crate::data::alarm::evaluation::{Finding, Findings, Verdict};
 use crate::data::alarm::gap;
 use crate::data::alarm::notification::ReceiverStates;
@@ -329,9 +329,12 @@ impl Survey<'_> {
                 }
             } else if let Some(started) = inputs.info(node).map(|info| info.start.wall()) {
                 // After a broken link or a hang, a gateway is back without a new start, and with its old values.
-                let was_away = previous.lost.contains(node) || previous.returned.contains_key(node);
-                let earlier = undecided.iter().map(|alarm| alarm.since).filter(|since| was_away || *since < started);
-                absences.returned.extend(earlier.max().map(|since| (node.clone(), since)));
+                let now = previous.lost.contains(node).then_some(self.now.wall);
+                let at = now.or(previous.returned.get(node).map(|back| back.at)).map_or(started, |at| at.max(started));
+
+                // An alarm that has begun since then says nothing about its values, however long another one lasts.
+                let earlier = undecided.iter().map(|alarm| alarm.since).filter(|since| *since < at);
+                absences.returned.extend(earlier.max().map(|alarm_since| (node.clone(), Return { at, alarm_since })));
             }
         }
         self.result.absences = absences;

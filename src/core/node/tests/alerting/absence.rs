@@ -2,17 +2,23 @@
 
 use super::*;
 use crate::data::fusion::params::GroupRule;
+use crate::reading::Quality;
 
 const CANNOT_TELL: (Option<Cause>, Option<Ending>) = (Some(Cause::CannotTell), None);
 
+fn warm_store() -> Rule {
+    Rule { group: Some("store".into()), until: Some(4.5), ..warm_room() }
+}
+
+fn add_store(params: &mut Params) {
+    let store = GroupRule { name: "store".into(), channels: vec!["*/temp".into()], ..GroupRule::default() };
+    let fusion = FusionParams { ttl_ms: 7_200_000, groups: vec![store], ..FusionParams::default() };
+    params.fusion = Rules::new(fusion).unwrap();
+    params.retain = SECONDS(24 * 3600);
+}
+
 fn store(regions: &[(&str, &[&str])]) -> Fleet {
-    let rule = Rule { group: Some("store".into()), until: Some(4.5), ..warm_room() };
-    let mut fleet = Fleet::with(regions, rule, |params| {
-        let store = GroupRule { name: "store".into(), channels: vec!["*/temp".into()], ..GroupRule::default() };
-        let fusion = FusionParams { ttl_ms: 7_200_000, groups: vec![store], ..FusionParams::default() };
-        params.fusion = Rules::new(fusion).unwrap();
-        params.retain = SECONDS(24 * 3600);
-    });
+    let mut fleet = Fleet::with(regions, warm_store(), add_store);
     report(&mut fleet, "gw-1", &[3.0]);
     report(&mut fleet, "gw-3", &[3.1, 3.2]);
     assert_eq!(fleet.causes(2), []);
@@ -95,6 +101,29 @@ fn only_new_values_end_the_alarm() {
 
     report(&mut fleet, "gw-3", &[3.1, 3.2]);
     assert_eq!(fleet.states(3), [State::Over]);
+}
+
+#[test]
+fn values_since_a_restart_end_a_later_alarm_although_another_room_has_had_no_value_all_along() {
+    let mut fleet = Fleet::with(FLAT, warm_store(), |params| {
+        add_store(params);
+        params.alarms.rules.push(Rule { name: "other".into(), group: Some("unbuilt".into()), ..warm_room() });
+    });
+    report(&mut fleet, "gw-3", &[3.1, 3.2]);
+    assert_eq!(fleet.causes(30), [CANNOT_TELL], "of the other room");
+
+    fleet.restart("gw-3");
+    fleet.states(10);
+    report(&mut fleet, "gw-3", &[3.1, 3.2]);
+    fleet.states(2);
+    report(&mut fleet, "gw-1", &[12.0, 12.1]);
+    assert_eq!(fleet.causes(10), [CANNOT_TELL], "the probes contradict each other");
+
+    for channel in ["gw-1-0/temp", "gw-1-1/temp"] {
+        let good = Reading { unit: Some("°C".into()), ..Reading::new(0.0, fleet.world.now.wall) };
+        fleet.put_reading("gw-1", channel, Reading { value: None, quality: Quality::Bad, ..good });
+    }
+    assert_eq!(fleet.states(5), [State::Over]);
 }
 
 #[test]
