@@ -11,6 +11,7 @@ use crate::api::rfc3339;
 use crate::fusion::EstimateFilter;
 use crate::history::gaps::Gaps;
 use crate::history::sensors::Sensors;
+use crate::membership::regions::Regions;
 use sensorctl_core::fusion::estimate::Subject;
 use sensorctl_core::fusion::groups::{Groups, is_meant};
 use sensorctl_core::fusion::params::{GroupRule, Rules};
@@ -112,7 +113,7 @@ fn has_same_groups(a: &HistoryRow, b: &HistoryRow) -> bool {
 }
 
 /// Patterns that match all sensors of the wanted estimates, and as few others as the rules allow. There is at least one.
-pub(crate) fn patterns(rules: &Rules, wanted: &EstimateFilter) -> Vec<String> {
+pub(crate) fn patterns(rules: &Rules, wanted: &EstimateFilter, regions: &Regions) -> Vec<String> {
     let everything = vec!["**".to_owned()];
     let group = wanted.group.as_deref();
     // A derived value's inputs may be in any group.
@@ -127,8 +128,9 @@ pub(crate) fn patterns(rules: &Rules, wanted: &EstimateFilter) -> Vec<String> {
         }
     }
 
-    // Without a rule, a group is named after its region, and its quantity is its channel.
-    if group.and_then(|name| rules.rule_of(name)).is_none() || wanted.group == wanted.region {
+    // Without a rule, a group is named after its region, and its quantity is its channel. The name of a region also fits
+    // a rule that is called `{room}`.
+    if group.is_none_or(|name| rules.rule_of(name).is_none() || regions.has(name)) || wanted.group == wanted.region {
         let Some(quantity) = &wanted.quantity else { return everything };
         let ending = format!("/{quantity}");
         found.retain(|pattern| !pattern.ends_with(&ending));
@@ -204,7 +206,7 @@ mod tests {
         let of = |group: Option<&str>, quantity: Option<&str>| {
             let wanted =
                 EstimateFilter { group: group.map(Into::into), quantity: quantity.map(Into::into), region: None };
-            patterns(&rules, &wanted)
+            patterns(&rules, &wanted, &Regions::default())
         };
 
         assert_eq!(of(Some("hall"), Some("temperature")), ["shelly/**"]);
@@ -212,6 +214,19 @@ mod tests {
         assert_eq!(of(None, Some("temp")), ["**/temp", "shelly/**"]);
         assert_eq!(of(None, Some("lobby/temp")), ["**/lobby/temp"]);
         assert_eq!(of(Some("main"), None), ["**"]);
+    }
+
+    #[test]
+    fn the_group_of_a_region_has_all_channels_although_its_name_fits_a_placeholder() {
+        let room = GroupRule { name: "{room}".into(), channels: vec!["{room}/**".into()], ..GroupRule::default() };
+        let rules = Rules::new(FusionParams { groups: vec![room], ..FusionParams::default() }).unwrap();
+        let regions = Regions::from_iter([("gw-1".parse().unwrap(), RegionId::new("main").unwrap())]);
+        let of = |group: &str| {
+            patterns(&rules, &EstimateFilter { group: Some(group.into()), ..EstimateFilter::default() }, &regions)
+        };
+
+        assert_eq!(of("main"), ["**"]);
+        assert_eq!(of("lobby"), ["lobby/**"]);
     }
 
     #[test]
@@ -239,7 +254,8 @@ mod tests {
 
             for room in channels.iter().flat_map(rooms_of) {
                 let wanted = EstimateFilter { group: Some(room.clone()), ..EstimateFilter::default() };
-                let found = Vec::from_iter(patterns(&rules, &wanted).iter().map(|text| Pattern::parse(text).unwrap()));
+                let texts = patterns(&rules, &wanted, &Regions::default());
+                let found = Vec::from_iter(texts.iter().map(|text| Pattern::parse(text).unwrap()));
                 for channel in &channels {
                     let is_read = found.iter().any(|pattern| pattern.matches("main", "gw-1", &channel.written()));
                     assert_eq!(is_read, rooms_of(channel).contains(&room), "{channel} in {room}");

@@ -15,7 +15,7 @@ pub struct Regions(BTreeMap<NodeId, RegionId>);
 impl Regions {
     /// The regions that a node currently knows.
     pub fn known_to(node: &Node) -> Self {
-        Self(node.replica().members().map(|(origin, info)| (origin.clone(), info.region.clone())).collect())
+        node.replica().members().map(|(origin, info)| (origin.clone(), info.region.clone())).collect()
     }
 
     /// Takes note of an entry that changed; true if a gateway is in another region than was known.
@@ -30,5 +30,16 @@ impl Regions {
     /// The region of a gateway, if it has published one.
     pub fn get(&self, origin: &NodeId) -> Option<&RegionId> {
         self.0.get(origin)
+    }
+
+    /// Whether a gateway is in a region with this name.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.0.values().any(|region| region.as_str() == name)
+    }
+}
+
+impl FromIterator<(NodeId, RegionId)> for Regions {
+    fn from_iter<T: IntoIterator<Item = (NodeId, RegionId)>>(members: T) -> Self {
+        Self(members.into_iter().collect())
     }
 }

@@ -18,6 +18,7 @@ use crate::history::sensors::Sensors;
 use crate::http::error::Failure;
 use crate::http::history::page;
 use crate::http::state::Api;
+use crate::membership::regions::Regions;
 use crate::spans::Spans;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::pattern::Pattern;
@@ -61,7 +62,8 @@ pub(in crate::http) async fn load(
     now: Wall,
 ) -> Result<Past, Failure> {
     let rules = api.node.rules().get();
-    let texts = members::patterns(&rules, wanted);
+    let regions = api.node.inspect(|node, _| Regions::known_to(node)).await?;
+    let texts = members::patterns(&rules, wanted, &regions);
     let sensors = &known_sensors(api, texts.clone()).await?;
     let region = wanted.region.as_deref().and_then(|name| RegionId::new(name).ok());
     let patterns = &sensors.passes(&texts, region.as_ref());

@@ -18,6 +18,7 @@ use crate::http::history::past::{ClusterHistory, known_sensors};
 use crate::http::routes::history::{present, times};
 use crate::http::routes::rules;
 use crate::http::state::Api;
+use crate::membership::regions::Regions;
 use sensorctl_core::alarm::rule::Rule;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::RegionId;
@@ -67,7 +68,7 @@ pub(super) async fn run(
 
     let sensors = known_sensors(&api, vec!["**".to_owned()]).await?;
     let backtest = Backtest { period: since..until, fusion, in_use, sensors };
-    for ((patterns, region), alarms) in by_scope(alarms, &backtest.fusion) {
+    for ((patterns, region), alarms) in by_scope(alarms, &backtest.fusion, &Regions::from_iter(members)) {
         let patterns = backtest.sensors.passes(&patterns, region.as_ref());
         backtest.run(&mut history, &patterns, &alarms, &mut report).await?;
     }
@@ -114,14 +115,14 @@ fn alarms_in_use(node: &Node) -> Vec<ScopedRule> {
 type Scope = (Vec<String>, Option<RegionId>);
 
 /// Groups rules by the sensors that they depend on.
-fn by_scope(alarms: Vec<ScopedRule>, fusion: &Rules) -> BTreeMap<Scope, Vec<ScopedRule>> {
+fn by_scope(alarms: Vec<ScopedRule>, fusion: &Rules, known: &Regions) -> BTreeMap<Scope, Vec<ScopedRule>> {
     let mut passes = BTreeMap::<_, Vec<_>>::new();
     for (rule, regions) in alarms {
         let patterns = match &rule.rule().sensor {
             Some(pattern) => vec![pattern.clone()],
             None => {
                 let group = rule.one().and_then(|about| about.group);
-                members::patterns(fusion, &EstimateFilter { group, ..EstimateFilter::default() })
+                members::patterns(fusion, &EstimateFilter { group, ..EstimateFilter::default() }, known)
             }
         };
         let only_region = if regions.len() == 1 { regions.first().cloned() } else { None };
