@@ -140,7 +140,15 @@ fn every_gateway_names_the_region_that_was_cut_off_and_later_its_removal() {
         Some(of_kind(&c.json(&["events"]), "region_removed")).filter(|removals| !removals.is_empty())
     });
     assert!(removals.len() == 1 && removals[0]["region"] == "ap", "{removals:?}");
-    assert!(!outages_at("gw-1").iter().any(|text| text.starts_with("us ")), "the cut has kept its side");
+
+    // A request to `us` may have gone through the removed region. Without its answer, the list has only one side.
+    let list = c.until("all remaining gateways answer", || {
+        Some(c.json(&["events", "--node", "gw-1"])).filter(|list| list["silent"].as_array().is_none_or(Vec::is_empty))
+    });
+    assert!(
+        of_kind(&list, "region_lost").iter().all(|lost| lost["region"] != "us"),
+        "the cut changed its side: {list}"
+    );
 
     // The command may ask any gateway. Of two regions, neither side of a cut is a majority.
     c.ok(&["cluster", "partition", "eu"]);
