@@ -74,7 +74,8 @@ class Site:
         self.pids = []
         for name, peer, api in zip(names, peers, self.apis, strict=True):
             config = self.folder / f"{name}.toml"
-            config.write_text(f'[node]\nid = "{name}"\nlisten = "{peer}"\napi = "{api}"\ndata_dir = "{name}"\n[cluster]\n{cluster}\n')
+            node = f'id = "{name}"\nlisten = "{peer}"\napi = "{api}"\ndata_dir = "{name}"'
+            config.write_text(f"[node]\n{node}\n[cluster]\n{cluster}\n")
             self.pids.append(cleanup.enter_context(running(program, self.folder, "node", "--config", config)).pid)
 
         (self.folder / "rules.toml").write_text(RULES)
@@ -83,7 +84,7 @@ class Site:
 
     def ask(self, *words: str) -> None:
         environment = os.environ | {"SENSORCTL_HOME": str(self.folder)}
-        command = [Path(self.program).resolve(), "--node", self.apis[0], *words]
+        command = [str(Path(self.program).resolve()), "--node", self.apis[0], *words]
         done = subprocess.run(command, cwd=self.folder, env=environment, capture_output=True, text=True)
         if done.returncode:
             raise SystemExit(f"{self.program} {words[0]}: {done.stderr}{(self.folder / 'log').read_text()[-1000:]}")
