@@ -123,7 +123,7 @@ fn values_since_a_restart_end_a_later_alarm_although_another_room_has_had_no_val
         let good = Reading { unit: Some("°C".into()), ..Reading::new(0.0, fleet.world.now.wall) };
         fleet.put_reading("gw-1", channel, Reading { value: None, quality: Quality::Bad, ..good });
     }
-    assert_eq!(fleet.states(5), [State::Over]);
+    assert_eq!(fleet.states(50), [State::Over], "once the failed probes have had their grace");
 }
 
 #[test]
