@@ -37,7 +37,11 @@ pub struct Steady {
 
 /// A result for each of a list of subjects.
 #[derive(Clone, Debug)]
-pub struct SteadyCache<T>(Vec<Cached<T>>);
+pub struct SteadyCache<T> {
+    all: Vec<Cached<T>>,
+    /// The revision of the groups at the last update.
+    revision: u64,
+}
 
 #[derive(Clone, Debug)]
 struct Cached<T> {
@@ -53,7 +57,7 @@ type Version = (u64, usize);
 
 impl<T> Default for SteadyCache<T> {
     fn default() -> Self {
-        Self(Vec::new())
+        Self { all: Vec::new(), revision: 0 }
     }
 }
 
@@ -68,32 +72,38 @@ impl<T> SteadyCache<T> {
         at: Wall,
         mut compute: impl FnMut(&GroupKey, Option<&RegionId>) -> (T, Option<Steady>),
     ) {
-        let mut former = std::mem::replace(&mut self.0, Vec::with_capacity(subjects.len())).into_iter().peekable();
+        let is_unchanged = std::mem::replace(&mut self.revision, groups.revision) == groups.revision;
+        let has_unitless = groups.notable.iter().any(|(key, _)| key.measures.is_none());
+        let mut former = std::mem::replace(&mut self.all, Vec::with_capacity(subjects.len())).into_iter().peekable();
+
         for subject in subjects {
             let (key, region) = (&subject.0, subject.1.as_ref());
-            let version = groups.version_of(key, region);
+            let version = || groups.version_of(key, region, has_unitless);
+            let holds = |(known, during): &(Version, RangeInclusive<Wall>)| {
+                during.contains(&at) && (is_unchanged || *known == version())
+            };
 
             while former.next_if(|cached| cached.subject < subject).is_some() {}
-            let holds = |(known, during): &(Version, RangeInclusive<Wall>)| *known == version && during.contains(&at);
             let kept = former.next_if(|cached| cached.subject == subject && cached.valid.as_ref().is_some_and(holds));
             if let Some(kept) = kept {
-                self.0.push(kept);
+                self.all.push(kept);
                 continue;
             }
 
             let (result, steady) = compute(key, region);
-            self.0.push(Cached { subject, result, valid: steady.map(|steady| (version, steady.during)) });
+            let valid = steady.map(|steady| (version(), steady.during));
+            self.all.push(Cached { subject, result, valid });
         }
     }
 
     /// Has the selected results computed anew by the next update.
     pub fn invalidate(&mut self, is_selected: impl Fn(&T) -> bool) {
-        self.0.retain(|cached| !is_selected(&cached.result));
+        self.all.retain(|cached| !is_selected(&cached.result));
     }
 
     /// The results of the last update, in the order of their subjects.
     pub fn results(&self) -> impl Iterator<Item = &T> {
-        self.0.iter().map(|cached| &cached.result)
+        self.all.iter().map(|cached| &cached.result)
     }
 }
 
@@ -124,9 +134,10 @@ impl Groups {
         Some(Steady { during: at..=until, values })
     }
 
-    fn version_of(&self, key: &GroupKey, region: Option<&RegionId>) -> Version {
-        let regions = self.regions(key, region);
-        let all = regions.flat_map(|(of, members)| self.unitless_failures(key, of).chain([members]));
+    /// `has_unitless` is false if no group consists of failed sensors without a unit, which saves the search for one.
+    fn version_of(&self, key: &GroupKey, region: Option<&RegionId>, has_unitless: bool) -> Version {
+        let unitless = |of| has_unitless.then(|| self.unitless_failures(key, of)).into_iter().flatten();
+        let all = self.regions(key, region).flat_map(|(of, members)| unitless(of).chain([members]));
         all.fold((0, 0), |(newest, count), members| (members.revision.max(newest), count + 1))
     }
 }
