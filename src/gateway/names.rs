@@ -9,7 +9,8 @@
 //! The first row that selects anything applies. Where a room is expected, the end of its name is enough: `lobby` for
 //! `climate/lobby`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use serde_json::{Map, Value};
 
@@ -22,6 +23,33 @@ use sensorctl_core::pattern::Pattern;
 pub struct Names<'a> {
     groups: Vec<Group>,
     readings: &'a [ReadingRow],
+    by_channel: PrefixIndex,
+}
+
+/// The positions of rows by a name, so that 10,000 rules need not each be matched against all rows.
+pub(crate) struct PrefixIndex(BTreeMap<String, Vec<usize>>);
+
+impl PrefixIndex {
+    pub(crate) fn new<'a>(names: impl Iterator<Item = &'a String>) -> Self {
+        let mut index = BTreeMap::<String, Vec<usize>>::new();
+        for (position, name) in names.enumerate() {
+            index.entry(name.clone()).or_default().push(position);
+        }
+        Self(index)
+    }
+
+    /// The positions of all names that a glob may match, in order.
+    pub(crate) fn candidates(&self, glob: &str) -> Vec<usize> {
+        let Some((prefix, _)) = glob.split_once(['*', '?', '[']) else {
+            return self.0.get(glob).cloned().unwrap_or_default();
+        };
+
+        let from_prefix = self.0.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        let lists = from_prefix.take_while(|(name, _)| name.starts_with(prefix));
+        let mut found: Vec<usize> = lists.flat_map(|(_, positions)| positions).copied().collect();
+        found.sort_unstable();
+        found
+    }
 }
 
 /// A selection of sensors.
@@ -36,7 +64,8 @@ pub struct Selection {
 impl<'a> Names<'a> {
     /// `groups` are the keys of the `[[fusion.group]]` tables in effect.
     pub fn new(groups: impl IntoIterator<Item = Map<String, Value>>, readings: &'a [ReadingRow]) -> Self {
-        Self { groups: groups.into_iter().filter_map(Group::new).collect(), readings }
+        let by_channel = PrefixIndex::new(readings.iter().map(|row| &row.channel));
+        Self { groups: groups.into_iter().filter_map(Group::new).collect(), readings, by_channel }
     }
 
     /// Whether the text is a pattern that matches a sensor.
@@ -110,9 +139,12 @@ impl<'a> Names<'a> {
     /// The indexes of the readings that match.
     fn matching(&self, pattern: &str) -> Vec<usize> {
         let Ok(pattern) = Pattern::parse(pattern) else { return Vec::new() };
-        let matching =
-            self.readings.iter().enumerate().filter(|(_, row)| pattern.matches(&row.region, &row.node, &row.channel));
-        matching.map(|(index, _)| index).collect()
+        let mut found = self.by_channel.candidates(pattern.channel_glob());
+        found.retain(|index| {
+            let row = &self.readings[*index];
+            pattern.matches(&row.region, &row.node, &row.channel)
+        });
+        found
     }
 }
 
@@ -268,5 +300,17 @@ mod tests {
             rooms.each_ref().map(Option::as_deref),
             [Some("cold"), Some("climate/lobby"), Some("climate"), None]
         );
+    }
+
+    #[test]
+    fn the_index_has_every_name_that_a_glob_matches_and_few_others() {
+        let names = ["a/temp", "a", "ab/temp", "b/a/temp", "a/temp", "ä/temp"].map(str::to_owned);
+        let index = PrefixIndex::new(names.iter());
+
+        assert_eq!(index.candidates("a/temp"), [0, 4]);
+        assert_eq!(index.candidates("a/**"), [0, 4]);
+        assert_eq!(index.candidates("a?/temp"), [0, 1, 2, 4]);
+        assert_eq!(index.candidates("[aä]/temp"), [0, 1, 2, 3, 4, 5]);
+        assert!(index.candidates("c/*").is_empty());
     }
 }

@@ -8,7 +8,7 @@ use crate::fusion::EstimateFilter;
 use crate::http::error::Failure;
 use crate::http::routes::{fuse, readings};
 use crate::http::state::Api;
-use crate::names::Names;
+use crate::names::{Names, PrefixIndex};
 use sensorctl_core::alarm::about::About;
 use sensorctl_core::alarm::rule::Rule;
 use sensorctl_core::ledger::rules::{ALARM, Table};
@@ -25,6 +25,8 @@ pub(super) struct Subjects {
     readings: Vec<ReadingRow>,
     estimates: Vec<EstimateRow>,
     view: View,
+    by_channel: PrefixIndex,
+    by_group: PrefixIndex,
 }
 
 impl Subjects {
@@ -32,7 +34,11 @@ impl Subjects {
         let all = EstimateFilter::default();
         let (readings, estimates) =
             tokio::join!(readings::latest(api, readings::parse_pattern(None)?, false), fuse::latest(api, &all, false));
-        Ok(Self { readings: readings?.readings, estimates: estimates?.estimates, view: api.node.view().await? })
+        let (readings, estimates) = (readings?.readings, estimates?.estimates);
+
+        let by_channel = PrefixIndex::new(readings.iter().map(|row| &row.channel));
+        let by_group = PrefixIndex::new(estimates.iter().map(|row| &row.group));
+        Ok(Self { readings, estimates, view: api.node.view().await?, by_channel, by_group })
     }
 
     /// Replaces a word or a label in these alarms by the pattern or room that it stands for. Returns a note for each.
@@ -42,7 +48,7 @@ impl Subjects {
         tables: impl Iterator<Item = &'a mut Table>,
     ) -> Vec<String> {
         let names = Names::new(groups, &self.readings);
-        let is_group = |name: &str| names.may_be_room(name) || self.estimates.iter().any(|row| row.group == name);
+        let is_group = |name: &str| !self.by_group.candidates(name).is_empty() || names.may_be_room(name);
 
         let mut notes = Vec::new();
         for table in tables.filter(|table| table.kind == ALARM) {
@@ -82,10 +88,13 @@ impl Subjects {
 
         let mut found: Vec<String> = Vec::new();
         if let Some(pattern) = rule.rule().sensor.as_deref().and_then(|text| Pattern::parse(text).ok()) {
-            let rows = self.readings.iter().filter(|row| pattern.matches(&row.region, &row.node, &row.channel));
+            let rows =
+                self.by_channel.candidates(pattern.channel_glob()).into_iter().map(|index| &self.readings[index]);
+            let rows = rows.filter(|row| pattern.matches(&row.region, &row.node, &row.channel));
             found.extend(rows.filter(|row| applies_in(&row.region)).map(|row| format!("{}:{}", row.node, row.channel)));
-        } else if rule.watches_groups() {
-            let watched = self.estimates.iter().filter(|row| {
+        } else if let Some(glob) = &rule.rule().group {
+            let rows = self.by_group.candidates(glob).into_iter().map(|index| &self.estimates[index]);
+            let watched = rows.filter(|row| {
                 let region = row.region.as_deref();
                 region.is_some_and(applies_in)
                     && rule.watches_group(&row.group, region != Some(&row.group), &row.quantity)
