@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::data::alarm::about::{About, Detail, Observation};
 use crate::data::alarm::evaluation::{Finding, Findings, Scene, Verdict, evaluate, of_groups_with, of_reading};
-use crate::data::alarm::index::{AlarmIndex, IndexedRules};
+use crate::data::alarm::index::{IndexedRules, Watchers};
 use crate::data::alarm::queued;
 use crate::data::alarm::rule::{Checked, position_of};
 use crate::data::alarm::state::{Alarm, State, is_zero, next_state};
@@ -178,16 +178,12 @@ pub(crate) struct Limits {
     pub rules: Vec<Checked>,
     pub region: RegionId,
     pub fusion: Arc<Rules>,
-    index: AlarmIndex,
-    /// Whether a rule watches a group that any sensor can be in.
-    watches_any_sensor: bool,
+    watchers: Watchers,
 }
 
 impl Limits {
     pub(crate) fn new(rules: Vec<Checked>, region: RegionId, fusion: Arc<Rules>) -> Self {
-        let index = AlarmIndex::new(&rules);
-        let watches_any_sensor = rules.iter().any(|rule| rule.watches_any_sensor(&region, &fusion));
-        Self { rules, region, fusion, index, watches_any_sensor }
+        Self { watchers: Watchers::new(rules.clone(), &fusion), rules, region, fusion }
     }
 
     pub(crate) fn rule(&self, name: &str) -> Option<&Checked> {
@@ -196,28 +192,22 @@ impl Limits {
 
     /// Whether a rule on groups, or else one on sensors, needs a sensor's readings.
     pub(crate) fn watch(&self, key: &Key, as_group: bool) -> bool {
-        let is_watched = if as_group {
-            self.watches_any_sensor || !self.of_groups(key).is_empty()
+        let watching = if as_group {
+            self.watchers.on_groups_of(&self.region, key, &self.fusion)
         } else {
-            !self.indexed().of_sensor(&self.region, key).is_empty()
+            self.indexed().of_sensor(&self.region, key)
         };
-        is_watched && !key.channel.is_system()
+        !watching.is_empty() && !key.channel.is_system()
     }
 
     /// Whether every rule that needs the readings of `own` needs those of `other` too.
     pub(crate) fn watch_alike(&self, own: &Key, other: &Key) -> bool {
-        let mut watching = self.indexed().of_sensor(&self.region, own).into_iter().chain(self.of_groups(own));
+        let mut watching = self.watchers.of(&self.region, own, &self.fusion).into_iter();
         watching.all(|index| self.rules[index].watches_sensor(&self.region, other, &self.fusion))
     }
 
-    /// The indexes of the rules that name one of the groups which a rule of fusion puts a sensor into.
-    fn of_groups(&self, key: &Key) -> Vec<usize> {
-        let groups = self.fusion.groups_of(&key.origin, &key.channel);
-        groups.flat_map(|(name, _)| self.indexed().of_group(&name)).collect()
-    }
-
     fn indexed(&self) -> IndexedRules<'_> {
-        self.index.with(&self.rules)
+        self.watchers.indexed()
     }
 
     /// The last time at which a reading is current.

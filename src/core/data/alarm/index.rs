@@ -1,7 +1,7 @@
 //! Finds the rules that watch a sensor or a group, so that a reading costs no more with 10,000 rules than with one.
 
 use crate::data::alarm::rule::{Checked, Selector};
-use crate::data::fusion::params::RuleIndex;
+use crate::data::fusion::params::{RuleIndex, Rules};
 use crate::data::state::entry::Key;
 use crate::id::RegionId;
 
@@ -17,6 +17,47 @@ pub(super) struct AlarmIndex {
 pub(super) struct IndexedRules<'a> {
     pub all: &'a [Checked],
     index: &'a AlarmIndex,
+}
+
+/// Says which of some rules need a sensor's readings.
+#[derive(Debug)]
+pub struct Watchers {
+    rules: Vec<Checked>,
+    index: AlarmIndex,
+    /// The positions of the rules that may watch a derived value, in which any sensor can count.
+    of_derived: Vec<usize>,
+}
+
+impl Watchers {
+    /// Indexes rules that apply beside these rules of fusion.
+    pub fn new(rules: Vec<Checked>, fusion: &Rules) -> Self {
+        let of_derived = (0..rules.len()).filter(|at| rules[*at].may_watch_derived(fusion)).collect();
+        Self { index: AlarmIndex::new(&rules), rules, of_derived }
+    }
+
+    /// The positions of the rules for which [`Checked::watches_sensor`] holds, in order.
+    pub fn of(&self, region: &RegionId, key: &Key, fusion: &Rules) -> Vec<usize> {
+        let mut found = self.indexed().of_sensor(region, key);
+        found.extend(self.on_groups_of(region, key, fusion));
+        found.sort_unstable();
+        found.dedup();
+        found
+    }
+
+    /// Those among them that watch groups, in any order.
+    pub(super) fn on_groups_of(&self, region: &RegionId, key: &Key, fusion: &Rules) -> Vec<usize> {
+        let indexed = self.indexed();
+        let mut found = indexed.of_group(region.as_str());
+        found.retain(|at| self.rules[*at].watches_any_sensor(region, fusion));
+
+        found.extend(&self.of_derived);
+        found.extend(fusion.groups_of(&key.origin, &key.channel).flat_map(|(name, _)| indexed.of_group(&name)));
+        found
+    }
+
+    pub(super) fn indexed(&self) -> IndexedRules<'_> {
+        self.index.with(&self.rules)
+    }
 }
 
 impl AlarmIndex {
@@ -56,5 +97,40 @@ impl IndexedRules<'_> {
         let mut found = self.index.groups.candidates("", name);
         found.retain(|at| matches!(&*self.all[*at].selector, Selector::Groups(names) if names.matches(name)));
         found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::data::alarm::rule::Rule;
+    use crate::data::fusion::derived::{DerivedRule, Operation};
+    use crate::data::fusion::params::{FusionParams, GroupRule};
+    use crate::id::{Channel, NodeId};
+
+    #[test]
+    fn the_index_finds_exactly_the_rules_that_watch_a_sensor() {
+        let limit = Rule { name: "n".into(), above: Some(5.0), ..Rule::default() };
+        let sensors = ["*", "a/temp", "*/temp", "**/b/*", "gw-1:a/*", "gw-?:temp", "us/*:**", "[ab]/temp"];
+        let sensors = sensors.map(|text| Rule { sensor: Some(text.into()), ..limit.clone() });
+        let groups = ["*", "room/a", "room/*", "main", "m*", "sum", "none"];
+        let groups = groups.map(|text| Rule { group: Some(text.into()), ..limit.clone() });
+        let rules = Vec::from_iter(sensors.into_iter().chain(groups).map(|rule| rule.check().unwrap()));
+
+        let room = GroupRule { name: "room".into(), channels: vec!["{room}/**".into()], ..GroupRule::default() };
+        let sum =
+            DerivedRule { name: "sum".into(), operation: Operation::Sum, of: vec!["*/temp".into()], quantity: None };
+        let region = RegionId::new("main").unwrap();
+        for derived in [vec![], vec![sum]] {
+            let fusion =
+                Rules::new(FusionParams { groups: vec![room.clone()], derived, ..FusionParams::default() }).unwrap();
+            let watchers = Watchers::new(rules.clone(), &fusion);
+
+            for (node, channel) in [("gw-1", "a/temp"), ("gw-2", "temp"), ("hub", "a/b/c"), ("gw-2", "b/temp")] {
+                let key = Key::new(NodeId::new(node).unwrap(), Channel::new(channel).unwrap());
+                let expected = (0..rules.len()).filter(|at| rules[*at].watches_sensor(&region, &key, &fusion));
+                assert_eq!(watchers.of(&region, &key, &fusion), Vec::from_iter(expected), "{key}");
+            }
+        }
     }
 }

@@ -56,3 +56,5 @@ pub mod silence;
 pub use contradiction::SEEN_WITHIN;
 #[doc(hidden)]
 pub use gap::RETRY_MAX;
+#[doc(hidden)]
+pub use index::Watchers;

@@ -433,10 +433,13 @@ impl Checked {
 
     /// Whether it may watch a derived value, or the group that is named after the region. Any sensor can be in those.
     pub(super) fn watches_any_sensor(&self, region: &RegionId, fusion: &Rules) -> bool {
+        self.rule.group.as_deref() == Some(region.as_str()) || self.may_watch_derived(fusion)
+    }
+
+    pub(super) fn may_watch_derived(&self, fusion: &Rules) -> bool {
         let Selector::Groups(names) = &*self.selector else { return false };
         fusion.params().derived.iter().any(|rule| names.matches(&rule.name))
             || names.one.as_deref().map_or(fusion.has_derived_placeholders(), |name| fusion.is_derived(name))
-            || names.one.as_deref() == Some(region.as_str())
     }
 
     /// Whether it needs estimates of groups.

@@ -20,6 +20,7 @@ use crate::history::rows::stored_length;
 use crate::history::sensors::Sensors;
 use crate::spans::Spans;
 use crate::text::first_few;
+use sensorctl_core::alarm::Watchers;
 use sensorctl_core::alarm::about::About;
 use sensorctl_core::alarm::rule::Checked;
 use sensorctl_core::fusion::groups::Groups;
@@ -79,6 +80,7 @@ impl Backtest {
         let mut run = Run {
             backtest: self,
             rules,
+            watchers: Watchers::new(rules.iter().map(|(rule, _)| rule.clone()).collect(), &self.fusion),
             readings: Cursor::new(patterns, since..until, None, PAGE_READINGS),
             gaps: Gaps::new(self.period.clone(), spans(HOUR)),
             regional: BTreeMap::new(),
@@ -153,6 +155,7 @@ type Trials = BTreeSet<usize>;
 struct Run<'a> {
     backtest: &'a Backtest,
     rules: &'a [ScopedRule],
+    watchers: Watchers,
     readings: Cursor,
     gaps: Gaps,
     /// Each rule by its index, with the units that its limits have in a region.
@@ -231,6 +234,13 @@ impl Run<'_> {
         all
     }
 
+    /// The numbers of the rules that apply in a sensor's region, and need its readings.
+    fn rules_of(&self, region: &RegionId, key: &Key) -> Vec<usize> {
+        let mut numbers = self.watchers.of(region, key, &self.backtest.fusion);
+        numbers.retain(|number| self.rules[*number].1.is_empty() || self.rules[*number].1.contains(region));
+        numbers
+    }
+
     /// Puts sensors of one region into the trials of their subjects, and begins the trials that are new.
     fn add_sensors(&mut self, region: &RegionId, records: &[Record]) {
         let Backtest { fusion, period, .. } = self.backtest;
@@ -240,17 +250,22 @@ impl Run<'_> {
             groups.put(region, &key.origin, &key.channel, reading);
         }
 
-        let mut trials = vec![Vec::new(); records.len()];
-        for (number, (rule, regions)) in self.rules.iter().enumerate() {
-            if !regions.is_empty() && !regions.contains(region) {
-                continue;
+        let mut watched = BTreeMap::<usize, Vec<usize>>::new();
+        for (position, (key, _)) in readings.iter().enumerate() {
+            for number in self.rules_of(region, key) {
+                watched.entry(number).or_default().push(position);
             }
+        }
 
+        let mut trials = vec![Vec::new(); records.len()];
+        for (number, positions) in watched {
             // All trials of a rule compare in the unit of its first sensors.
-            let rule = self.regional.entry((number, region.clone())).or_insert_with(|| rule.clone());
-            trial::evaluate_rule(rule, fusion, region, records[0].reading.time, &readings);
+            let rule = self.regional.entry((number, region.clone())).or_insert_with(|| self.rules[number].0.clone());
+            let own: Vec<_> = positions.iter().map(|position| readings[*position].clone()).collect();
+            trial::evaluate_rule(rule, fusion, region, records[0].reading.time, &own);
 
-            for (record, trials) in records.iter().zip(&mut trials) {
+            for position in positions {
+                let (record, trials) = (&records[position], &mut trials[position]);
                 for subject in subjects(rule, &groups, region, &record.sensor, &record.reading) {
                     trials.push(*self.indices.entry((number, region.clone(), subject.clone())).or_insert_with(|| {
                         self.trials.push(Trial::new(
@@ -329,8 +344,8 @@ impl Run<'_> {
         let mut groups = Groups::new(fusion.clone());
         for (region, sensor, reading) in sensors.latest() {
             groups.put(region, &sensor.node, &sensor.channel, reading);
-            let mut rules = self.rules.iter().filter(|(_, regions)| regions.is_empty() || regions.contains(region));
-            if rules.any(|(rule, _)| !subjects(rule, &groups, region, sensor, reading).is_empty()) {
+            let mut numbers = self.rules_of(region, &Key::new(sensor.node.clone(), sensor.channel.clone())).into_iter();
+            if numbers.any(|number| !subjects(&self.rules[number].0, &groups, region, sensor, reading).is_empty()) {
                 self.gaps.expect(sensor.node.as_str(), &sensor.channel.written());
             }
         }
@@ -399,7 +414,7 @@ impl Run<'_> {
     }
 }
 
-/// The subjects of a rule that depend on this sensor, which is in `groups`.
+/// The subjects of a rule that depend on a sensor which it watches, and which is in `groups`.
 fn subjects(
     rule: &Checked,
     groups: &Groups,
@@ -407,15 +422,12 @@ fn subjects(
     sensor: &Sensor,
     reading: &Reading,
 ) -> BTreeSet<Subject> {
-    let key = Key::new(sensor.node.clone(), sensor.channel.clone());
-    let mut subjects = BTreeSet::new();
-    if !rule.watches_sensor(region, &key, groups.rules()) {
-        return subjects;
-    }
     if !rule.watches_groups() {
+        let key = Key::new(sensor.node.clone(), sensor.channel.clone());
         return [Subject::Sensor(reading.device.as_deref().map_or_else(|| key.to_string(), str::to_owned))].into();
     }
 
+    let mut subjects = BTreeSet::new();
     for (key, _) in groups.of(sensor) {
         let name = key.rule.clone().unwrap_or_else(|| region.to_string());
         if rule.watches_group(&name, key.rule.is_some(), &key.quantity) {
