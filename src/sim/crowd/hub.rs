@@ -22,11 +22,15 @@ impl ScaleSim {
         sim.start_in_turn((HUB..nodes).step_by(regions), apart_us);
         sim.insist_at_hub(&Command::Grow)?;
 
+        // These regions get a vote, unlike the sites of a closed cluster. For that, the top-level leader needs a link to
+        // one of their first voters, and those may have dialed other gateways of the hub.
+        sim.places.is_open_to_hub = true;
         for region in HUB + 1..regions {
             sim.start_in_turn((region..nodes).step_by(regions), apart_us);
             let add = Command::AddRegion { region: sim.plan.region(region), voters: sim.plan.voters_of(region) };
             sim.insist_at_hub(&add)?;
         }
+        sim.places.is_open_to_hub = false;
         Some(sim)
     }
 

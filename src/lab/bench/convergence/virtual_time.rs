@@ -408,6 +408,13 @@ mod tests {
     }
 
     #[test]
+    fn a_site_joins_although_none_of_its_voters_has_dialed_the_leader() {
+        let fleet = Setting { hub: true, ..setting(20, 4) };
+        let between = run(fleet, RunOptions { seed: 9, ..options() }).between_places.unwrap();
+        assert!(between.copies_per_place <= 1.1, "{}", between.copies_per_place);
+    }
+
+    #[test]
     fn a_run_waits_for_updates_that_arrive_after_the_last_one() {
         let slow = Setting { far_ms: 1000.0, ..setting(12, 1) }.at_places_of_regions();
         assert!(run(slow, RunOptions { writes: 50, ..options() }).to_all.max_us > 1_000_000);
