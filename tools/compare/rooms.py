@@ -41,6 +41,7 @@ ROWS = [
     "processor ms a second, busiest gateway",
     "resident MB, largest gateway",
     "at its peak",
+    "MB a day to the disk of TMPDIR, busiest gateway",
 ]
 
 
@@ -54,9 +55,9 @@ def processor_s(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | 2)
 
 
-def memory_kb(pid: int, name: str) -> int:
-    """A field of proc_pid_status(5)."""
-    return int(re.findall(rf"{name}:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())[0])
+def counter(pid: int, file: str, name: str) -> int:
+    """A field of proc_pid_status(5) or proc_pid_io(5)."""
+    return int(re.findall(rf"(?m)^{name}:\s+(\d+)", Path(f"/proc/{pid}/{file}").read_text())[0])
 
 
 class Site:
@@ -115,14 +116,17 @@ def measure(program: str, sensors: int, interval_s: int, seconds: int) -> list[f
         site.report(interval_s + 5)
 
         before = [processor_s(pid) for pid in site.pids]
+        written_before = [counter(pid, "io", "write_bytes") for pid in site.pids]
         begun = time.monotonic()
         readings = site.report(seconds)
         elapsed = time.monotonic() - begun
         used = [processor_s(pid) - earlier for pid, earlier in zip(site.pids, before, strict=True)]
+        written = [counter(pid, "io", "write_bytes") - earlier for pid, earlier in zip(site.pids, written_before, strict=True)]
 
-        resident_kb, peak_kb = (max(memory_kb(pid, name) for pid in site.pids) for name in ("VmRSS", "VmHWM"))
+        resident_kb, peak_kb = (max(counter(pid, "status", name) for pid in site.pids) for name in ("VmRSS", "VmHWM"))
         site.ask("wait", "healthy")
-        return [sum(used) / readings * 1e6, max(used) / elapsed * 1e3, resident_kb / 1e3, peak_kb / 1e3]
+        daily_bytes = max(written) / elapsed * 86400
+        return [sum(used) / readings * 1e6, max(used) / elapsed * 1e3, resident_kb / 1e3, peak_kb / 1e3, daily_bytes / 1e6]
 
 
 def main() -> None:
