@@ -35,7 +35,12 @@ impl Fleet {
     pub(super) fn warmed_up(sim: ScaleSim) -> Self {
         let mut fleet = Self { sim, written: 0 };
         fleet.pass(20 * SECOND);
-        assert!(fleet.sim.are_equal());
+        // Among a hundred regions, some entry is under way most of the time.
+        let end = fleet.sim.now() + 5 * SECOND;
+        while !fleet.sim.are_equal() {
+            assert!(fleet.sim.now() < end, "the gateways do not become equal");
+            fleet.pass(SECOND / 50);
+        }
 
         fleet.write_in_turn(&fleet.all(), 2 * fleet.sim.plan.nodes as u64, 20_000);
         fleet
