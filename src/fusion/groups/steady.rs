@@ -125,8 +125,10 @@ impl Groups {
         // Only means have weights.
         let values = match estimate.kind {
             Kind::Amount if !fresh.is_empty() => {
-                let has_all = estimate.status == Status::Ok && estimate.rejected.is_empty();
-                Some(agreeing_range(&fresh, &terms, unit.as_deref()).filter(|_| has_all)?)
+                if estimate.status != Status::Ok || !estimate.rejected.is_empty() {
+                    return None;
+                }
+                Some(agreeing_range(&fresh, &terms, unit.as_deref())?)
             }
             Kind::Direction if !fresh.is_empty() => return None,
             _ => estimate.value.map(|value| Interval::around(value, 0.0)),

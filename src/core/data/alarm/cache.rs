@@ -68,7 +68,8 @@ impl Cache {
         let indexed = self.index.with(rules);
 
         let replays_groups = rules.iter().any(|rule| rule.is_instant() && rule.watches_groups());
-        let excursions = excursions(indexed, scene, self.groups.as_mut().filter(|_| replays_groups), changes);
+        let replay_into = if replays_groups { self.groups.as_mut() } else { None };
+        let excursions = excursions(indexed, scene, replay_into, changes);
 
         if let Some(groups) = &mut self.groups {
             let replayed = if replays_groups { changes } else { &[] };

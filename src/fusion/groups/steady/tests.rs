@@ -10,20 +10,20 @@ const START: Wall = Wall::from_millis(1_700_000_000_000);
 
 /// An estimate, and the reason for which each of its sensors is left out.
 #[derive(Clone, Debug)]
-struct Seen {
+struct CheckedEstimate {
     estimate: Estimate,
     reasons: Vec<(Sensor, Option<String>)>,
     steady: Option<Steady>,
 }
 
-fn see(groups: &Groups, key: &GroupKey, region: Option<&RegionId>, at: Wall) -> Seen {
+fn see(groups: &Groups, key: &GroupKey, region: Option<&RegionId>, at: Wall) -> CheckedEstimate {
     let (estimate, parts) = groups.explain(key, region, at);
     let reasons = parts.into_iter().map(|Contribution { sensor, reason, .. }| (sensor, reason)).collect();
-    Seen { steady: groups.steady(key, region, &estimate, at), estimate, reasons }
+    CheckedEstimate { steady: groups.steady(key, region, &estimate, at), estimate, reasons }
 }
 
 /// Brings a cache up to date, and returns how many estimates that took.
-fn update(cache: &mut SteadyCache<Seen>, groups: &Groups, at: Wall) -> usize {
+fn update(cache: &mut SteadyCache<CheckedEstimate>, groups: &Groups, at: Wall) -> usize {
     let mut computed = 0;
     cache.update(groups, groups.subjects(), at, |key, region| {
         computed += 1;
@@ -106,7 +106,7 @@ fn a_kept_estimate_has_the_verdict_of_a_new_one_after_any_readings_and_time() {
             assert_eq!(cache.results().count(), groups.subjects().len());
             for ((key, region), kept) in groups.subjects().iter().zip(cache.results()) {
                 let new = see(&groups, key, region.as_ref(), now);
-                let verdict = |seen: &Seen| (seen.estimate.status, seen.estimate.used, seen.reasons.clone());
+                let verdict = |seen: &CheckedEstimate| (seen.estimate.status, seen.estimate.used, seen.reasons.clone());
                 assert_eq!(verdict(kept), verdict(&new), "seed {seed}");
                 if let (Some(steady), Some(value)) = (&kept.steady, new.estimate.value) {
                     assert!(
