@@ -124,6 +124,12 @@ fn every_gateway_names_the_region_that_was_cut_off_and_later_its_removal() {
     c.until("both sides have noticed", || {
         (outages_at("gw-1").len() == 2 && outages_at("gw-3").len() == 1).then_some(())
     });
+    // Gateways look for losses every few seconds. If the cut ended now, only `ap` might have recorded it, and that
+    // record goes with the region's removal below.
+    c.until("`us` has its own record", || {
+        let (_, own) = ask(&c.apis[2], "GET", "/v1/events", &[("Host", &c.apis[2])], "")?;
+        own.contains("eu cannot be reached").then_some(())
+    });
     assert!(c.fails(0, &["events", "--node", "gw-1"]).contains("no answer from ap, us"));
     c.ok(&["cluster", "heal"]);
 
