@@ -30,6 +30,7 @@ const BUILT_IN: &[(&str, &str)] = &[
     ("weather", include_str!("../scenarios/weather.toml")),
     ("partitions", include_str!("../scenarios/partitions.toml")),
     ("history", include_str!("../scenarios/history.toml")),
+    ("history-clocks", include_str!("../scenarios/history-clocks.toml")),
     ("alarms", include_str!("../scenarios/alarms.toml")),
     ("alarms-regions", include_str!("../scenarios/alarms-regions.toml")),
     ("turns", include_str!("../scenarios/turns.toml")),

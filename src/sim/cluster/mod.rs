@@ -311,14 +311,19 @@ impl Cluster {
             self.oracles.spread.received(message);
         }
         let now = member.clock.now(at);
-        if self.plan.scenario.history {
-            let corrected = TimeCorrection::of(node, now, &member.params).and_then(|rule| rule.apply(&event));
-            self.oracles.history.told(at, &member.id, corrected.as_ref().unwrap_or(&event));
-        }
+        let may_have_readings =
+            self.plan.scenario.history && matches!(event, Event::Sensed { .. } | Event::Asked { .. });
+        let input = may_have_readings.then(|| (event.clone(), TimeCorrection::of(node, now, &member.params)));
 
         let mut fx = mem::take(&mut self.fx);
         node.handle(event, now, &mut fx);
         self.steps += 1;
+
+        if let Some((event, correction)) = input {
+            // A gateway notices only with an event that its clock has been set, and corrects no more from that one on.
+            let corrected = correction.filter(|_| node.corrects_reading_times()).and_then(|rule| rule.apply(&event));
+            self.oracles.history.told(at, &member.id, corrected.as_ref().unwrap_or(&event));
+        }
 
         let cut = self.mid_step_crash(fx.len());
         for (i, effect) in fx.drain(..).enumerate() {
