@@ -1,0 +1,315 @@
+//! Evaluates rules against the estimates of groups.
+
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{Finding, Findings, Scene, Verdict, add_worst, compare, of_sensor, shows_excursion, violation};
+use crate::data::alarm::about::{About, Cause, Observation};
+use crate::data::alarm::contradiction::Contradiction;
+use crate::data::alarm::index::{AlarmIndex, IndexedRules};
+use crate::data::alarm::rule::{Checked, Condition};
+use crate::data::alarm::{flapping, gap, queued};
+use crate::data::fusion::derived::Operation;
+use crate::data::fusion::estimate::{Contribution, Estimate, Status};
+use crate::data::fusion::groups::{GroupKey, Groups, Steady, SteadyCache};
+use crate::data::fusion::kind::Kind;
+use crate::data::fusion::partial::Sensor;
+use crate::data::fusion::rejection::Rejection;
+use crate::data::state::entry::Key;
+use crate::id::RegionId;
+use crate::reading::{Quality, Reading};
+use crate::time::Wall;
+
+/// The findings about one estimate.
+#[derive(Clone, Debug)]
+pub(in crate::data::alarm) struct GroupFindings {
+    pub about: About,
+    by_rule: Vec<(usize, Finding)>,
+    /// Whether they count only if their subject has no other: a failed sensor reports no unit, so it is grouped apart from
+    /// the others.
+    pub(super) is_unitless: bool,
+}
+
+/// The findings about groups, except the unitless ones.
+pub(in crate::data::alarm) fn evaluate_groups(rules: &[Checked], scene: &Scene<'_>) -> Findings {
+    let mut of_groups = SteadyCache::default();
+    update_groups(AlarmIndex::new(rules).with(rules), scene, &scene.groups(rules), &mut of_groups);
+
+    let mut found = Findings::new();
+    for (subject, finding) in
+        of_groups.results().filter(|group| !group.is_unitless).flat_map(GroupFindings::to_findings)
+    {
+        add_worst(&mut found, subject, finding);
+    }
+    found
+}
+
+/// Brings the findings about `groups`, which hold the readings of the scene, up to date.
+pub(in crate::data::alarm) fn update_groups(
+    rules: IndexedRules<'_>,
+    scene: &Scene<'_>,
+    groups: &Groups,
+    findings: &mut SteadyCache<GroupFindings>,
+) {
+    let mut subjects = groups.subjects();
+    subjects.retain(|(key, region)| region.is_some() && !watching_rules(rules, key, scene.region).is_empty());
+
+    let has_queued = scene.readings.iter().any(|(_, reading)| reading.queued_s.is_some() || reading.may_be_cached());
+    let by_key = LazyCell::new(|| scene.readings.iter().map(|sensor| (&sensor.0, sensor)).collect::<BTreeMap<_, _>>());
+    let reading_of = |sensor: &Sensor| by_key.get(&Key::new(sensor.node.clone(), sensor.channel.clone())).copied();
+
+    findings.update(groups, subjects, scene.at, |key, _| {
+        evaluate_group(rules, scene, groups, key, has_queued, &reading_of)
+    });
+}
+
+/// The findings about a group, and for how long they stay as they are. `has_queued` is false if no reading of any group has
+/// waited at a broker or in a cache.
+fn evaluate_group<'a>(
+    rules: IndexedRules<'_>,
+    scene: &Scene<'a>,
+    groups: &Groups,
+    key: &GroupKey,
+    has_queued: bool,
+    reading_of: &impl Fn(&Sensor) -> Option<&'a (Key, Reading)>,
+) -> (GroupFindings, Option<Steady>) {
+    // Most findings need only the estimate, so the sensors are looked up on demand.
+    let estimate = groups.estimate(key, Some(scene.region), scene.at);
+    let parts = LazyCell::new(|| parts(groups, key, scene));
+    let sensors = |is_selected: fn(&Contribution) -> bool| -> Vec<&(Key, Reading)> {
+        parts.iter().filter(|part| is_selected(part)).filter_map(|part| reading_of(&part.sensor)).collect()
+    };
+    let current = LazyCell::new(|| sensors(|part| !is_stale(part)));
+    let retry_s = LazyCell::new(|| {
+        let retries = sensors(|_| true).into_iter().filter_map(|(_, reading)| reading.retry_s);
+        retries.filter(|retry_s| gap::is_soon(*retry_s)).max()
+    });
+
+    let has_failed =
+        !estimate.rejected.is_empty() && current.iter().any(|(_, reading)| reading.quality == Quality::Bad);
+    // An estimate also changes when the reading of one sensor expires.
+    let time = groups.newest_of(key, scene.region).unwrap_or(scene.at);
+    let is_partial = estimate.stale > 0;
+    let has_only_switches = estimate.subject.unit.is_none() && {
+        let mut values = current.iter().filter_map(|(_, reading)| reading.value).peekable();
+        values.peek().is_some() && values.all(flapping::is_switch_value)
+    };
+
+    let watching = watching_rules(rules, key, scene.region);
+    let mut by_rule = Vec::with_capacity(watching.len());
+    for index in watching {
+        let rule = &rules.all[index];
+        let mut finding = of_group(rule, &estimate, || &parts).measured_at(time, is_partial);
+        finding.is_partial = is_partial;
+        finding.has_only_switches = has_only_switches;
+        finding.is_of_mean = is_of_mean(&estimate);
+        finding.has_outvoted = has_outvoted(&estimate);
+        finding.failed_member = has_failed.then(|| gap::grace(*retry_s));
+
+        if estimate.status != Status::Ok {
+            let why = if is_contradiction(&estimate) { "the sensors differ: " } else { "" };
+            let described = gap::describe_all(&sensors(|_| true), scene).map(|all| format!("{why}{all}").into());
+            finding.sight.detail = finding.sight.detail.or(described);
+        }
+        if finding.sight.value.is_none() {
+            qualify_missing(&mut finding, rule, &estimate, &current, *retry_s, scene);
+        }
+        if is_partial && finding.verdict == Verdict::Right {
+            finding.contradicted_until = contradicted_until(rule, &estimate, &sensors(is_stale), scene);
+        }
+        if has_queued {
+            let voters = sensors(|part| !is_stale(part) && part.rejection() != Some(Rejection::Copy));
+            let members = voters.into_iter().map(|(key, reading)| (key, reading));
+            let needs_all = estimate.derived.is_some() || estimate.kind == Kind::Alarm || has_only_switches;
+            queued::qualify(&mut finding, members, needs_all, scene);
+        }
+        by_rule.push((index, finding));
+    }
+
+    // Only good findings are kept: the others tell ages. A queued value counts or not by its age, too.
+    let is_good = by_rule.iter().all(|(_, finding)| finding.verdict == Verdict::Right);
+    let may_keep = is_good && !(has_queued && current.iter().any(|(_, reading)| reading.queued_s.is_some()));
+    let steady = may_keep.then(|| groups.steady(key, Some(scene.region), &estimate, scene.at)).flatten();
+    let steady =
+        steady.filter(|steady| by_rule.iter().all(|(index, _)| stays_right(&rules.all[*index], &estimate, steady)));
+
+    let is_unitless = key.measures.is_none() && estimate.status == Status::Insufficient;
+    (GroupFindings { about: about_group(key, scene.region), by_rule, is_unitless }, steady)
+}
+
+/// Whether a rule is satisfied by every value that a steady estimate can take as its readings age.
+fn stays_right(rule: &Checked, estimate: &Estimate, steady: &Steady) -> bool {
+    let is_right = |value: f64| {
+        let observation =
+            Observation { value: Some(value), unit: estimate.subject.unit.clone(), ..Observation::default() };
+        compare(rule, observation, estimate.is_difference()).verdict == Verdict::Right
+    };
+    !rule.has_limit() || steady.values.is_some_and(|values| is_right(values.lo) && is_right(values.hi))
+}
+
+impl GroupFindings {
+    pub(super) fn to_findings(&self) -> impl Iterator<Item = ((usize, About), Finding)> {
+        self.by_rule.iter().map(|(index, finding)| ((*index, self.about.clone()), finding.clone()))
+    }
+}
+
+/// Sets how long a group with these `current` sensors may be without a value.
+fn qualify_missing(
+    finding: &mut Finding,
+    rule: &Checked,
+    estimate: &Estimate,
+    current: &[&(Key, Reading)],
+    retry_s: Option<u32>,
+    scene: &Scene<'_>,
+) {
+    finding.contradiction =
+        is_contradiction(estimate).then(|| Contradiction::among(current.iter().map(|(_, reading)| reading)));
+    finding.awaits_retry = retry_s.is_some();
+
+    let mut unusable = current.iter().filter(|(_, reading)| reading.usable_value().is_none());
+    let is_urgent = estimate.status == Status::Inconsistent
+        || unusable.any(|(key, reading)| shows_excursion(rule, key, reading, scene));
+    finding.grace = if is_urgent { Duration::ZERO } else { gap::grace(retry_s) };
+}
+
+/// Whether the sensors of an estimate contradict each other. An extreme is also inconsistent if a sensor is beyond its
+/// range, and a smoke detector that is must not wait for its next reading.
+fn is_contradiction(estimate: &Estimate) -> bool {
+    let is_extreme =
+        estimate.kind == Kind::Alarm || matches!(estimate.derived, Some(Operation::Minimum | Operation::Maximum));
+    let is_out_of_range =
+        estimate.rejected.iter().any(|rejected| Rejection::parse(&rejected.reason) == Rejection::Range);
+    estimate.status == Status::Inconsistent && !(is_extreme && is_out_of_range)
+}
+
+/// Whether an estimate is a mean, or is derived from a fixed set of them.
+fn is_of_mean(estimate: &Estimate) -> bool {
+    matches!(estimate.kind, Kind::Amount | Kind::Direction)
+        && !matches!(estimate.derived, Some(Operation::Sum | Operation::Minimum | Operation::Maximum))
+}
+
+fn has_outvoted(estimate: &Estimate) -> bool {
+    let mut reasons = estimate.rejected.iter().map(|rejected| Rejection::parse(&rejected.reason));
+    reasons.any(|reason| matches!(reason, Rejection::Outlier | Rejection::Other(_)))
+}
+
+/// The sensors of a group, sorted by their values.
+fn parts(groups: &Groups, key: &GroupKey, scene: &Scene<'_>) -> Vec<Contribution> {
+    let (_, mut parts) = groups.explain(key, Some(scene.region), scene.at);
+    parts.sort_by(|a, b| a.value.unwrap_or(f64::MIN).total_cmp(&b.value.unwrap_or(f64::MIN)));
+    parts
+}
+
+fn is_stale(part: &Contribution) -> bool {
+    part.rejection() == Some(Rejection::Stale)
+}
+
+/// The latest expiry time among the `expired` readings that could contradict a good estimate.
+fn contradicted_until(
+    rule: &Checked,
+    estimate: &Estimate,
+    expired: &[&(Key, Reading)],
+    scene: &Scene<'_>,
+) -> Option<Wall> {
+    let mut expiries = Vec::new();
+    for (key, reading) in expired {
+        let last = of_sensor(rule, key, reading, &Scene { at: reading.time, ..scene.clone() }).sight;
+        let contradicts = match estimate.derived {
+            Some(Operation::Maximum) => last.cause == Some(Cause::Above),
+            Some(Operation::Minimum) => last.cause == Some(Cause::Below),
+            Some(_) => false,
+            None => rule.condition == Condition::Disagree || last.is_beyond_limit(),
+        };
+        if contradicts {
+            let ttl_ms = scene.rules.ttl_of(scene.region, &key.origin, &key.channel, reading.interval_s);
+            expiries.push(reading.time + Duration::from_millis(ttl_ms));
+        }
+    }
+
+    let is_outvoted = estimate.derived.is_none() && estimate.used > expiries.len() as u64;
+    if is_outvoted { None } else { expiries.into_iter().max() }
+}
+
+/// Evaluates the selected rules for a sensor's groups.
+pub(in crate::data::alarm) fn of_groups_with(
+    rules: IndexedRules<'_>,
+    is_selected: fn(&Checked) -> bool,
+    key: &Key,
+    groups: &Groups,
+    scene: &Scene<'_>,
+) -> Findings {
+    let mut found = Findings::new();
+    for (group, _) in groups.of(&Sensor { node: key.origin.clone(), channel: key.channel.clone() }) {
+        let mut watching = watching_rules(rules, group, scene.region);
+        watching.retain(|index| is_selected(&rules.all[*index]));
+        if watching.is_empty() {
+            continue;
+        }
+
+        let estimate = groups.estimate(group, Some(scene.region), scene.at);
+        let parts = LazyCell::new(|| parts(groups, group, scene));
+        for index in watching {
+            found.insert((index, about_group(group, scene.region)), of_group(&rules.all[index], &estimate, || &parts));
+        }
+    }
+    found
+}
+
+/// The indexes of the rules that watch a group.
+fn watching_rules(rules: IndexedRules<'_>, key: &GroupKey, region: &RegionId) -> Vec<usize> {
+    let name = key.rule.as_deref().unwrap_or(region.as_str());
+    let mut indices = rules.of_group(name);
+    indices.retain(|index| rules.all[*index].watches_group(name, key.rule.is_some(), &key.quantity));
+    indices
+}
+
+/// A group as an alarm subject.
+fn about_group(key: &GroupKey, region: &RegionId) -> About {
+    let name = key.rule.clone().unwrap_or_else(|| region.to_string());
+    About { group: Some(name), quantity: Some(key.quantity.clone()), ..About::default() }
+}
+
+fn of_group<'a>(rule: &Checked, estimate: &Estimate, parts: impl Fn() -> &'a [Contribution]) -> Finding {
+    let is_sure = estimate.status == Status::Ok;
+    let observation = Observation {
+        value: if is_sure { estimate.value } else { None },
+        sigma: if is_sure { estimate.sigma } else { None },
+        unit: estimate.subject.unit.clone(),
+        ..Observation::default()
+    };
+    match (rule.condition, estimate.status) {
+        (Condition::Disagree, Status::Inconsistent) => violation(observation, Cause::Disagree, None),
+        (Condition::Disagree, Status::Ok) => Finding::new(Verdict::Right, observation),
+        // No sensors are left to disagree.
+        (Condition::Disagree, Status::Insufficient) => Finding::new(Verdict::Between, observation),
+        (_, Status::Inconsistent) if estimate.kind == Kind::Amount && estimate.derived.is_none() => {
+            of_differing(rule, estimate, parts(), &observation)
+        }
+        _ => compare(rule, observation, estimate.is_difference()),
+    }
+}
+
+/// The finding for sensors that contradict each other. It has a value if it is the same whichever of them is right.
+fn of_differing(rule: &Checked, estimate: &Estimate, parts: &[Contribution], blank: &Observation) -> Finding {
+    let of = |value| compare(rule, Observation { value, ..blank.clone() }, estimate.is_difference());
+    let Some(interval) = estimate.interval else { return of(None) };
+
+    let voters = parts.iter().filter(|part| !is_stale(part) && part.rejection() != Some(Rejection::Copy));
+    let values: Vec<f64> =
+        voters.filter_map(|part| part.value).filter(|value| (interval.lo..=interval.hi).contains(value)).collect();
+    // A group that is too large to list its sensors has only its interval, whose ends nobody has measured.
+    let low = of(values.first().copied().or(Some(interval.lo)));
+    let high = of(values.last().copied().or(Some(interval.hi)));
+    let worst_excess = [&low, &high].into_iter().filter_map(|end| end.sight.excess()).reduce(f64::max);
+
+    let finding = match low.sight.cause {
+        cause if cause != high.sight.cause => of(None),
+        _ if values.is_empty() => of(estimate.value),
+        // The reading that is nearer to the limit never overstates an excursion.
+        Some(Cause::Above) => low,
+        Some(_) => high,
+        None => [low, high].into_iter().find(|end| end.verdict != Verdict::Right).unwrap_or_else(|| of(estimate.value)),
+    };
+    Finding { worst_excess, ..finding }
+}
