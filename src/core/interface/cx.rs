@@ -65,8 +65,16 @@ impl Cx<'_> {
     }
 }
 
+#[cfg(test)]
+impl<'a> Cx<'a> {
+    /// A context with a right clock, for a test that keeps its random numbers or its writes from call to call.
+    pub(crate) fn for_test(now: Now, rng: &'a mut Rng, writes: &'a mut Writes, fx: &'a mut Vec<Effect>) -> Self {
+        Self { now, raw_wall: now.wall, rng, writes, fx }
+    }
+}
+
 /// Calls `act` with a context for tests: a right clock, a fixed seed and no earlier writes. Effects are added to `fx`.
 #[cfg(test)]
 pub(crate) fn with_test_cx<T>(now: Now, fx: &mut Vec<Effect>, act: impl FnOnce(&mut Cx<'_>) -> T) -> T {
-    act(&mut Cx { now, raw_wall: now.wall, rng: &mut Rng::new(1), writes: &mut Writes::default(), fx })
+    act(&mut Cx::for_test(now, &mut Rng::new(1), &mut Writes::default(), fx))
 }

@@ -188,7 +188,7 @@ mod tests {
         let mut begun = false;
         loop {
             let mut fx = Vec::new();
-            let cx = &mut Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx: &mut fx };
+            let cx = &mut Cx::for_test(now, &mut rng, &mut writes, &mut fx);
             if !std::mem::replace(&mut begun, true) {
                 let below = Position { index: Index(held - 1), hash: ledger[held as usize - 1].hash() };
                 archive.note_gap(cx, &newest.header().group, newest, Some(below), &peer);

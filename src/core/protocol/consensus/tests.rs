@@ -88,7 +88,7 @@ impl Fixture {
     fn with(&mut self, act: impl FnOnce(&mut Group, &mut Cx<'_>, &mut Shelf)) {
         let mut fx = Vec::new();
         let now = Now { mono: self.now, wall: Wall::from_millis(1) };
-        let mut cx = Cx { now, raw_wall: now.wall, rng: &mut self.rng, writes: &mut self.writes, fx: &mut fx };
+        let mut cx = Cx::for_test(now, &mut self.rng, &mut self.writes, &mut fx);
         act(&mut self.group, &mut cx, &mut self.shelf);
         loop {
             let effects = std::mem::take(cx.fx);

@@ -71,7 +71,7 @@ impl Mesh {
     fn at(&mut self, node: usize, act: &mut dyn FnMut(&mut Gossip, &mut Cx<'_>, &mut Replica)) {
         let ((gossip, replica), now, mut fx) = (&mut self.nodes[node], self.now, Vec::new());
         let writes = &mut Writes::default();
-        act(gossip, &mut Cx { now, raw_wall: now.wall, rng: &mut self.rng, writes, fx: &mut fx }, replica);
+        act(gossip, &mut Cx::for_test(now, &mut self.rng, writes, &mut fx), replica);
         gossip.take_facts();
         for effect in fx {
             let Effect::Send { link, message: Message::Gossip(message), notify } = effect else { continue };

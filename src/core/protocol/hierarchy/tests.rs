@@ -78,7 +78,7 @@ impl Leader {
     fn act(&mut self, act: impl FnOnce(&mut Hierarchy, &mut Archive, &mut Cx<'_>)) {
         let mut fx = Vec::new();
         let now = Now { mono: self.now, wall: Wall::from_millis(1) };
-        let mut cx = Cx { now, raw_wall: now.wall, rng: &mut self.rng, writes: &mut self.writes, fx: &mut fx };
+        let mut cx = Cx::for_test(now, &mut self.rng, &mut self.writes, &mut fx);
         act(&mut self.top, &mut self.archive, &mut cx);
         for effect in &fx {
             if let crate::interface::effect::Effect::Persist { seq, .. } = effect {
@@ -88,7 +88,7 @@ impl Leader {
         self.writes.on_persisted(self.persisted);
         let mut fx = Vec::new();
         let now = Now { mono: self.now, wall: Wall::from_millis(1) };
-        let mut cx = Cx { now, raw_wall: now.wall, rng: &mut self.rng, writes: &mut self.writes, fx: &mut fx };
+        let mut cx = Cx::for_test(now, &mut self.rng, &mut self.writes, &mut fx);
         self.top.group_mut(&mut cx, LEADS).on_persisted(&mut cx);
     }
 
@@ -262,9 +262,9 @@ fn proposal_fixture() -> (Document, CheckpointPropose, Document) {
 fn a_voter_makes_the_whole_of_a_difference_or_asks_for_it_and_accepts_nothing_else() {
     let (parent, propose, document) = proposal_fixture();
     assert!(propose.document.is_empty() && propose.difference.len() < document.bytes().len() / 3);
-    let (mut rng, mut fx) = (Rng::new(1), Vec::new());
+    let (mut rng, mut writes, mut fx) = (Rng::new(1), Writes::default(), Vec::new());
     let now = Now { mono: Mono::from_micros(1), wall: Wall::from_millis(1) };
-    let cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx };
+    let cx = Cx::for_test(now, &mut rng, &mut writes, &mut fx);
     let voter = |holds: &[&Document], received: std::ops::Range<usize>| {
         let mut archive = Archive::recover(&region(0), 100, holds.iter().copied().cloned().collect(), Vec::new(), &[]);
         received.for_each(|r| archive.hear_checkpoint(&checkpoint(r, 10, 2)));

@@ -407,7 +407,7 @@ mod tests {
         let (mut rng, mut writes, mut fx) = (Rng::new(1), Writes::default(), Vec::new());
         let ahead_ms = (0..1000).find_map(|ms| {
             let now = Now { mono: Mono::from_micros(1000 * ms), wall: began + Duration::from_millis(ms) };
-            let cx = &mut Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx: &mut fx };
+            let cx = &mut Cx::for_test(now, &mut rng, &mut writes, &mut fx);
             if ms == 0 {
                 time.restart(cx, None);
             }
@@ -426,7 +426,7 @@ mod tests {
         let now = Now { mono: Mono::from_micros(1), wall: Wall::from_millis(1_700_000_000_000) };
         let mut time = Timekeeper::recover(&params, Hlc::ZERO, now);
         let (mut rng, mut writes, mut fx) = (Rng::new(1), Writes::default(), Vec::new());
-        let cx = &mut Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx: &mut fx };
+        let cx = &mut Cx::for_test(now, &mut rng, &mut writes, &mut fx);
         let hello = ClockReport { offset_ms: -3_600_000, used: Some(now.wall), counts: true, at_site: false };
         for node in ["a", "b"].map(name) {
             time.on_offset(cx, node.clone(), hello);

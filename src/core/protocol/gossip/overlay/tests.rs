@@ -37,10 +37,7 @@ impl World {
 
     fn with<T>(&mut self, act: impl FnOnce(&mut Overlay, &mut Cx<'_>) -> T) -> T {
         let now = Now { mono: self.now, wall: Wall::from_millis(1) };
-        act(
-            &mut self.overlay,
-            &mut Cx { now, raw_wall: now.wall, rng: &mut self.rng, writes: &mut Writes::default(), fx: &mut self.fx },
-        )
+        act(&mut self.overlay, &mut Cx::for_test(now, &mut self.rng, &mut Writes::default(), &mut self.fx))
     }
 
     /// What is dialed now.

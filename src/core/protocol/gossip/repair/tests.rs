@@ -105,11 +105,11 @@ impl Pair {
 
     fn act(&mut self, n: usize, act: impl FnOnce(&mut ActSide<'_>, &mut Cx<'_>)) {
         let Side { repair, replica, rng, fx, wall, brought, in_vain } = &mut self.sides[n];
-        let (now, raw_wall) = (Now { mono: self.mono, wall: *wall }, *wall);
-        let mut effects = Vec::new();
-        let mut cx = Cx { now, raw_wall, rng, writes: &mut Writes::default(), fx: &mut effects };
-        act(&mut ActSide { repair, replica, brought, in_vain }, &mut cx);
-        fx.append(&mut effects);
+        let now = Now { mono: self.mono, wall: *wall };
+        act(
+            &mut ActSide { repair, replica, brought, in_vain },
+            &mut Cx::for_test(now, rng, &mut Writes::default(), fx),
+        );
     }
 
     fn put(&mut self, sides: &[usize], entries: impl IntoIterator<Item = KeyedEntry>) {
