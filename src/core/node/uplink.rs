@@ -1,4 +1,4 @@
-//! Routes the messages of uplinks, and acts on the decisions of `metering` (rules M1 to M7 of the protocol page).
+//! Routes the messages of uplinks, and acts on the decisions of `metering` (rules M1 to M8 of the protocol page).
 
 use crate::data::state::entry::{Scope, Value};
 use crate::data::system;

@@ -1,4 +1,4 @@
-//! Liveness: which nodes are alive, suspect or dead (rules L1 to L10 of the protocol page).
+//! Liveness: which nodes are alive, suspect or dead (rules L1 to L11 of the protocol page).
 //!
 //! A node monitors its neighbours. If one is silent or unreachable, it publishes a suspicion, the entry
 //! `@suspect/<node>`. The suspect refutes it by publishing a newer `@node` entry, or is declared dead after a timeout.

@@ -1,5 +1,6 @@
 //! Fusion, calibration and diagnosis on public recordings of sensors beside reference instruments. The figures of
-//! `fusion.md` are printed by `SENSORCTL_DATA=FOLDER cargo test -p sensorctl-lab side_by_side -- --ignored --nocapture`.
+//! `fusion-method.md` are printed by
+//! `SENSORCTL_DATA=FOLDER cargo test -p sensorctl-lab side_by_side -- --ignored --nocapture`.
 //!
 //! Each table goes row by row through the functions that a gateway calls. Only what follows its first two days is scored.
 //! With `EDITION=4`, `5` or `6`, the estimates are those of that edition.
