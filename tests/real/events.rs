@@ -156,7 +156,10 @@ fn every_gateway_names_the_region_that_was_cut_off_and_later_its_removal() {
         "the cut changed its side: {list}"
     );
 
-    // The command may ask any gateway. Of two regions, neither side of a cut is a majority.
+    // Of two regions, neither side of a cut is a majority. The command asks gw-1, which goes on naming gw-2 as the leader.
+    for group in ["region", "top"] {
+        c.until("gw-2 leads", || c.run(&["leader", "move", "gw-2", "--group", group]).status.success().then_some(()));
+    }
     c.ok(&["cluster", "partition", "eu"]);
     c.until("no side has a top-level leader", || {
         let has_none = |gateway: &&str| c.status_of(gateway).is_some_and(|status| status["leader"].is_null());

@@ -183,7 +183,7 @@ async fn remove_with_retries(client: &Client, region: &str) -> Result<(), CliErr
     let mut last = "no answer".to_owned();
     let attempt = async || {
         // A request that waits for the majority would take effect long after this command has failed.
-        if client.get(&endpoints::STATUS, COMMIT_TIMEOUT).await.is_ok_and(|it| lack_of_majority(&it).is_some()) {
+        if lack_of_majority(client).await.is_some() {
             return None;
         }
         let error = match client.try_command(&call, COMMIT_TIMEOUT).await {
@@ -213,8 +213,7 @@ async fn remove_with_retries(client: &Client, region: &str) -> Result<(), CliErr
 async fn lasting_loss_of_majority(client: &Client) -> String {
     let mut lost_since = None;
     loop {
-        let status = client.get(&endpoints::STATUS, COMMIT_TIMEOUT).await;
-        match (status.ok().as_ref().and_then(lack_of_majority), lost_since) {
+        match (lack_of_majority(client).await, lost_since) {
             (None, _) => lost_since = None,
             (Some(why), None) => {
                 print_notes(partition::describe_for(client));
@@ -229,11 +228,18 @@ async fn lasting_loss_of_majority(client: &Client) -> String {
 }
 
 /// Why the top level can agree on nothing, if half or more of the voting regions lack their majority.
-fn lack_of_majority(status: &Status) -> Option<String> {
+async fn lack_of_majority(client: &Client) -> Option<String> {
+    let status = client.get(&endpoints::STATUS, COMMIT_TIMEOUT).await.ok()?;
     let voting = || status.regions.iter().filter(|region| !region.non_voting);
     let lost: Vec<&str> = voting().filter(|it| 2 * it.voters_alive <= it.voters).map(|it| it.id.as_str()).collect();
-    let is_lacking = status.mode == "hierarchical" && status.leader.is_none() && 2 * lost.len() >= voting().count();
-    is_lacking.then(|| format!("the top level has no majority, since too few voters answer in {}", lost.join(", ")))
+    if status.mode != "hierarchical" || 2 * lost.len() < voting().count() {
+        return None;
+    }
+
+    // A leader may reach voters that this gateway does not. But a follower names its last leader until it hears of the
+    // next, so that one is asked whether it still leads.
+    let has_leader = status.leader.is_some() && status::ask(client).await.ok()?.leader.is_some();
+    (!has_leader).then(|| format!("the top level has no majority, since too few voters answer in {}", lost.join(", ")))
 }
 
 /// A region's gateways, including unresponsive ones. The queried gateway comes last, since it can reach no peer once
