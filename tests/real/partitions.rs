@@ -75,7 +75,7 @@ fn a_forgotten_partition_is_named_first_and_nobody_behind_it_is_given_up() {
 }
 
 #[test]
-fn a_follower_of_the_top_level_leader_knows_that_its_region_is_cut_off() {
+fn a_region_that_is_cut_off_knows_it_and_can_be_removed_by_the_others() {
     let c = three_regions(2, "").started();
     c.ok(&["leader", "move", "gw-1"]);
     c.until("gw-1 leads the top", || {
@@ -88,6 +88,15 @@ fn a_follower_of_the_top_level_leader_knows_that_its_region_is_cut_off() {
 
     let known = c.until("gw-2 knows", || reasons().filter(|reasons| reasons.contains("region eu reaches no gateway")));
     assert!(!known.contains("remove-region"), "{known}");
+
+    // The command asks gw-1 first, which sees no majority.
+    c.until("gw-1 has lost the others, and they have a leader", || {
+        let (here, there) = (c.status_of("gw-1")?, c.status_of("gw-3")?);
+        let lost = here["regions"].as_array()?.iter().filter(|region| region["voters_alive"] == 0).count();
+        (lost == 2 && here["leader"].is_null() && there["leader"].is_string()).then_some(())
+    });
+    let notes = c.fails(0, &["cluster", "remove-region", "eu"]);
+    assert!(notes.contains("region eu is removed") && !notes.contains("no majority"), "{notes}");
 }
 
 #[test]

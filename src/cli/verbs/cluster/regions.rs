@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
+use futures_util::future::select_ok;
 use tokio::time::Instant;
 
 use crate::client::Client;
@@ -28,6 +29,8 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(65);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the top level may lack its majority before a removal is given up. Gateways may just be starting.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the other gateways may take to say that they see a majority. One of them may hang.
+const OTHER_GATEWAYS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause between attempts of a command during a leader change.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -183,9 +186,7 @@ async fn remove_with_retries(client: &Client, region: &str) -> Result<(), CliErr
     let mut last = "no answer".to_owned();
     let attempt = async || {
         // A request that waits for the majority would take effect long after this command has failed.
-        if lack_of_majority(client).await.is_some() {
-            return None;
-        }
+        let client = with_majority(client).await.ok()?;
         let error = match client.try_command(&call, COMMIT_TIMEOUT).await {
             Ok(_) => return Some(Ok(())),
             Err(error) => error,
@@ -213,7 +214,7 @@ async fn remove_with_retries(client: &Client, region: &str) -> Result<(), CliErr
 async fn lasting_loss_of_majority(client: &Client) -> String {
     let mut lost_since = None;
     loop {
-        match (lack_of_majority(client).await, lost_since) {
+        match (with_majority(client).await.err(), lost_since) {
             (None, _) => lost_since = None,
             (Some(why), None) => {
                 print_notes(partition::describe_for(client));
@@ -227,19 +228,36 @@ async fn lasting_loss_of_majority(client: &Client) -> String {
     }
 }
 
-/// Why the top level can agree on nothing, if half or more of the voting regions lack their majority.
-async fn lack_of_majority(client: &Client) -> Option<String> {
-    let status = client.get(&endpoints::STATUS, COMMIT_TIMEOUT).await.ok()?;
+/// A client for a gateway that may reach the top level's majority. The error says why there is no such gateway.
+async fn with_majority(client: &Client) -> Result<Client, String> {
+    let Ok(Some(why)) = lack_of_majority(client).await else { return Ok(client.clone()) };
+
+    // The gateway that has answered may be the only one that is cut off.
+    let others = client.target.addrs.iter().map(|addr| {
+        Box::pin(async {
+            let other = client.with_addrs(vec![addr.clone()]);
+            if matches!(lack_of_majority(&other).await, Ok(None)) { Ok(other) } else { Err(()) }
+        })
+    });
+    let found = tokio::time::timeout(OTHER_GATEWAYS_TIMEOUT, select_ok(others)).await;
+    if let Ok(Ok((other, _))) = found { Ok(other) } else { Err(why) }
+}
+
+/// Why the top level can agree on nothing, if a gateway sees half or more of the voting regions without their majority.
+async fn lack_of_majority(client: &Client) -> Result<Option<String>, CliError> {
+    let status = client.get(&endpoints::STATUS, COMMIT_TIMEOUT).await?;
     let voting = || status.regions.iter().filter(|region| !region.non_voting);
     let lost: Vec<&str> = voting().filter(|it| 2 * it.voters_alive <= it.voters).map(|it| it.id.as_str()).collect();
     if status.mode != "hierarchical" || 2 * lost.len() < voting().count() {
-        return None;
+        return Ok(None);
     }
 
     // A leader may reach voters that this gateway does not. But a follower names its last leader until it hears of the
     // next, so that one is asked whether it still leads.
-    let has_leader = status.leader.is_some() && status::ask(client).await.ok()?.leader.is_some();
-    (!has_leader).then(|| format!("the top level has no majority, since too few voters answer in {}", lost.join(", ")))
+    if status.leader.is_some() && status::ask(client).await?.leader.is_some() {
+        return Ok(None);
+    }
+    Ok(Some(format!("the top level has no majority, since too few voters answer in {}", lost.join(", "))))
 }
 
 /// A region's gateways, including unresponsive ones. The queried gateway comes last, since it can reach no peer once
