@@ -48,6 +48,8 @@ pub struct Alarms {
     /// The agreed rules, which change while alarms fire.
     pub rules: AgreedRules,
     pub(crate) truth: AlarmTruth,
+    /// The receivers that the rules name only for escalations.
+    pub(crate) escalation_receivers: BTreeSet<String>,
 }
 
 impl Alarms {
@@ -168,10 +170,12 @@ impl Alarms {
         self.held.get(due).is_some_and(|earlier| self.is_known(&((region.clone(), *earlier), to.clone())))
     }
 
-    /// Whether a later document has the alarm as acknowledged, and no longer lists this receiver.
+    /// Whether this is an escalation that a later document no longer lists, and has as acknowledged. All other
+    /// receivers are owed their first message.
     fn is_withdrawn(&self, due: &(Number, String)) -> bool {
         let (listed, news) = self.done[due];
-        news == 0 && self.acknowledged.get(&due.0).is_some_and(|acknowledged| listed < *acknowledged)
+        let is_acknowledged = self.acknowledged.get(&due.0).is_some_and(|acknowledged| listed < *acknowledged);
+        news == 0 && is_acknowledged && self.escalation_receivers.contains(&due.1)
     }
 
     fn is_known(&self, due: &(Number, String)) -> bool {
@@ -278,15 +282,17 @@ mod tests {
     }
 
     #[test]
-    fn only_an_acknowledgement_withdraws_a_message() {
-        for (is_acknowledged, is_listed) in [(true, false), (true, true), (false, false)] {
+    fn only_an_acknowledgement_withdraws_a_message_and_only_an_escalation() {
+        let cases = [(true, false, true), (true, false, false), (true, true, true), (false, false, true)];
+        for (is_acknowledged, is_listed, is_escalation) in cases {
             let mut later = Alarm { seen: is_acknowledged.then(Wall::default), ..alarm("warm", 0) };
             later.told.retain(|_, _| is_listed);
 
             let mut alarms = Alarms::default();
+            alarms.escalation_receivers.extend(is_escalation.then(|| "duty".to_owned()));
             assert_eq!(alarms.committed(&saying(1, alarm("warm", 0))), Ok(()));
             assert_eq!(alarms.committed(&saying(2, later)), Ok(()));
-            assert_eq!(alarms.untold().is_none(), is_acknowledged && !is_listed);
+            assert_eq!(alarms.untold().is_none(), is_acknowledged && !is_listed && is_escalation);
         }
     }
 

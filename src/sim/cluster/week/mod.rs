@@ -83,6 +83,7 @@ pub(super) fn configure(params: &mut Params, member: usize, hub_size: usize) {
 
 impl Cluster {
     pub(super) fn start_week(&mut self) {
+        self.oracles.alarms.escalation_receivers.insert(receivers::MANAGER.to_owned());
         self.set_everywhere(Setting::SitesVote, false);
         for region in self.layout.clone() {
             if region.uplink == UplinkKind::Filtered {
