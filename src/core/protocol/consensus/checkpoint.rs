@@ -201,6 +201,8 @@ impl Group {
         documents: &mut impl Documents,
         propose: &CheckpointPropose,
     ) {
+        // After a fork, our acknowledgement would count for a ledger that we do not hold. A proposal of another epoch is
+        // from before or after a recovery, and belongs to other voters.
         if self.hard.fork.is_some() || propose.index.epoch() != self.epoch() {
             return;
         }
@@ -220,6 +222,8 @@ impl Group {
             Ok(document) => document,
             Err(refusal) => return self.refuse_proposal(cx, propose, refusal),
         };
+        // A proposal that follows our committed index must follow our document. Otherwise the group has lost that one,
+        // for example because a majority was restored from old disks.
         if let Some(ours) = self.bypassed_by(&document) {
             return self.on_forked(cx, ours, Position { index: propose.index, hash: propose.hash });
         }
@@ -372,6 +376,7 @@ impl Group {
 
     /// Learns that a document is committed, from a leader or from an entry. `from` may have the document.
     pub fn learn(&mut self, cx: &mut Cx<'_>, documents: &mut impl Documents, position: Position, from: &NodeId) {
+        // After a fork or across epochs, the document does not continue our ledger.
         if self.hard.fork.is_some() || position.index.epoch() != self.epoch() {
             return;
         }
@@ -411,6 +416,7 @@ impl Group {
         let Some(document) = self.complete(documents, position.hash, from) else { return };
         self.learning = None;
 
+        // Only the document itself names its parent, so a fork just before it shows no sooner.
         if let Some(ours) = self.bypassed_by(&document) {
             return self.on_forked(cx, ours, position);
         }
