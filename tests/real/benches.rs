@@ -80,16 +80,26 @@ fn a_rate_that_cannot_be_kept_is_lowered_and_passes_no_threshold() {
     let (log, out) = (c.home.path().join("stderr"), c.home.path().join("stdout"));
     let few = ["bench", "convergence", "--rate", "500", "--writes", "40", "--repetitions", "1", "--no-raw"];
     let mut command = c.command(&[&few[..], &["--threshold", "p99<100s", "-o", "json"]].concat());
-    let mut bench = command.stdout(File::create(&out).unwrap()).stderr(File::create(&log).unwrap()).spawn().unwrap();
-    let (pid, output) = (Pid::from_child(&bench), || std::fs::read_to_string(&log).unwrap());
-    // Stop and resume the benchmark repeatedly, to simulate a busy machine. Its writes take only 80 ms, and would
-    // fit into a pause.
+    let mut start = || command.stdout(File::create(&out).unwrap()).stderr(File::create(&log).unwrap()).spawn().unwrap();
+    let output = || std::fs::read_to_string(&log).unwrap();
+
+    let mut bench = start();
     continuously_until("the rate is lowered", output, || {
+        let has_ended = bench.try_wait().unwrap().is_some();
+        if output().contains("trying 200/s") {
+            return Some(());
+        }
+        // Its writes take only 80 ms, so this thread may not have run at all during them.
+        if has_ended {
+            bench = start();
+        }
+
+        // Stopping and resuming the benchmark simulates a busy machine.
         for signal in [Signal::STOP, Signal::CONT] {
-            kill_process(pid, signal).unwrap();
+            kill_process(Pid::from_child(&bench), signal).unwrap();
             std::thread::park_timeout(Duration::from_millis(10));
         }
-        output().contains("trying 200/s").then_some(())
+        None
     });
     let (status, output) = (bench.wait().unwrap(), output());
     let report: serde_json::Value = serde_json::from_slice(&std::fs::read(out).unwrap()).unwrap();
