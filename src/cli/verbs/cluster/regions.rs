@@ -27,7 +27,7 @@ use sensorctl_gateway::api::model::Status;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(65);
 /// Timeout for all gateways to learn of new nodes.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the top level may lack its majority before a removal is given up. Gateways may just be starting.
+/// How long a command waits for the top level's majority. Gateways may just be starting.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the other gateways may take to say that they see a majority. One of them may hang.
 const OTHER_GATEWAYS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -82,6 +82,12 @@ fn client(cluster: &LocalCluster) -> Result<Client, CliError> {
 pub(super) async fn grow(cx: &Context, args: GrowArgs) -> Result<(), CliError> {
     let client = any_client(cx, &args.named)?;
     client.command(&endpoints::GROW, COMMIT_TIMEOUT).await?;
+
+    // The first election can take longer than the next command, such as `add-region`, would wait for a leader.
+    let has_leader = |status: &Status| status.mode == "hierarchical" && status.leader.is_some();
+    if let Err(reasons) = status::until(&client, MAJORITY_TIMEOUT, has_leader).await {
+        print_note(&format!("the top level has no leader yet: {reasons}"));
+    }
     eprintln!("the cluster has a top level; `sensorctl cluster add-region NAME` adds a region");
     Ok(())
 }
