@@ -7,7 +7,7 @@
 name: sensorctl
 
 x-gateway: &gateway
-  image: sensorctl:0.1.6
+  image: sensorctl:0.1.7
   read_only: true
   cap_drop: [ALL]
   restart: unless-stopped
