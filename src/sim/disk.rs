@@ -216,6 +216,14 @@ impl Disk {
         self.busy_until
     }
 
+    /// How long a write takes if each flush takes `flush_us`. All writes that arrive during a flush share the next one,
+    /// as in the runtime.
+    pub(crate) fn until_flushed(&self, now: u64, flush_us: u64) -> u64 {
+        let busy_for = self.busy_until.saturating_sub(now);
+        let has_waiting_flush = busy_for >= flush_us;
+        if has_waiting_flush { busy_for } else { busy_for + flush_us }
+    }
+
     /// Starts a history write. Returns when it will be durable.
     pub fn keep(&mut self, seq: u64, items: Vec<Keep>, now: u64, latency: u64) -> u64 {
         self.pending_history.push_back((seq, items));

@@ -117,9 +117,9 @@ pub struct Network {
     locations: Vec<(usize, Distance)>,
     /// For each member, a factor for all latencies.
     slowness: Vec<u64>,
-    /// The member whose links have a limited bandwidth, and that bandwidth in kbit/s.
-    slow_member: Option<(usize, u64)>,
-    /// Bytes that were sent to that member.
+    /// The members whose links have a limited bandwidth, each with that bandwidth in kbit/s.
+    slow_members: BTreeMap<usize, u64>,
+    /// Bytes that were sent to those members.
     pub(crate) bytes_to_slow_member: u64,
     /// Shortest and longest one-way latency between regions, in microseconds.
     pub wan_us: (u64, u64),
@@ -137,7 +137,7 @@ impl Network {
             blocked: BTreeMap::new(),
             locations: Vec::new(),
             slowness: Vec::new(),
-            slow_member: None,
+            slow_members: BTreeMap::new(),
             bytes_to_slow_member: 0,
             wan_us: (15_000, 55_000),
             mangling: Mangling::default(),
@@ -195,20 +195,24 @@ impl Network {
 
     /// Limits each direction of each of a member's connections to this bandwidth.
     pub(crate) fn limit_bandwidth(&mut self, member: usize, kbit: u64) {
-        self.slow_member = Some((member, kbit));
+        self.slow_members.insert(member, kbit);
+    }
+
+    pub(crate) fn lift_bandwidth_limit(&mut self) {
+        self.slow_members.clear();
     }
 
     /// Queues a message for the bandwidth of its connection. Returns the time until its last byte has left, and until the
     /// socket takes more, in microseconds.
     fn transmit(&mut self, queue: &mut Queue, conn: usize, side: usize, message: &Message, latency: u64) -> (u64, u64) {
         let (from, to) = self.pair(conn, side);
-        let Some((slow, kbit)) = self.slow_member.filter(|(slow, _)| [from, to].contains(slow)) else { return (0, 0) };
+        let Some(&kbit) = [from, to].iter().filter_map(|end| self.slow_members.get(end)).min() else { return (0, 0) };
         let time_for = |bytes: u64| bytes * 8_000 / kbit;
 
         let mut frame = Vec::new();
         message.encode(&mut frame);
         let bytes = frame.len() as u64 + FRAME_OVERHEAD_BYTES;
-        if to == slow {
+        if self.slow_members.contains_key(&to) {
             self.bytes_to_slow_member += bytes;
         }
 

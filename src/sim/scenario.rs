@@ -63,6 +63,9 @@ pub struct Scenario {
     /// Bandwidth of each link of the last gateway, in kbit/s and each direction. With 0 it is unlimited, like all others.
     #[doc(hidden)]
     pub slow_link_kbit: u64,
+    /// What becomes slow after 20 s, while writes must still be committed in time.
+    #[doc(hidden)]
+    pub slowdown: Option<Slowdown>,
     /// What sensors and clients do.
     pub load: Load,
     /// Consensus timing within a region.
@@ -76,6 +79,17 @@ pub struct Scenario {
 /// The length of a round in `week`, which is shorter than a link's idle timeout, and in `year`.
 pub(crate) const WEEK_ROUND_US: u64 = 200_000_000;
 pub(crate) const YEAR_ROUND_US: u64 = 6 * 3_600_000_000;
+
+/// What becomes slow in a scenario. The seed draws the details.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Slowdown {
+    /// The disk or the links of one gateway, in any role.
+    OneGateway,
+    /// The disks of all gateways, or of most.
+    AllDisks,
+}
 
 /// Distance between two gateways.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -198,6 +212,7 @@ impl Default for Scenario {
             scope: Scope::Global,
             wan_ms: (30, 110),
             slow_link_kbit: 0,
+            slowdown: None,
             duration_s: 20.0,
             swarm: true,
             broken_rest: true,
@@ -297,6 +312,13 @@ impl Scenario {
         if self.year && (self.week || self.regions > 1 || !self.history || !self.faults.is_empty()) {
             let range = "false without history, and with week, regions or faults";
             return Err(ScenarioError::Range { field: "year", value: 1.0, range });
+        }
+        if self.slowdown.is_some() && (self.week || self.year || !self.faults.is_empty()) {
+            return Err(ScenarioError::Range {
+                field: "slowdown",
+                value: 1.0,
+                range: "absent with week, year or faults",
+            });
         }
 
         for (field, value, lo, hi, range) in ranges {

@@ -208,7 +208,7 @@ impl Cluster {
     /// A gateway that holds more in memory than the size of the cluster explains.
     pub(super) fn too_much_memory(&self) -> Option<(&'static str, String)> {
         let scenario = &self.plan.scenario;
-        let channels = scenario.load.channels + CLIENT_CHANNELS;
+        let channels = scenario.load.channels + CLIENT_CHANNELS + self.slowdown.channels;
         let mut by_region: VecMap<&RegionId, usize> = VecMap::new();
         for member in &self.members {
             *by_region.entry(&member.params.region).or_default() += 1;

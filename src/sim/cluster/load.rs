@@ -216,6 +216,7 @@ impl Cluster {
                 }
             }
             Reply::Refused { .. } => {
+                self.on_write_refused(m, id);
                 self.oracles.acks.refused(id);
                 self.oracles.history.refused(id);
             }
@@ -227,6 +228,7 @@ impl Cluster {
     /// Checks the stamps of an acknowledged write, and that it is as safe as the client has asked for.
     fn check_acknowledgement(&mut self, m: usize, id: u64, stamps: &[Hlc]) {
         self.on_acknowledged(m, id);
+        self.slowdown.progress.confirmed(id);
         let answer = self.oracles.stamps.answered(id, stamps);
         self.check("stamps", answer);
 
@@ -249,7 +251,7 @@ impl Cluster {
 
     /// Reads the newest committed checkpoints from any disk that has them. It reads more than one, since the gateway
     /// that acknowledges a write may not know the newest one yet.
-    fn read_checkpoints(&mut self, m: usize, count: usize) {
+    pub(super) fn read_checkpoints(&mut self, m: usize, count: usize) {
         let few = self.oracles.ledger.newest_few(&self.group_of(m), count);
         if self.checkpointed.documents == few {
             return;

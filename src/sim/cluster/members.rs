@@ -160,6 +160,7 @@ impl Cluster {
             clock: NodeClock::new(drift_ppm, skew_ms),
             disk: Disk::new(store),
             disk_us: 150 + self.rng.below(3_000) as u64,
+            flush_us: None,
             life: 0,
             node: None,
             paused_until: 0,
@@ -204,8 +205,9 @@ impl Cluster {
         params.top.election_timeout = ms(top.election_timeout_ms);
         params.top.checkpoint_interval = ms(top.checkpoint_ms);
 
-        // Uplink traffic is measured with one block per hour, as in production.
-        if scenario.history && scenario.expect.uplink_mb_per_day_max.is_none() {
+        // Uplink traffic and the time for a commit are measured with one block per hour, as in production.
+        let is_measured = scenario.expect.uplink_mb_per_day_max.is_some() || scenario.slowdown.is_some();
+        if scenario.history && !is_measured {
             params.history = past::params();
         }
         if scenario.alarms {

@@ -4,7 +4,8 @@
 //! The data is in [`state`]. Files that add to it: [`links`] (connections), [`counts`] (what is measured), [`members`]
 //! (gateways start and die), [`inject`] (faults), [`load`] (sensors and clients), [`past`] (histories),
 //! [`alarms`], [`turns`], [`convergence`] (what must hold in the end), [`processor`] and [`phases`] (the parts of a
-//! run). [`week`] runs a fleet for days, and [`year`] a site with a full history. [`layout`] names the first gateways.
+//! run). [`week`] runs a fleet for days, and [`year`] a site with a full history. [`slowdown`] makes disks and links
+//! slow. [`layout`] names the first gateways.
 
 mod forging;
 mod layout;
@@ -27,6 +28,8 @@ mod phases;
 mod processor;
 #[cfg(test)]
 mod slow_link_tests;
+
+mod slowdown;
 mod week;
 mod year;
 
@@ -89,6 +92,9 @@ pub fn run_watched(plan: &Plan, trace: Trace, on_progress: &mut dyn FnMut(Progre
         cluster.start_week();
     } else if plan.scenario.year {
         cluster.start_year();
+    } else if plan.scenario.slowdown.is_some() {
+        cluster.start_load();
+        cluster.start_slowdown();
     } else {
         cluster.start_load();
         cluster.start_phases();
@@ -293,6 +299,7 @@ impl Cluster {
             SimEvent::Undo { episode } => self.undo(episode),
             SimEvent::Look if self.plan.scenario.week => self.on_round(),
             SimEvent::Look if self.plan.scenario.year => self.on_half_round(),
+            SimEvent::Look if self.is_slowed_down() => self.on_slowdown_poll(),
             SimEvent::Look => self.check_phase(),
         }
     }
@@ -487,13 +494,18 @@ impl Cluster {
     }
 
     fn disk_latency(&mut self, m: usize) -> u64 {
-        exponential(&mut self.rng, self.members[m].disk_us as f64) + 30
+        let member = &self.members[m];
+        match member.flush_us {
+            Some(flush_us) => member.disk.until_flushed(self.queue.now(), flush_us),
+            None => exponential(&mut self.rng, member.disk_us as f64) + 30,
+        }
     }
 
     /// Duration of a gateway's background work, usually zero. During faults, a checkpoint sometimes takes so long that
     /// the requesting leader is replaced and re-elected meanwhile.
     fn computing_us(&mut self, work: &Work) -> u64 {
-        let is_long = self.phase == Phase::Faults && matches!(work, Work::Checkpoint(_));
+        // That would be a second fault beside a slowdown, whose limits allow for one.
+        let is_long = self.phase == Phase::Faults && !self.is_slowed_down() && matches!(work, Work::Checkpoint(_));
         let most = match self.rng.below(64) {
             0..2 if is_long => 10_000_000,
             0..4 => 1_000_000,

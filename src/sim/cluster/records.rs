@@ -7,6 +7,7 @@ use crate::oracles::OracleResult;
 use crate::oracles::answers::Measurements;
 use crate::oracles::history::Times;
 use crate::oracles::inbox::{Inbox, Measured};
+use crate::oracles::progress::{Limits, Progress};
 use sensorctl_core::alarm::about::About;
 use sensorctl_core::alarm::silence::Silence;
 use sensorctl_core::delivery::Delivery;
@@ -133,4 +134,21 @@ pub(super) struct Year {
     /// The histories at the last query, by gateway.
     pub backups: BTreeMap<usize, SimulatedFolder>,
     pub queried: u64,
+}
+
+/// The state of a scenario with a slowdown.
+#[derive(Debug, Default)]
+pub(super) struct SlowdownRun {
+    pub has_begun: bool,
+    /// The only slow gateway, at which no write is checked.
+    pub victim: Option<usize>,
+    pub limits: Limits,
+    pub write_due: u64,
+    /// When a leader is killed, if all disks are slow.
+    pub crash_at: Option<u64>,
+    /// Number of channels that its writes have added.
+    pub channels: usize,
+    /// The newest checkpoint of each region that the oracle has seen.
+    pub seen: BTreeMap<RegionId, Index>,
+    pub progress: Progress,
 }

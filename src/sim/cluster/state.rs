@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::clock::NodeClock;
 use crate::cluster::layout::{self, RegionLayout};
-use crate::cluster::records::{QueryLog, Target, Week, Year};
+use crate::cluster::records::{QueryLog, SlowdownRun, Target, Week, Year};
 use crate::disk::Disk;
 use crate::fault::{Fault, PerFault};
 use crate::history_store::HistoryStore;
@@ -120,6 +120,8 @@ pub(super) struct Gateway {
     pub store: HistoryStore,
     /// Mean time of a write, in microseconds.
     pub disk_us: u64,
+    /// The time of each flush while the disk is steadily slow, in microseconds.
+    pub flush_us: Option<u64>,
     /// The incarnation: the number of processes started so far. Events carry it, so that a new process gets none that
     /// were meant for its predecessor.
     pub life: u32,
@@ -207,6 +209,7 @@ pub(super) struct Cluster {
     pub queries: QueryLog,
     pub week: Week,
     pub year: Year,
+    pub slowdown: SlowdownRun,
 }
 
 impl Cluster {
@@ -256,6 +259,7 @@ impl Cluster {
             queries: QueryLog::default(),
             week: Week::default(),
             year: Year::default(),
+            slowdown: SlowdownRun::default(),
         }
     }
 

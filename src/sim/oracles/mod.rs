@@ -31,6 +31,7 @@ pub(crate) mod inbox;
 #[doc(hidden)]
 pub mod rules;
 pub mod turns;
+pub(crate) mod progress;
 
 use crate::disk::Store;
 use sensorctl_core::hard_state::{Position, Record};
