@@ -107,7 +107,7 @@ pub struct Clock {
 }
 
 /// How far ahead of the wall clock the watermark is written. After a crash, stamps are ahead of it by at most this
-/// much.
+/// much. A slow disk adds to it.
 pub const MARK_STEP: Duration = Duration::from_secs(3);
 /// How far the watermark is written beyond stamps that are ahead of the wall clock. Only their counter rises, so this is
 /// room for millions, and a gateway that restarts again and again does not move ahead.

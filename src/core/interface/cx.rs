@@ -39,7 +39,9 @@ impl Cx<'_> {
 
     /// Writes records to disk, all together or none, after all earlier ones.
     pub fn write(&mut self, records: Vec<Record>) -> PersistSeq {
-        let seq = self.writes.ask(self.now.mono);
+        // The store confirms most clock watermarks without a flush.
+        let needs_flush = records.iter().any(|record| !matches!(record, Record::ClockMark(_)));
+        let seq = if needs_flush { self.writes.ask_measured(self.now.mono) } else { self.writes.ask(self.now.mono) };
         self.fx.push(Effect::Persist { seq, records });
         seq
     }

@@ -472,7 +472,7 @@ impl Node {
 
     #[inline(never)]
     fn on_persisted(&mut self, cx: &mut Cx<'_>, seq: PersistSeq) {
-        cx.writes.on_persisted(seq);
+        cx.writes.on_flushed(cx.now.mono, seq);
         if let Some(start) = self.replication.on_persisted(cx, self.region.part()) {
             self.sessions.begin(cx, start);
             if let Some(history) = &mut self.history {

@@ -275,10 +275,19 @@ impl Timekeeper {
         if cx.now.mono < self.held_until {
             return;
         }
-        if let Some(mark) = self.clock.wants_mark(cx.now.wall) {
+        if let Some(mark) = self.clock.wants_mark(cx.now.wall + self.lead_for_disk(cx)) {
             let write = cx.write(vec![Record::ClockMark(mark)]);
             self.marks.push_back((write, mark));
         }
+    }
+
+    /// By how much earlier a watermark is written on a slow disk. It waits for the flush that is under way and for its
+    /// own, and writes would be refused if the clock reached the last one meanwhile.
+    fn lead_for_disk(&self, cx: &Cx<'_>) -> Duration {
+        let two_flushes = cx.writes.step_time() / 2;
+        // After a crash, stamps begin at the watermark. The neighbours must still accept them.
+        let lead_max = self.skew_max.saturating_sub(MARK_STEP) / 2;
+        two_flushes.saturating_sub(MARK_STEP / 6).min(lead_max)
     }
 
     /// A write is durable. Stamps may be issued up to the newest persisted watermark.

@@ -571,6 +571,9 @@ impl Replication {
     /// The time of a checkpoint that is taken at `stamp`, and follows one of `before` (C9).
     pub(crate) fn checkpoint_time(&self, cx: &Cx<'_>, stamp: Option<Hlc>, before: Hlc) -> Hlc {
         let Some(stamp) = stamp else { return before.next() };
+        // While a slow disk holds back the watermark, a stamp is as old as the one before it.
+        let stamp = stamp.max(Hlc::new(cx.now.wall, 0));
+
         let was_ahead = self.clock.is_agreed(cx) && stamp.wall() + self.params.clock_skew_max < before.wall();
         if stamp > before || was_ahead { stamp } else { before.next() }
     }
