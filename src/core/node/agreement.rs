@@ -60,14 +60,7 @@ impl Node {
                     self.send_or_dial(cx, node, message.clone());
                 }
             }
-            // New checkpoints may come faster than a slow link carries them. When the present body has arrived, the group
-            // asks for the newest, which then comes as a difference.
-            consensus::Fact::Fetch { content: Content::Body, .. } if self.archive.slow_bodies().next().is_some() => {}
-            consensus::Fact::Fetch { content, hash, from } => {
-                let from = self.topology().linked_or_any_peer(cx, from);
-                let current = self.region.group().map(Group::newest);
-                self.archive.fetch(cx, content, hash, current, from);
-            }
+            consensus::Fact::Fetch { content, hash, from } => self.fetch_for_group(cx, content, hash, from),
             consensus::Fact::FetchRules { hash, from } => {
                 let from = self.topology().linked_or_any_peer(cx, from);
                 self.archive.fetch_rules(cx, hash, from);
@@ -78,6 +71,25 @@ impl Node {
             consensus::Fact::ReadReady { request, latest } => cx.reply(request, Reply::Latest { latest }),
             consensus::Fact::ReadFailed { request } => cx.refuse(request, RefusedCommand::Deposed),
         }
+    }
+
+    fn fetch_for_group(&mut self, cx: &mut Cx<'_>, content: Content, hash: Hash, from: NodeId) {
+        let is_proposed = self.region.group().is_some_and(|group| group.awaits_proposed_body(&hash, &from));
+
+        // New checkpoints may come faster than a slow link carries them. When the present body has arrived, the group
+        // asks for the newest, which then comes as a difference. But the leader may need this voter for its proposal, so
+        // that waits for no other peer: the slow link may be that peer's own.
+        let is_held_back = self.archive.slow_bodies().any(|(_, source)| !is_proposed || *source == from);
+        if content == Content::Body && is_held_back {
+            return;
+        }
+
+        let from = self.topology().linked_or_any_peer(cx, from);
+        if is_proposed {
+            self.archive.redirect_slow_body(cx.now.mono, hash, &from);
+        }
+        let current = self.region.group().map(Group::newest);
+        self.archive.fetch(cx, content, hash, current, from);
     }
 
     /// Sends a message of the group. If there is no link, as to a node that is about to become a voter, makes one.

@@ -5,6 +5,7 @@ use crate::id::{LinkId, NodeId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::message::SessionMessage;
 use crate::interface::message::session::Keepalive;
+use crate::interface::view::Liveness;
 use crate::node::Node;
 use crate::protocol::topology::Topology;
 
@@ -41,6 +42,26 @@ impl Node {
         let is_needed = is_needed_for_quorum(self.topology(), &peer);
         if let Some(group) = self.region.group_mut() {
             group.on_congested(now, &peer, is_needed);
+        }
+        self.give_way_if_slow(cx, &peer);
+    }
+
+    /// Gives up the leadership of the region or of the top, if others would lead better (C15).
+    fn give_way_if_slow(&mut self, cx: &mut Cx<'_>, congested_peer: &NodeId) {
+        let now = cx.now.mono;
+        if let Some(group) = self.region.group_mut() {
+            let was_heard = |node: &NodeId, within| {
+                self.sessions.link_of(node).is_some()
+                    && self.sessions.heard(node).is_some_and(|at| now.since(at) < within)
+            };
+            group.give_way_if_slow(cx, was_heard);
+        }
+
+        if let Some(hierarchy) = &mut self.hierarchy {
+            let top = hierarchy.group_mut(cx, self.region.lead());
+            top.on_congested(now, congested_peer, false);
+            // Most voters of the top have no link to its leader.
+            top.give_way_if_slow(cx, |node, _| self.replication.liveness_of(node) == Some(Liveness::Alive));
         }
     }
 }

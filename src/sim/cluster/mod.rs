@@ -27,7 +27,11 @@ mod convergence;
 mod phases;
 mod processor;
 #[cfg(test)]
+mod slow_disk_tests;
+#[cfg(test)]
 mod slow_link_tests;
+#[cfg(test)]
+mod test_site;
 
 mod slowdown;
 mod week;

@@ -20,7 +20,7 @@ impl Documents for Archive {
     }
 
     fn is_body_arriving_slowly(&self, hash: &Hash) -> bool {
-        self.slow_bodies().any(|slow| slow == hash)
+        self.slow_bodies().any(|(slow, _)| slow == hash)
     }
 
     fn adopt(&mut self, document: &Document) -> Vec<Record> {

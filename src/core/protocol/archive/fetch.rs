@@ -173,10 +173,24 @@ impl Archive {
         }
     }
 
-    /// The bodies that are coming over congested links.
-    pub(crate) fn slow_bodies(&self) -> impl Iterator<Item = &Hash> {
+    /// The bodies that are coming over congested links, each with the peer that sends it.
+    pub(crate) fn slow_bodies(&self) -> impl Iterator<Item = (&Hash, &NodeId)> {
         let slow = self.fetches.iter().filter(|((content, _), fetch)| *content == Content::Body && fetch.is_slow);
-        slow.map(|((_, hash), _)| hash)
+        slow.map(|((_, hash), fetch)| (hash, &fetch.from))
+    }
+
+    /// If this body is coming slowly from another peer, asks `peer` for the rest of it.
+    pub(crate) fn redirect_slow_body(&mut self, now: Mono, hash: Hash, peer: &NodeId) {
+        let key = (Content::Body, hash);
+        let Some(fetch) = self.fetches.get_mut(&key) else { return };
+        if !fetch.is_slow || fetch.is_from(peer) || fetch.checking.is_some() {
+            return;
+        }
+
+        fetch.from = peer.clone();
+        fetch.is_slow = false;
+        fetch.wait_from(now);
+        self.ask(key);
     }
 
     /// When [`Archive::on_deadline`] is to be called next.

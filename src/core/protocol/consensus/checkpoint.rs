@@ -235,6 +235,7 @@ impl Group {
             // readings with the leader's disk. `on_content` resumes here.
             if self.fetch_missing_body(documents, &document, &propose.leader) {
                 self.bodyless = Some(propose.clone());
+                self.proposed_body = document.header().body;
                 return;
             }
             self.take_accepted(cx, documents, accepted, document);

@@ -1,6 +1,7 @@
 //! Elections: pre-votes, votes and heartbeats (C1, C2, C3, C8).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::data::ledger::document::Document;
 use crate::data::voters::Voters;
@@ -11,6 +12,7 @@ use crate::interface::message::AgreementMessage;
 use crate::interface::message::agreement::{ElectionRequest, ElectionVote, Heartbeat, HeartbeatAck, Refusal};
 use crate::interface::message::content::Content;
 use crate::interface::notice::{Notice, StepDown};
+use crate::protocol::consensus::slow_links::AnswerDelay;
 use crate::protocol::consensus::{AfterWrite, Campaign, Documents, Fact, Group, LastAnswer, LeaderState, RoleState};
 use crate::time::Mono;
 use crate::vec_map::VecMap;
@@ -30,7 +32,7 @@ impl Group {
         self.is_leader_silent = true;
 
         // A node whose disk hangs could not even vote for itself.
-        if !self.may_campaign() || cx.writes.oldest_wait(cx.now.mono) >= self.params.election_timeout {
+        if !self.may_campaign() || Self::is_disk_hung(cx, self.params.election_timeout) {
             self.role_state = RoleState::Follower;
             return;
         }
@@ -57,7 +59,7 @@ impl Group {
         self.unrefused_campaign = Some(cx.now.mono);
         let term = self.hard.term;
         self.note_campaign(cx, term, false);
-        self.rearm_election(cx);
+        self.wait_for_votes(cx);
         self.term_write = self.write_hard(cx, Vec::new());
         self.campaign(cx, Campaign { term, pre: false, granted: BTreeSet::new() });
         // Our own vote counts only once it is on disk. After a crash we could otherwise vote again in this term.
@@ -111,6 +113,7 @@ impl Group {
             return;
         }
         if campaign.pre {
+            self.note_congested_leader(cx.now.mono);
             self.start_election(cx);
         } else {
             self.become_leader(cx);
@@ -121,6 +124,7 @@ impl Group {
         let now = cx.now.mono;
         self.leader = Some(self.me.node.clone());
         self.leader_gone_at = None;
+        self.late_vote_delay = Duration::ZERO;
         self.role_state = RoleState::Leader(Box::new(LeaderState {
             acks: BTreeSet::new(),
             settled: false,
@@ -155,7 +159,7 @@ impl Group {
     pub fn on_election_request(&mut self, cx: &mut Cx<'_>, request: &ElectionRequest) {
         // A pre-vote leaves our term alone, or the question itself would depose the leader.
         let refusal = if request.pre {
-            self.refuse_pre_vote(cx.now.mono, request)
+            self.refuse_pre_vote(cx, request)
         } else {
             if request.term > self.hard.term {
                 self.move_to_term(cx, request.term);
@@ -168,7 +172,7 @@ impl Group {
             // vote again, and give the term two leaders (C2). A repeated request needs no second write.
             self.hard.voted_for = Some(request.candidate.clone());
             self.term_write = self.write_hard(cx, Vec::new());
-            self.rearm_election(cx);
+            self.wait_for_votes(cx);
             let group = self.id.clone();
             let term = self.hard.term;
             cx.notice(Notice::Voted { group, term, candidate: request.candidate.clone() });
@@ -217,9 +221,14 @@ impl Group {
             // A candidate that has raised its term has already won its pre-vote, so it goes on.
             RoleState::Candidate(_) | RoleState::Leader(_) => {}
         }
+
+        if matches!(self.role_state, RoleState::Follower) {
+            self.wait_for_candidate_disk(cx, request.term);
+        }
     }
 
-    fn refuse_pre_vote(&self, now: Mono, request: &ElectionRequest) -> Option<Refusal> {
+    fn refuse_pre_vote(&self, cx: &Cx<'_>, request: &ElectionRequest) -> Option<Refusal> {
+        let now = cx.now.mono;
         let is_leader_gone = self.is_leader_gone() || self.is_from_successor(request);
         let hears_leader = self.leader.is_some()
             && !is_leader_gone
@@ -227,6 +236,9 @@ impl Group {
         // A candidate that has only lost its own link to the leader must not depose it for everybody (C8).
         if self.is_leader() || hears_leader {
             return Some(Refusal::HearsLeader);
+        }
+        if self.is_vote_delayed(cx) {
+            return Some(Refusal::VotedOther);
         }
 
         let is_vote_free = self.hard.voted_for.as_ref().is_none_or(|voted| *voted == request.candidate);
@@ -269,6 +281,7 @@ impl Group {
             return self.count_votes(cx);
         }
 
+        self.measure_late_vote(cx.now.mono, vote);
         // This campaign may be lost, so a congested link no longer postpones the next one (see `on_congested`).
         if !vote.pre && !vote.granted {
             self.unrefused_campaign = None;
@@ -384,6 +397,7 @@ impl Group {
 
         self.leader_seen_at = cx.now.mono;
         self.is_leader_silent = false;
+        self.late_vote_delay = Duration::ZERO;
         self.leader_gone_at = None;
         self.rearm_election(cx);
         true
@@ -401,12 +415,13 @@ impl Group {
             return;
         }
 
-        let first = LastAnswer { round: ack.round, at: cx.now.mono, holds: ack.holds };
+        let first = LastAnswer { round: ack.round, at: cx.now.mono, holds: ack.holds, delay: AnswerDelay::default() };
         let last_answer = leading.last_answers.entry(ack.voter.clone()).or_insert(first);
         // Answers can overtake each other, for example through different relays.
         last_answer.round = last_answer.round.max(ack.round);
         last_answer.holds = last_answer.holds.max(ack.holds);
         last_answer.at = cx.now.mono;
+        last_answer.delay.on_answer(cx.now.mono, ack.round, self.params.election_timeout);
         self.answer_reads();
     }
 
@@ -414,7 +429,7 @@ impl Group {
     pub(super) fn tick_leader(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         // A leader whose disk hangs can report no commit, yet its heartbeats would prevent the election of another.
-        if cx.writes.oldest_wait(now) >= self.leader_timeout() {
+        if Self::is_disk_hung(cx, self.leader_timeout()) {
             return self.become_follower(cx, StepDown::SlowDisk);
         }
         // Without a quorum nothing commits, and the others may have a new leader. Stepping down fails the waiting
@@ -448,7 +463,8 @@ impl Group {
         let RoleState::Leader(leading) = &self.role_state else { return false };
         let is_responsive = |voter: &Voter| {
             let last_seen = leading.last_answers.get(voter).map_or(leading.since, |last_answer| last_answer.at);
-            // A voter behind a congested link answers late, but is there. Without it there may be no other leader.
+            // A voter behind a congested link answers late, but is there. Whether the others would do better
+            // without this leader is decided by `give_way_if_slow`.
             *voter == self.me
                 || now.since(last_seen) < self.answer_timeout()
                 || self.congested.contains(now, &voter.node)
@@ -464,6 +480,9 @@ impl Group {
         leading.round_began = cx.now.mono;
         leading.heartbeat_due = due;
         let round = leading.round;
+        for last_answer in leading.last_answers.values_mut() {
+            last_answer.delay.on_round_begun(cx.now.mono, round);
+        }
         self.send_heartbeats(round);
     }
 

@@ -1,4 +1,4 @@
-//! A consensus group: voters that elect a leader and commit a chain of checkpoint documents (rules C1 to C13 of the
+//! A consensus group: voters that elect a leader and commit a chain of checkpoint documents (rules C1 to C15 of the
 //! protocol page).
 //!
 //! Each region has a group, and so has the top. They differ in what makes a quorum (see
@@ -19,6 +19,7 @@ mod idle;
 mod membership;
 mod encoding;
 mod reads;
+mod slow_disks;
 mod slow_links;
 mod succession;
 mod take_over;
@@ -44,6 +45,7 @@ use crate::interface::message::content::Content;
 use crate::interface::notice::{Notice, StepDown};
 use crate::interface::params::ConsensusParams;
 use crate::interface::view::Role;
+use crate::protocol::consensus::slow_links::AnswerDelay;
 use crate::protocol::consensus::take_over::TakeOverCheck;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
@@ -115,8 +117,14 @@ pub struct Group {
     /// When this node last raised its term, unless a voter has refused it since. Only such a campaign is worth waiting
     /// for behind a congested link.
     unrefused_campaign: Option<Mono>,
+    /// How long a vote took that came too late for its campaign; zero once there is a leader (C14).
+    late_vote_delay: Duration,
+    /// The newest term for which this node has granted a pre-vote (C14).
+    awaited_term: Option<Term>,
     take_over_check: Option<TakeOverCheck>,
     congested: CongestedPeers,
+    /// When the leadership last changed because the leader's links were congested (C15).
+    congestion_handover: Option<Mono>,
     /// When this node last sent its proposal to all voters that lack it.
     proposed_to_all: Mono,
     /// The write that made the present term and vote durable.
@@ -127,6 +135,8 @@ pub struct Group {
     deferred: VecMap<PersistSeq, Vec<AfterWrite>>,
     /// A proposal whose body is being fetched.
     bodyless: Option<CheckpointPropose>,
+    /// The body that the last such proposal has named.
+    proposed_body: Option<Hash>,
     /// The accepted document of a voter that refused its vote. We fetch it (C3).
     catch_up_to: Option<Accepted>,
     /// A committed document that is being fetched.
@@ -227,6 +237,7 @@ struct LastAnswer {
     round: Round,
     at: Mono,
     holds: Option<Position>,
+    delay: AnswerDelay,
 }
 
 /// A linearizable read that waits until a quorum has answered the heartbeats of `round`.
@@ -270,13 +281,17 @@ impl Group {
             leader_gone_at: None,
             election_due: Mono::ZERO,
             unrefused_campaign: None,
+            late_vote_delay: Duration::ZERO,
+            awaited_term: None,
             take_over_check: None,
             congested: CongestedPeers::default(),
+            congestion_handover: None,
             proposed_to_all: Mono::ZERO,
             term_write: PersistSeq(0),
             accepted_write: PersistSeq(0),
             deferred: VecMap::new(),
             bodyless: None,
+            proposed_body: None,
             catch_up_to: None,
             learning: None,
             // At the top, a node may campaign only once it has won its own region (H1).
@@ -326,6 +341,12 @@ impl Group {
     pub fn awaits(&self, hash: &Hash) -> bool {
         self.catch_up_to.is_some_and(|target| target.hash == *hash)
             || self.learning.is_some_and(|target| target.hash == *hash)
+    }
+
+    /// True if this is the body of a proposal that `from` has made as the present leader, and that waits for it.
+    pub(crate) fn awaits_proposed_body(&self, hash: &Hash, from: &NodeId) -> bool {
+        let is_present = |propose: &CheckpointPropose| propose.term == self.hard.term && propose.leader == *from;
+        self.bodyless.as_ref().is_some_and(is_present) && self.proposed_body == Some(*hash)
     }
 
     /// The state that is on disk, or on its way there.

@@ -33,7 +33,7 @@ impl Group {
         // The state is unchanged: this write only tests the disk.
         let write = Some(self.write_hard(cx, Vec::new()));
         // The election needs the same steps, and is lost if they take longer than its timeout.
-        let until = cx.now.mono + self.params.election_timeout;
+        let until = cx.now.mono + Self::allowing_for_disk(cx, self.params.election_timeout);
         self.take_over_check = Some(TakeOverCheck { term: self.hard.term, until, write, answered: BTreeSet::new() });
     }
 
@@ -86,6 +86,8 @@ impl Group {
     pub fn take_over(&mut self, cx: &mut Cx<'_>) {
         if self.may_take_over() {
             self.catch_up_to = None;
+            // This change is the operator's. If the new leader is behind a slow link, it is to give way.
+            self.congestion_handover = None;
             self.start_election(cx);
         }
     }
