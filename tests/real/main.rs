@@ -48,6 +48,8 @@ mod service;
 #[cfg(target_os = "linux")]
 mod setup;
 mod skipped;
+#[cfg(target_os = "linux")]
+mod slow_disks;
 mod snapshots;
 mod stores;
 mod streams;

@@ -103,6 +103,7 @@ async fn cluster(cx: &Context) -> Result<Vec<Finding>, CliError> {
         }
     }
 
+    findings.extend(status::slow_disks::note(&status.nodes).map(|note| Finding::warning("disk", note)));
     findings.extend(warnings(&status));
     findings.extend(missing_sites(&client, &status).await);
     findings.extend(access(&client, &status).await);

@@ -106,6 +106,12 @@ pub struct Condition {
     pub clock_unused: bool,
     /// Time its oldest unanswered disk write has been waiting.
     pub disk_wait: Duration,
+    /// How long a write may wait on this disk, by its last flushes.
+    #[doc(hidden)]
+    pub disk_wait_expected: Duration,
+    /// The time that most of its last flushes took at least.
+    #[doc(hidden)]
+    pub usual_flush: Option<Duration>,
     /// Entries refused so far, by reason, with the last refused origin.
     pub refused_entries: Vec<(&'static str, u64, NodeId)>,
     /// Peers that it refused lately, and why.

@@ -55,6 +55,8 @@ impl Node {
             clock_offset_ms,
             clock_unused,
             disk_wait: self.writes.oldest_wait(now.mono),
+            disk_wait_expected: self.writes.step_time(),
+            usual_flush: self.writes.usual_flush(),
             refused_entries: self.replication.refusals(),
             refusals: self.sessions.refusals(now.mono),
             refused_peers: self.sessions.refused_peers(now.mono),

@@ -21,8 +21,11 @@ use sensorctl_runtime::runner::NodeHandle;
 const REPORT_EVERY: Duration = Duration::from_secs(2);
 /// How long a refused reading from the future is shown.
 const FUTURE_REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(60);
-/// A disk that has not answered for this long is shown.
-const DISK_WAIT_MAX: Duration = Duration::from_secs(1);
+/// A disk that has not answered for this long is shown, unless its last flushes explain the wait. A single flush may
+/// take 2 s on an SD card.
+const DISK_WAIT_MAX: Duration = Duration::from_secs(3);
+/// A disk is called slow if most flushes take this long. A working SD card needs a tenth of a second.
+const SLOW_FLUSH: Duration = Duration::from_millis(400);
 /// A loss of readings that nobody can repair is shown for this long after it was found.
 const DAMAGE_REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
 /// A delay between sources and node is shown from this length on.
@@ -154,7 +157,7 @@ impl Health {
 
     fn storage_problems(&self, condition: &Condition, now: Now) -> Vec<Problem> {
         let mut problems = Vec::new();
-        if condition.disk_wait > DISK_WAIT_MAX {
+        if condition.disk_wait > DISK_WAIT_MAX.max(condition.disk_wait_expected) {
             let text = format!("the disk has not answered for {}", duration(condition.disk_wait));
             problems.push(Problem::new("disk slow", "", text));
         }
@@ -196,6 +199,11 @@ impl Health {
         let text = format!("refuses readings of {origin} from the future ({count} so far): its clock is fast");
         (now.mono.since(known.1) < FUTURE_REFUSAL_REPORTED_FOR).then(|| Problem::new("future readings", "", text))
     }
+}
+
+/// How long a flush takes, if the disk is steadily slow. That is no problem, since the gateway works all the same.
+pub(crate) fn slow_flush(condition: &Condition) -> Option<Duration> {
+    condition.usual_flush.filter(|flush| *flush >= SLOW_FLUSH)
 }
 
 /// The problems with other gateways.

@@ -2,6 +2,7 @@
 
 mod fleet;
 mod show;
+pub(crate) mod slow_disks;
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write as _};

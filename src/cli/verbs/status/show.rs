@@ -97,7 +97,8 @@ fn reasons(status: &Status, wide: bool, width: usize) -> String {
 /// Trouble other than alarms that leaves the cluster healthy.
 pub(crate) fn notes(status: &Status) -> Vec<String> {
     let config_notes = status.nodes.iter().filter_map(|node| node.own.config_note.clone());
-    faults(status).into_iter().chain(rejected(status)).chain(status.notes.clone()).chain(config_notes).collect()
+    let of_sensors = faults(status).into_iter().chain(rejected(status));
+    of_sensors.chain(status.notes.clone()).chain(super::slow_disks::note(&status.nodes)).chain(config_notes).collect()
 }
 
 /// Which alarms ring, and which are silenced.

@@ -167,6 +167,9 @@ pub struct OwnStatus {
     /// A notice if the configuration file has changes that are not in effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config_note: Option<String>,
+    /// How long a flush of its disk takes, if that disk is steadily slow. The gateway is healthy all the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slow_flush_ms: Option<u64>,
     /// `leader`, `follower`, `candidate` or `observer`.
     pub role: Option<String>,
     /// True if it is the top-level leader.
