@@ -84,6 +84,16 @@ impl Group {
     /// at most one voter of each region, and adds or removes at most one region. `wanted` has all regions with their
     /// voters.
     pub fn plan_regions(&mut self, cx: &mut Cx<'_>, wanted: &BTreeMap<RegionId, BTreeSet<Voter>>) {
+        self.plan_regions_without(cx, wanted, |_| false);
+    }
+
+    /// Like [`Group::plan_regions`], and relies on no voter that `is_down`, however recent its last answer is.
+    pub(crate) fn plan_regions_without(
+        &mut self,
+        cx: &mut Cx<'_>,
+        wanted: &BTreeMap<RegionId, BTreeSet<Voter>>,
+        is_down: impl Fn(&NodeId) -> bool,
+    ) {
         let voters = self.voters_of(&self.accepted);
         let now = cx.now.mono;
         let RoleState::Leader(leading) = &mut self.role_state else { return };
@@ -96,14 +106,7 @@ impl Group {
             return;
         }
 
-        let next = self.next_regions(now, &voters, wanted);
-        let Some(next) = next.filter(|next| *next != voters && voters.may_become(next)) else { return };
-        // The new voters count as soon as the document is accepted. If no quorum of them answered, neither this
-        // document nor one that takes the change back could be committed.
-        if !next.is_quorum(|voter| self.answers(now, voter)) {
-            return;
-        }
-
+        let Some(next) = self.next_regions(now, &voters, wanted, is_down) else { return };
         let added = next.iter().filter(|voter| !voters.contains(voter)).last().cloned();
         let removed = voters.iter().filter(|voter| !next.contains(voter)).last().cloned();
         cx.notice(Notice::VotersChanging { group: self.id.clone(), added, removed });
@@ -127,8 +130,22 @@ impl Group {
         leading.metered = Some(listed).filter(|listed| *listed != header.metered);
     }
 
-    /// The voters of the next global document: one step from `voters` towards `wanted`.
-    fn next_regions(&self, now: Mono, voters: &Voters, wanted: &BTreeMap<RegionId, BTreeSet<Voter>>) -> Option<Voters> {
+    /// The voters of the next global document: one step from `voters` towards `wanted`, if one can be made now.
+    fn next_regions(
+        &self,
+        now: Mono,
+        voters: &Voters,
+        wanted: &BTreeMap<RegionId, BTreeSet<Voter>>,
+        is_down: impl Fn(&NodeId) -> bool,
+    ) -> Option<Voters> {
+        // The new voters count as soon as the document is accepted. If no quorum of them answered, neither this
+        // document nor one that takes the change back could be committed.
+        let if_possible = |regions: BTreeMap<RegionId, BTreeSet<Voter>>| {
+            let next = Voters::try_from(regions).ok()?;
+            let is_step = next != *voters && voters.may_become(&next);
+            (is_step && next.is_quorum(|voter| self.answers(now, voter) && !is_down(&voter.node))).then_some(next)
+        };
+
         let mut next = voters.regions().clone();
         for (region, have) in next.iter_mut() {
             let Some(want) = wanted.get(region) else { continue };
@@ -153,17 +170,21 @@ impl Group {
             let up_to_date = all.iter().filter(|voter| self.is_up_to_date(now, voter)).count();
             2 * up_to_date > all.len() && all.iter().all(|voter| voters.of_node(&voter.node).is_none())
         });
-        let leaving = voters.regions().keys().find(|region| !wanted.contains_key(*region));
+        let mut leaving = voters.regions().keys().filter(|region| !wanted.contains_key(*region));
 
         // One region at a time. If `a, b, c` became `a, b, d`, the quorums `a, c` and `b, d` would share no voter.
         if let Some((region, all)) = arriving {
             next.insert(region.clone(), all.clone());
-        } else if next.len() > 1
-            && let Some(region) = leaving
-        {
-            next.remove(region);
+            return if_possible(next);
         }
-        Voters::try_from(next).ok()
+
+        // A region that the quorum needs has to wait, and must not hold up the other changes meanwhile.
+        let without_one = leaving.find_map(|region| {
+            let mut others = next.clone();
+            others.remove(region);
+            if_possible(others)
+        });
+        without_one.or_else(|| if_possible(next))
     }
 
     fn is_up_to_date(&self, now: Mono, newcomer: &Voter) -> bool {
