@@ -226,6 +226,7 @@ pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: 
     let absent = if topology.region.group().is_some() { absent.count() } else { usize::MAX };
     history.expect(confirming, absent);
     history.on_starts(cx.now.mono, |node| Some(replication.info_of(node)?.start));
+    history.drop_removed_guests(topology.access.roster());
     history.on_members(cx, alive, steady, |chain| !stores.contains(chain));
 }
 

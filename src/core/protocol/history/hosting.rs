@@ -3,6 +3,7 @@
 //! A gateway of the hub to which it has a link, its *host*, gets the tail and fetches the blocks. Two more gateways of the hub
 //! fetch the blocks from the host, as they would those of any member.
 
+use crate::data::roster::Roster;
 use crate::data::system::Chains;
 use crate::id::{NodeId, Voter};
 use crate::interface::cx::Cx;
@@ -53,6 +54,15 @@ impl History {
         if let Some(until) = self.guests.get_mut(guest) {
             *until = cx.now.mono + REPLACED_AFTER;
             self.on_chains(cx, &guest.node, &Chains::default());
+        }
+    }
+
+    /// Stops waiting for guests that were removed from the cluster, so that their tails go into our own history now.
+    pub(crate) fn drop_removed_guests(&mut self, roster: &Roster) {
+        let is_any_gone = self.guests.values().any(|until| *until != Mono::NEVER);
+        if is_any_gone {
+            let removed = roster.removed_names();
+            self.guests.retain(|guest, _| !removed.contains(&guest.node));
         }
     }
 
