@@ -207,6 +207,9 @@ pub struct RegionView {
     pub voters: Vec<Voter>,
     /// Who votes for it at the top.
     pub top_voters: Vec<Voter>,
+    /// Its gateways with a new data directory whose vote is not replaced yet, here or at the top.
+    #[doc(hidden)]
+    pub unreplaced: Vec<NodeId>,
     /// Live observers as its leader reported them at its newest checkpoint. `None` for the own region, and without a
     /// report.
     pub observers: Option<u64>,

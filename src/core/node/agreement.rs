@@ -219,6 +219,7 @@ impl Node {
     fn on_committed(&mut self, cx: &mut Cx<'_>, position: Position, document: &Document) {
         self.ledgers.on_committed(cx, topology!(self), &mut self.archive, &self.region.id(), position, document);
         self.sessions.on_committed();
+        self.region.note_committed_voters();
         self.replication.flush_own_early(cx);
         self.pin_voters(cx.now.wall);
 

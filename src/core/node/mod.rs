@@ -37,6 +37,7 @@ mod hub_time;
 mod reading_times;
 mod uplink;
 mod reporting;
+mod new_disks;
 mod pace;
 mod quiet;
 mod region_reports;

@@ -14,6 +14,7 @@ mod forgetting;
 mod health;
 mod history;
 mod retention;
+mod maintenance;
 mod metered;
 mod outposts;
 mod own;

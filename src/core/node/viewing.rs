@@ -11,6 +11,7 @@ use crate::interface::view::{
     CheckpointView, Condition, Footprint, GroupView, Liveness, MemberView, RegionView, Role, View,
 };
 use crate::node::Node;
+use crate::node::new_disks;
 use crate::node::quiet::Quiet;
 use crate::node::rules;
 use crate::protocol::consensus::Group;
@@ -129,6 +130,7 @@ fn region_views(topology: Topology<'_>, quiet: &Quiet, metering: &Metering, now:
         checkpoint: own.checkpoint,
         voters: own.voters,
         top_voters: Vec::new(),
+        unreplaced: new_disks::unreplaced(topology, &topology.params.region, None),
         observers: None,
         stale: false,
         metered: false,
@@ -159,8 +161,9 @@ fn region_views(topology: Topology<'_>, quiet: &Quiet, metering: &Metering, now:
             Some(_) => voters.clone(),
             None => listed.iter().cloned().collect(),
         };
+        let unreplaced = new_disks::unreplaced(topology, region, global);
         if *region == own.id {
-            regions.push(RegionView { top_voters, metered, filtered, uplink, ..own.clone() });
+            regions.push(RegionView { top_voters, unreplaced, metered, filtered, uplink, ..own.clone() });
             continue;
         }
 
@@ -183,6 +186,7 @@ fn region_views(topology: Topology<'_>, quiet: &Quiet, metering: &Metering, now:
             }),
             voters,
             top_voters,
+            unreplaced,
             observers: newest.and_then(|(.., observers)| observers),
             stale: match outline {
                 Some(outline) => outline.stale.contains(region),

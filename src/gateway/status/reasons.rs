@@ -1,6 +1,6 @@
 //! What is wrong with the cluster and its regions, as this gateway sees it: one sentence for each, with what to do.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::api::overview::Problem;
@@ -63,7 +63,7 @@ pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &Vi
              lost: switch it off, or set it up anew under another name"
         ))]
     } else {
-        outside_cluster(node, view).map_or_else(|| of_cluster(node, view, now), |text| vec![own(text)])
+        outside_cluster(node, view).map_or_else(|| of_cluster(node, roster, view, now), |text| vec![own(text)])
     };
 
     // Links that keep breaking are the likely cause of the rest, so they come first.
@@ -130,7 +130,7 @@ fn outside_cluster(node: &NodeHandle, view: &View) -> Option<String> {
 }
 
 /// What is wrong with the cluster as this node sees it.
-fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<Problem> {
+fn of_cluster(node: &NodeHandle, roster: &Roster, view: &View, now: Now) -> Vec<Problem> {
     let params = node.params();
     let region = &params.region;
     let mut problems = Vec::new();
@@ -161,7 +161,7 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<Problem> {
         return problems;
     }
 
-    problems.extend(of_regions(node, view, now));
+    problems.extend(of_regions(node, roster, view, now));
     match view.group.checkpoint.as_ref().map(|checkpoint| age_of(checkpoint, now)) {
         None => problems.push("no checkpoint has been committed yet".to_owned().into()),
         Some(age) if age > stale_after(params.consensus.checkpoint_interval) => {
@@ -204,15 +204,16 @@ fn of_members(node: &NodeHandle, view: &View) -> Vec<Problem> {
         });
     }
 
-    for Voter { node: name, store } in &view.group.voters {
-        let text = match view.members.iter().find(|member| member.node == *name) {
-            None => format!("voter {name} has not been seen"),
-            Some(member) if member.store != *store => {
-                format!("voter {name} lost its data directory: it cannot vote until the leader has updated the voters")
-            }
-            Some(_) => continue,
-        };
-        problems.push(Problem::of_gateway(name, text));
+    let member_named = |name: &NodeId| view.members.iter().find(|member| member.node == *name);
+    for Voter { node: name, .. } in view.group.voters.iter().filter(|voter| member_named(&voter.node).is_none()) {
+        problems.push(Problem::of_gateway(name, format!("voter {name} has not been seen")));
+    }
+
+    let regions = view.regions.iter().filter(|region| !is_cut_off || region.id == params.region);
+    for member in regions.flat_map(|region| &region.unreplaced).filter_map(member_named) {
+        let name = &member.node;
+        let text = format!("voter {name} lost its data directory: the leaders have not replaced its vote yet");
+        problems.push(of_member(member, text));
     }
 
     for member in view.members.iter().filter(|member| member.node != params.node) {
@@ -265,7 +266,7 @@ fn unanswered_address(node: &NodeHandle, view: &View, voter: &MemberView) -> Opt
 }
 
 /// What is wrong with the top level, and which regions are silent.
-fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<Problem> {
+fn of_regions(node: &NodeHandle, roster: &Roster, view: &View, now: Now) -> Vec<Problem> {
     let Some(top) = &view.top else { return Vec::new() };
     if is_cut_off(node.params(), view) {
         // All other symptoms in the other regions follow from this problem.
@@ -277,7 +278,7 @@ fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<Problem> {
     }
 
     let mut problems = Vec::new();
-    if let Some(why) = top_is_down(&node.params().node, view) {
+    if let Some(why) = top_is_down(&node.params().node, &roster.removed_names(), view) {
         problems.push(why.into());
     } else if top.leader.is_none() {
         problems.push("the regions have no common leader; a new one is being elected".to_owned().into());
@@ -330,9 +331,24 @@ fn stale_age(checkpoint: &CheckpointView, interval: Duration, now: Now) -> Optio
 }
 
 /// Reports that half or more of the voting regions lack a majority of their top voters, with the remedy.
-fn top_is_down(me: &NodeId, view: &View) -> Option<String> {
+fn top_is_down(me: &NodeId, removed: &BTreeSet<&NodeId>, view: &View) -> Option<String> {
     let voting = view.regions.iter().filter(|region| !region.top_voters.is_empty()).count();
-    let lost: Vec<&RegionView> = view.regions.iter().filter(|region| has_lost_majority(view, region)).collect();
+    let is_removed = |voter: &Voter| removed.contains(&voter.node);
+
+    // The top needs these votes to elect the leader that would drop them.
+    let locked_out: Vec<&RegionView> =
+        view.regions.iter().filter(|region| lacks_majority(region, is_removed)).collect();
+    if !locked_out.is_empty() && 2 * locked_out.len() >= voting {
+        let voters = locked_out.iter().flat_map(|region| &region.top_voters).filter(|voter| is_removed(voter));
+        return Some(format!(
+            "the top level has lost its majority for good, since it needs the votes of gateways that were removed ({}): \
+             {RECOVER} of the hub",
+            first_few(voters.map(|voter| &voter.node), 8)
+        ));
+    }
+
+    let is_lost = |region: &&RegionView| lacks_majority(region, |voter| is_removed(voter) || is_gone(view, voter));
+    let lost: Vec<&RegionView> = view.regions.iter().filter(is_lost).collect();
     if 2 * (voting - lost.len()) > voting {
         return None;
     }
@@ -495,8 +511,13 @@ pub fn stale_after(interval: Duration) -> Duration {
 
 /// Whether most of a region's top-level voters are dead, or came back without their disk.
 fn has_lost_majority(view: &View, region: &RegionView) -> bool {
-    let gone = region.top_voters.iter().filter(|voter| is_gone(view, voter));
-    2 * gone.count() >= region.top_voters.len() && !region.top_voters.is_empty()
+    lacks_majority(region, |voter| is_gone(view, voter))
+}
+
+/// Whether a region votes at the top, and has no majority there without the `missing` voters.
+fn lacks_majority(region: &RegionView, missing: impl Fn(&Voter) -> bool) -> bool {
+    let missing = region.top_voters.iter().filter(|voter| missing(voter));
+    2 * missing.count() >= region.top_voters.len() && !region.top_voters.is_empty()
 }
 
 /// Whether a voter is dead, has left, or came back without its disk.
@@ -598,6 +619,23 @@ mod tests {
         let (of_region, of_gateway) = texts(&view);
         assert_eq!(of_gateway, "voter gw-2 is dead");
         assert!(of_region.contains("has lost its majority") && !of_region.contains("network"), "{of_region}");
+    }
+
+    #[tokio::test]
+    async fn a_top_level_that_needs_a_removed_voter_is_lost_for_good() {
+        let closed = crate::testing::closed("").await;
+        let mut view = closed.view_as_member().await;
+        let me = Voter { node: view.members[0].node.clone(), store: view.members[0].store };
+        let [second, third] = ["gw-2", "gw-3"].map(|name| Voter { node: name.parse().unwrap(), store: StoreId(2) });
+        let removed = BTreeSet::from([&second.node]);
+
+        view.regions[0].top_voters = vec![me.clone(), second.clone()];
+        let reason = top_is_down(&me.node, &removed, &view).unwrap();
+        assert!(reason.contains("removed (gw-2)") && reason.contains(RECOVER), "{reason}");
+        assert_eq!(top_is_down(&me.node, &BTreeSet::new(), &view), None, "it may only be starting");
+
+        view.regions[0].top_voters.push(third);
+        assert_eq!(top_is_down(&me.node, &removed, &view), None, "the other two can drop it");
     }
 
     #[test]

@@ -404,12 +404,12 @@ fn assert_hub_copies_by_the_roster(sealing: Sealing) {
     assert_eq!(measure(&mut world), BTreeSet::from(["a1".to_owned()]), "b keeps its readings");
 }
 
-fn fleet(sites: &[(&str, usize)]) -> World {
+pub(super) fn fleet(sites: &[(&str, usize)]) -> World {
     fleet_in(World::empty(), sites)
 }
 
 /// A hub of one gateway, and sites of these sizes without a vote.
-fn fleet_in(mut world: World, sites: &[(&str, usize)]) -> World {
+pub(super) fn fleet_in(mut world: World, sites: &[(&str, usize)]) -> World {
     let nodes: Vec<NodeId> = sites.iter().flat_map(|(site, size)| names(site, *size)).collect();
     for node in nodes.iter().chain([&name("hub1")]) {
         let grant = Grant::Gateway(Assignment { node: node.clone(), region: None });
@@ -430,17 +430,17 @@ fn fleet_in(mut world: World, sites: &[(&str, usize)]) -> World {
     world
 }
 
-fn start(world: &mut World, node: &str, store: u128) {
+pub(super) fn start(world: &mut World, node: &str, store: u128) {
     let first = BTreeMap::from([(region("hub"), vec![name("hub1")])]);
     world.start_at(node, &node[..node.len() - 1], &first, store, &["hub1".to_owned()]);
 }
 
-fn set(world: &mut World, setting: Setting<'_>, is_on: bool) {
+pub(super) fn set(world: &mut World, setting: Setting<'_>, is_on: bool) {
     let (token, grant) = world.nodes["hub1"].roster().setting_note(setting, is_on);
     world.insist("hub1", &Command::Grant { token, grant });
 }
 
-fn voting(world: &World) -> Vec<String> {
+pub(super) fn voting(world: &World) -> Vec<String> {
     world.global_document("hub1").header().voters.regions().keys().map(ToString::to_string).collect()
 }
 

@@ -27,6 +27,8 @@ pub struct Regions {
     claims: VecMap<RegionId, Claim>,
     checkpoints: VecMap<RegionId, CheckpointRef>,
     voters: VecMap<RegionId, (Index, BTreeSet<Voter>)>,
+    /// The voters that each region has dropped last.
+    dropped: VecMap<RegionId, Vec<Voter>>,
     /// Regions that an operator wants to add, with their first voters.
     added: BTreeMap<RegionId, BTreeSet<Voter>>,
     /// Regions that an operator wants to remove.
@@ -120,9 +122,21 @@ impl Regions {
     pub fn voting(&mut self, announced: RegionVoters) {
         let is_newer = self.voters.get(&announced.region).is_none_or(|(index, _)| *index < announced.index);
         // An empty list is no valid set of voters, and the top could not follow it.
-        if is_newer && !announced.voters.is_empty() {
-            self.voters.insert(announced.region, (announced.index, announced.voters));
+        if !is_newer || announced.voters.is_empty() {
+            return;
         }
+
+        let before = self.voters(&announced.region).into_iter().flatten();
+        let dropped: Vec<Voter> = before.filter(|voter| !announced.voters.contains(voter)).cloned().collect();
+        if !dropped.is_empty() {
+            self.dropped.insert(announced.region.clone(), dropped);
+        }
+        self.voters.insert(announced.region, (announced.index, announced.voters));
+    }
+
+    /// The voters that a region has dropped last, as far as this node has seen that.
+    pub(crate) fn dropped_voters(&self, region: &RegionId) -> &[Voter] {
+        self.dropped.get(region).map_or(&[], Vec::as_slice)
     }
 
     /// The voters of a region, as its leader has published them last.

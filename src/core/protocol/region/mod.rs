@@ -56,6 +56,10 @@ pub(crate) struct Region {
     named: ReferencedChains,
     /// The region's voters, as this node last published them as its leader.
     published_voters: Option<BTreeSet<Voter>>,
+    /// The voters by the newest committed document.
+    committed_voters: Option<Voters>,
+    /// The voters that a committed document has dropped last.
+    dropped_voters: Vec<Voter>,
 }
 
 /// What an operator wants of a node.
@@ -93,6 +97,8 @@ impl Region {
             summary: None,
             named: ReferencedChains::default(),
             published_voters: None,
+            committed_voters: None,
+            dropped_voters: Vec::new(),
             params: Arc::clone(params),
             me: me.clone(),
         }
@@ -101,12 +107,38 @@ impl Region {
     /// Takes part in this group from now on.
     pub(crate) fn take_up(&mut self, group: Group) {
         self.group = Some(group);
+        self.note_committed_voters();
     }
 
     /// Leaves the group, since this store no longer belongs to the cluster.
     pub(crate) fn let_go(&mut self) {
         self.group = None;
         self.published_voters = None;
+        self.committed_voters = None;
+        self.dropped_voters.clear();
+    }
+
+    /// Takes over the voters of the newest committed document.
+    pub(crate) fn note_committed_voters(&mut self) {
+        let Some(group) = &self.group else { return };
+        let Some(voters) = group.committed().map(|document| group.voters_at(document)) else { return };
+
+        let before = self.committed_voters.iter().flat_map(Voters::iter);
+        let dropped: Vec<Voter> = before.filter(|voter| !voters.contains(voter)).cloned().collect();
+        if !dropped.is_empty() {
+            self.dropped_voters = dropped;
+        }
+        self.committed_voters = Some(voters);
+    }
+
+    /// The voters by the newest committed document.
+    pub(crate) fn committed_voters(&self) -> Option<&Voters> {
+        self.committed_voters.as_ref()
+    }
+
+    /// The voters that the region has dropped last, as far as this node has seen that.
+    pub(crate) fn dropped_voters(&self) -> &[Voter] {
+        &self.dropped_voters
     }
 
     /// The id of the region's group.
