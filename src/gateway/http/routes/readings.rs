@@ -19,11 +19,14 @@ use crate::http::routes::checkpoint_names::Checkpoint;
 use crate::http::routes::snapshot::{self, Snapshot};
 use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
+use crate::status::members;
 use crate::status::readings::matching;
+use crate::text::first_few;
 use sensorctl_core::event::Ack;
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{GroupId, NodeId, RegionId};
 use sensorctl_core::pattern::Pattern;
+use sensorctl_core::view::Liveness;
 use sensorctl_runtime::runner::{AskError, answer};
 
 /// The default timeout for a write to reach its acknowledgement level.
@@ -191,7 +194,13 @@ pub(crate) async fn push(
     api.intake.assign_times(&mut readings, now).await;
 
     let reply = answer(api.intake.put(readings, ack).await?, timeout).await;
-    let stamps = stamps(reply.map_err(|error| unconfirmed(error, &api.node.params().node, "the reading", ack))?)?;
+    let node = &api.node.params().node;
+    if let (Err(AskError::TimedOut(waited)), Ack::Checkpoint) = (&reply, ack)
+        && let Some(missing) = Box::pin(missing_disk(&api)).await
+    {
+        return Err(timed_out(*waited, node, "the reading", &missing));
+    }
+    let stamps = stamps(reply.map_err(|error| unconfirmed(error, node, "the reading", ack))?)?;
 
     Ok(Json(PutReply {
         schema: PutReply::SCHEMA.into(),
@@ -217,11 +226,32 @@ pub(super) fn unconfirmed(error: AskError, node: &NodeId, what: &str, ack: Ack) 
     };
     match error {
         AskError::Stopped => error.into(),
-        AskError::TimedOut(waited) => {
-            let text = format!("not confirmed after {} s: {node} has {what}, but {missing}", waited.as_secs_f64());
-            Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", text)
-        }
+        AskError::TimedOut(waited) => timed_out(waited, node, what, &missing),
     }
+}
+
+fn timed_out(waited: Duration, node: &NodeId, what: &str, missing: &str) -> Failure {
+    let text = format!("not confirmed after {} s: {node} has {what}, but {missing}", waited.as_secs_f64());
+    Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", text)
+}
+
+/// Names the gateways that are off, if this one is its region's only voter and no other runs. It then commits
+/// checkpoints by itself, and a write waits only for its copy.
+async fn missing_disk(api: &Api) -> Option<String> {
+    let params = api.node.params();
+    let view = api.node.inspect(members::view).await.ok()?;
+    let is_only_voter = view.condition.votes && view.group.voters.len() == 1;
+    let others: Vec<_> =
+        view.members.iter().filter(|member| member.region == params.region && member.node != params.node).collect();
+    if !is_only_voter || others.is_empty() || others.iter().any(|member| member.liveness == Liveness::Alive) {
+        return None;
+    }
+
+    let names = first_few(others.iter().map(|member| &member.node), 8);
+    Some(format!(
+        "no second disk has confirmed it, since the region's other gateways are off ({names}): start one, or \
+         `sensorctl remove` those that are lost"
+    ))
 }
 
 /// A write's acknowledgement level, the client's spelling of it, and its timeout.
