@@ -17,6 +17,7 @@ pub mod get;
 pub mod history;
 pub mod import;
 pub mod leader;
+mod majority;
 mod monitor;
 pub mod node;
 #[doc(hidden)]

@@ -12,6 +12,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::{Column, duration_ms, number, or_dash, print_note, text, wide};
 use crate::print::{fields, output};
+use crate::verbs::majority::{self, Change, FORCE_TIMEOUT, Refusal};
 use crate::verbs::membership::join::until;
 use crate::verbs::status;
 use sensorctl_core::id::RegionId;
@@ -36,6 +37,9 @@ enum RegionsVerb {
         region: RegionId,
         /// Whether it votes
         vote: Switch,
+        /// Save the setting even if the top level has no majority, or would lose it
+        #[arg(long)]
+        force: bool,
     },
     /// Let the hub keep a copy of the history of a site that has one gateway, or turn that off
     Copy {
@@ -79,11 +83,14 @@ pub async fn run(cx: &Context, args: RegionsArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     match args.verb {
         None => list(cx, &client).await,
-        Some(RegionsVerb::Vote { region, vote }) => set_vote(&client, &region, vote == Switch::On).await,
+        Some(RegionsVerb::Vote { region, vote, force }) => set_vote(&client, &region, vote == Switch::On, force).await,
         Some(RegionsVerb::Copy { region, copy }) => set_copy(&client, &region, copy == Switch::On).await,
         Some(RegionsVerb::Close { region }) => {
+            // A closed region has no vote.
+            let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
+            majority::check(&client, &status, Change::TakeVote(region.as_str())).await?;
             set(&client, &region, RegionSettings { closed: Some(true), ..Default::default() }).await?;
-            until_vote(&client, &region, false).await?;
+            until_vote(&client, &region, false, TIMEOUT).await?;
             print_note(&format!(
                 "region {region} is closed, and raises no alarm until `sensorctl regions open {region}`"
             ));
@@ -102,9 +109,20 @@ async fn set(client: &Client, region: &RegionId, settings: RegionSettings) -> Re
     client.command(&endpoints::SET_REGION.at(region).body(&settings), TIMEOUT).await.map(drop)
 }
 
-async fn set_vote(client: &Client, region: &RegionId, votes: bool) -> Result<(), CliError> {
+async fn set_vote(client: &Client, region: &RegionId, votes: bool, force: bool) -> Result<(), CliError> {
+    let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
+    let change = if votes { Change::GiveVote(region.as_str()) } else { Change::TakeVote(region.as_str()) };
+    let limit = match majority::check(client, &status, change).await {
+        Ok(()) => TIMEOUT,
+        Err(Refusal::TakesMajority(error) | Refusal::LacksMajority(error)) if force => {
+            print_note(&format!("warning: {}", error.message));
+            FORCE_TIMEOUT
+        }
+        Err(refusal) => return Err(refusal.into()),
+    };
+
     set(client, region, RegionSettings { votes: Some(votes), ..Default::default() }).await?;
-    until_vote(client, region, votes).await?;
+    until_vote(client, region, votes, limit).await?;
     print_note(&format!("region {region} {}", if votes { "votes" } else { "has no vote" }));
     Ok(())
 }
@@ -121,13 +139,14 @@ async fn set_copy(client: &Client, region: &RegionId, copy: bool) -> Result<(), 
 }
 
 fn find<'a>(status: &'a Status, region: &RegionId) -> Option<&'a RegionStatus> {
-    status.regions.iter().find(|known| known.id == region.as_str())
+    majority::region_named(status, region.as_str())
 }
 
-async fn until_vote(client: &Client, region: &RegionId, votes: bool) -> Result<(), CliError> {
-    let waited = until(client, TIMEOUT, |status| find(status, region).is_some_and(|known| known.non_voting != votes));
+async fn until_vote(client: &Client, region: &RegionId, votes: bool, limit: Duration) -> Result<(), CliError> {
+    let waited = until(client, limit, |status| find(status, region).is_some_and(|known| known.non_voting != votes));
     waited.await.map(drop).map_err(|_| {
-        CliError::unreachable(format!("the setting is saved, but the vote of region {region} has not changed yet"))
+        let why = format!("the setting is saved, but the vote of region {region} has not changed yet");
+        CliError::unreachable(format!("{why}; that may still happen"))
             .hint("a majority of the voting regions must be up and run this version; `sensorctl status` shows them")
     })
 }

@@ -12,11 +12,11 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::{Column, or_dash, print_note, text};
 use crate::print::{output, time};
-use crate::verbs::status;
+use crate::verbs::{majority, status};
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{NodeStatus, TokenRow, WantedToken};
+use sensorctl_gateway::api::model::{NodeStatus, Status, TokenRow, WantedToken};
 use sensorctl_gateway::config::Span;
 use sensorctl_runtime::file;
 use std::collections::BTreeMap;
@@ -181,6 +181,12 @@ pub(crate) async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(
             .map_err(|error| CliError::because(format!("cannot write {}", path.display()), &error))?;
     }
     let issued = make(client, &wanted).await?;
+    if let Some(name) = &args.name
+        && let Ok(status) = client.get(&endpoints::STATUS, TIMEOUT).await
+        && let Some(warning) = replacement_warning(&status, name.as_str())
+    {
+        print_note(&warning);
+    }
 
     let who = match (&args.name, args.uses) {
         (Some(name), _) => name.to_string(),
@@ -203,6 +209,16 @@ pub(crate) async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(
     Ok(())
 }
 
+/// A warning if the gateway of this name is a running voter, and another voter of its region is off.
+fn replacement_warning(status: &Status, name: &str) -> Option<String> {
+    let node = status.nodes.iter().find(|node| node.id == name && node.voter && node.is_alive())?;
+    let off = majority::voters_off(status, &node.region)?;
+    Some(format!(
+        "warning: {name} runs, and {off}. If you replace or move {name} now, region {} may lose its majority",
+        node.region
+    ))
+}
+
 async fn for_client(client: &Client, may: &str, args: ClientArgs) -> Result<(), CliError> {
     let wanted = WantedToken { valid_ms: args.valid.map(|valid| valid.0.as_millis() as u64), ..wanted(may, args.name) };
     let issued = make(client, &wanted).await?;
@@ -223,4 +239,19 @@ async fn for_client(client: &Client, may: &str, args: ClientArgs) -> Result<(), 
         );
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verbs::majority::tests::fleet;
+
+    #[test]
+    fn only_the_replacement_of_a_running_voter_beside_one_that_is_off_gets_a_warning() {
+        let status = fleet(&[("hub*", "VVvO"), ("shop", "VVVo")]);
+        assert!(replacement_warning(&status, "hub-2").unwrap().contains("voter hub-3 is off"));
+        for name in ["hub-3", "hub-4", "shop-1", "new"] {
+            assert_eq!(replacement_warning(&status, name), None, "{name}");
+        }
+    }
 }

@@ -13,6 +13,7 @@ mod restart;
 pub mod start;
 mod status;
 mod stop;
+mod vote_removal;
 
 use clap::{Args, Subcommand};
 

@@ -16,6 +16,7 @@ use crate::local::{partition, process};
 use crate::poll::until_every;
 use crate::print::output::{print_note, print_notes};
 use crate::verbs::cluster::{ClusterName, nodes, remove};
+use crate::verbs::majority::{self, Change, FORCE_TIMEOUT, Refusal};
 use crate::verbs::status;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::ledger::document::Document;
@@ -55,6 +56,9 @@ pub(super) struct AddRegionArgs {
 pub(super) struct RemoveRegionArgs {
     /// Name of the region
     region: String,
+    /// Lock its gateways out even if the top level then has no majority
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     named: ClusterName,
 }
@@ -144,17 +148,27 @@ async fn may_be_added(client: &Client, known: &Status, region: &str) -> Result<(
         return Err(CliError::failed(format!("region {region} already exists")));
     }
 
-    let latest = client.get(&endpoints::LATEST_CHECKPOINT.with("group", "top"), COMMIT_TIMEOUT).await?;
-    let Some(latest) = latest.checkpoint else { return Ok(()) };
-    let bytes = client.get_bytes(&endpoints::DOCUMENT.at(&latest.hash), COMMIT_TIMEOUT).await?;
-    let document = Document::parse(&String::from_utf8_lossy(&bytes));
-    let document = document.map_err(|error| CliError::because("the newest global checkpoint", &error))?;
+    let Some(document) = newest_global(client, false, COMMIT_TIMEOUT).await? else { return Ok(()) };
     if document.header().regions.keys().any(|old: &RegionId| old.as_str() == region) {
         Err(CliError::failed(format!("region {region} was removed, and its name cannot be reused"))
             .hint("choose another name, for instance with a number appended"))
     } else {
         Ok(())
     }
+}
+
+/// The document of the newest global checkpoint, if there is one.
+pub(super) async fn newest_global(
+    client: &Client,
+    linearizable: bool,
+    timeout: Duration,
+) -> Result<Option<Document>, CliError> {
+    let latest = endpoints::LATEST_CHECKPOINT.with("group", "top").with("linearizable", linearizable);
+    let Some(latest) = client.command(&latest, timeout).await?.checkpoint else { return Ok(None) };
+
+    let bytes = client.get_bytes(&endpoints::DOCUMENT.at(&latest.hash), timeout).await?;
+    let document = Document::parse(&String::from_utf8_lossy(&bytes));
+    document.map(Some).map_err(|error| CliError::because("the newest global checkpoint", &error))
 }
 
 /// The live gateways of a region.
@@ -183,6 +197,42 @@ async fn start(cx: &Context, args: &AddRegionArgs, client: &Client) -> Result<Ve
         CliError::unreachable(why).hint("run the same command again to resume")
     })?;
     Ok(in_region)
+}
+
+/// The refusal of a removal that would take the top level's majority. Waits until a gateway sees that majority.
+async fn objection(client: &Client, region: &str) -> Result<Option<Refusal>, CliError> {
+    let client = loop {
+        match with_majority(client).await {
+            Ok(client) => break client,
+            Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+        }
+    };
+
+    let status = client.get(&endpoints::STATUS, COMMIT_TIMEOUT).await?;
+    match majority::check(&client, &status, Change::TakeVote(region)).await {
+        Err(refusal @ Refusal::TakesMajority(_)) => Ok(Some(refusal)),
+        // The removal itself waits a while for a missing majority.
+        Ok(()) | Err(Refusal::LacksMajority(_)) => Ok(None),
+    }
+}
+
+/// Removes the region from the top level, unless that would cost its majority. With `force`, its `gateways` are then
+/// locked out.
+async fn remove_from_top(client: &Client, region: &str, gateways: &[String], force: bool) -> Result<(), CliError> {
+    let Some(refusal) = objection(client, region).await? else { return remove_with_retries(client, region).await };
+    if !force {
+        return Err(refusal.into());
+    }
+
+    if let Ok(removed) = tokio::time::timeout(FORCE_TIMEOUT, remove_with_retries(client, region)).await {
+        return removed;
+    }
+    for gateway in gateways {
+        remove::revoke_key(client, gateway).await?;
+    }
+    let cost = if gateways.is_empty() { "" } else { "; its gateways are locked out, so the top level has no majority" };
+    Err(CliError::unreachable(format!("the removal of region {region} is not confirmed, and may still happen{cost}"))
+        .hint("start the voters that `sensorctl status` names; then run the same command again"))
 }
 
 /// Retries until the region is removed. The top leader may belong to it: it then steps down without an answer, and
@@ -252,9 +302,7 @@ async fn with_majority(client: &Client) -> Result<Client, String> {
 /// Why the top level can agree on nothing, if a gateway sees half or more of the voting regions without their majority.
 async fn lack_of_majority(client: &Client) -> Result<Option<String>, CliError> {
     let status = client.get(&endpoints::STATUS, COMMIT_TIMEOUT).await?;
-    let voting = || status.regions.iter().filter(|region| !region.non_voting);
-    let lost: Vec<&str> = voting().filter(|it| 2 * it.voters_alive <= it.voters).map(|it| it.id.as_str()).collect();
-    if status.mode != "hierarchical" || 2 * lost.len() < voting().count() {
+    if majority::is_top_majority(&status, majority::has_majority) {
         return Ok(None);
     }
 
@@ -263,6 +311,8 @@ async fn lack_of_majority(client: &Client) -> Result<Option<String>, CliError> {
     if status.leader.is_some() && status::ask(client).await?.leader.is_some() {
         return Ok(None);
     }
+    let lost = majority::voting_regions(&status).filter(|region| !majority::has_majority(region));
+    let lost: Vec<&str> = lost.map(|region| region.id.as_str()).collect();
     Ok(Some(format!("the top level has no majority, since too few voters answer in {}", lost.join(", "))))
 }
 
@@ -293,7 +343,7 @@ pub(super) async fn remove(cx: &Context, args: RemoveRegionArgs) -> Result<(), C
 
     let gateways = gateways_of(&client, region).await?;
     tokio::select! {
-        removed = remove_with_retries(&client, region) => removed?,
+        removed = remove_from_top(&client, region, &gateways, args.force) => removed?,
         why = lasting_loss_of_majority(&client) => {
             return Err(CliError::failed(format!("the removal of region {region} is not confirmed: {why}"))
                 .hint("`sensorctl status` says how to bring them back; then run the same command again"));

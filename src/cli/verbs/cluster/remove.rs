@@ -15,15 +15,15 @@ use crate::error::CliError;
 use crate::local::files::config_of;
 use crate::local::process;
 use crate::poll::until;
-use crate::print::output::printable;
+use crate::print::output::{print_note, printable};
 use crate::verbs::cluster::nodes::must_run_as_processes;
+use crate::verbs::cluster::vote_removal::{VOTERS_TIMEOUT, Vote, VoteRemoval, drop_in_region};
 use crate::verbs::cluster::{ClusterName, handover};
+use crate::verbs::majority::{self, Change, FORCE_TIMEOUT};
 use crate::verbs::status;
 use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{GatewayKey, RegionStatus, Status};
+use sensorctl_gateway::api::model::{GatewayKey, NodeStatus, Status};
 
-/// How long a change of voters may take.
-const VOTERS_TIMEOUT: Duration = Duration::from_secs(65);
 /// How long the others may take to notice that a gateway is gone.
 const GONE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the others may take to elect a leader.
@@ -36,7 +36,7 @@ pub struct RemoveArgs {
     /// Name of the gateway
     #[arg(add = ArgValueCompleter::new(complete::gateways))]
     node_id: String,
-    /// Do not wait until other gateways hold its history
+    /// Remove it within seconds, even if that costs a majority or the last copy of its history
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -55,16 +55,14 @@ pub async fn run(cx: &Context, args: RemoveArgs) -> Result<(), CliError> {
     };
 
     process::refuse_started_by_hand([&node], "nothing was removed")?;
-    if !args.force {
-        handover::wait(&process::client(&cluster), &node.id).await?;
-    }
-    remove_voter(&process::client(&cluster), &node.id).await?;
-    revoke_key(&process::client(&cluster), &node.id).await?;
-    process::stop(&[&node]).await;
+    let others = cluster.client(cluster.nodes.iter().filter(|other| other.id != node.id && process::runs(other)));
+    let client = if others.target.addrs.is_empty() { process::client(&cluster) } else { others };
+    let status = client.get(&endpoints::STATUS, GONE_TIMEOUT).await?;
 
-    let others = process::client(&cluster);
-    forget(&others, &node.id).await?;
-    wait_for_leader(&others, &node.id).await?;
+    let released = release(&client, &status, &node.id, args.force).await?;
+    revoke_key(&client, &node.id).await?;
+    process::stop(&[&node]).await;
+    clean_up(&client, &status, &node.id, released).await?;
 
     let data = drop_nodes(cx, &mut cluster, |other| other.id == node.id)?;
     eprintln!("{} is removed; its data is kept in {}", node.id, format_folders(&data));
@@ -96,13 +94,15 @@ async fn remove_remote(client: &Client, args: &RemoveArgs) -> Result<(), CliErro
     }
 
     if is_on_roster {
-        if !args.force {
-            handover::wait(client, id).await?;
+        let released = release(client, &status, id, args.force).await?;
+        revoke_key(client, id).await?;
+        if clean_up(client, &status, id, released).await? == Outcome::Removed {
+            eprintln!("{id} is removed, with its readings");
         }
-        return remove_member(client, &status, id).await;
+        return Ok(());
     }
 
-    remove_voter(client, id).await?;
+    client.command(&endpoints::REMOVE_VOTER.at(id), VOTERS_TIMEOUT).await?;
     forget(client, id).await?;
     wait_for_leader(client, id).await?;
     eprintln!("{id} is removed, with its readings");
@@ -115,53 +115,107 @@ pub(super) async fn roster(client: &Client) -> Result<Vec<GatewayKey>, CliError>
     Ok(roster.filter(|roster| roster.closed).map(|roster| roster.gateways).unwrap_or_default())
 }
 
-/// Removes a gateway from a closed cluster. Its key is revoked even if there is no leader to remove its vote.
-async fn remove_member(client: &Client, status: &Status, id: &str) -> Result<(), CliError> {
-    let region = region_of(status, id);
-    let is_local = region == region_of(status, &status.answered_by);
-    let has_majority = region.is_some_and(|region| 2 * region.voters_alive > region.voters);
-    let is_alive = status.nodes.iter().any(|node| node.id == id && node.is_alive());
+/// How far the cluster could let go of a gateway before its key was revoked.
+struct Released {
+    vote: Vote,
+    /// Whether `--force` has cost a majority.
+    has_cost_majority: bool,
+}
 
-    // Remove the vote before revoking the key: the other voters may need this gateway's ack to commit the change.
-    if let Some(region) = region
-        && has_majority
-        && is_alive
-        && (region.voters > 1 || is_local)
+/// Makes the cluster independent of a gateway that runs: others hold its history, and no group counts its vote.
+async fn release(client: &Client, status: &Status, id: &str, force: bool) -> Result<Released, CliError> {
+    let Some(node) = status.nodes.iter().find(|node| node.id == id) else {
+        return Ok(Released { vote: Vote::InRegion, has_cost_majority: false });
+    };
+    if status.nodes.len() == 1 && node.voter {
+        return Err(CliError::failed(format!("{id} is the only gateway of cluster {}", status.cluster.name))
+            .hint("`sensorctl cluster destroy` deletes the cluster"));
+    }
+    if force {
+        return Ok(release_by_force(client, status, node).await);
+    }
+
+    majority::check(client, status, Change::RemoveGateway(node)).await?;
+    handover::wait(client, id).await?;
+
+    // The history may have taken a minute, in which a voter can fail.
+    let status = &client.get(&endpoints::STATUS, GONE_TIMEOUT).await?;
+    let node = status.nodes.iter().find(|node| node.id == id).unwrap_or(node);
+    majority::check(client, status, Change::RemoveGateway(node)).await?;
+
+    let mut removal = VoteRemoval::new(client, status, node);
+    removal.run(VOTERS_TIMEOUT).await?;
+    Ok(Released { vote: removal.vote, has_cost_majority: false })
+}
+
+/// Tries the same for a few seconds, and prints what going on without it costs.
+async fn release_by_force(client: &Client, status: &Status, node: &NodeStatus) -> Released {
+    let id = &node.id;
+    let mut removal = VoteRemoval::new(client, status, node);
+    let (history, vote) =
+        tokio::join!(tokio::time::timeout(FORCE_TIMEOUT, handover::wait(client, id)), removal.run(FORCE_TIMEOUT));
+
+    if !matches!(history, Ok(Ok(()))) {
+        print_note(&format!("warning: history that only {id} holds is lost to the cluster; it stays on its disk"));
+    }
+    let cost = removal.cost();
+    for sentence in &cost {
+        print_note(&format!("warning: {sentence}"));
+    }
+    if vote.is_err() && cost.is_empty() && node.voter {
+        print_note(&format!("the vote of {id} is not dropped yet; the other voters can do that without it"));
+    }
+    Released { vote: removal.vote, has_cost_majority: !cost.is_empty() }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Removed,
+    /// Its key is revoked, and its region can drop neither its vote nor its readings.
+    LockedOut,
+}
+
+/// Drops the vote and the readings of a gateway that is locked out or stopped. `status` is from before that.
+async fn clean_up(client: &Client, status: &Status, id: &str, released: Released) -> Result<Outcome, CliError> {
+    // It reaches no other gateway any more. The leader of the cluster deletes its readings.
+    if status.answered_by == id {
+        return Ok(Outcome::Removed);
+    }
+
+    // A gateway refuses to forget a voter of its own region.
+    let node = status.nodes.iter().find(|node| node.id == id && Some(&node.region) == status.home());
+    if let Some(node) = node
+        && let Some(region) = majority::region_named(status, &node.region)
+        && released.vote == Vote::InRegion
     {
-        let region_client = if is_local { client.clone() } else { client.of_region(status, &region.id) };
-        let vote_removal = remove_voter(&region_client, id).await;
-
-        // Ignore a failure in another region: a stolen gateway there may refuse the request.
-        if is_local {
-            vote_removal?;
+        if released.has_cost_majority || !majority::has_majority(region) {
+            return locked_out(client, id).await;
+        }
+        // The top level replaces a last voter.
+        if region.voters > 1 || !node.voter {
+            let dropped = tokio::time::timeout(VOTERS_TIMEOUT, drop_in_region(client, status, node)).await;
+            dropped.map_err(|_| {
+                CliError::unreachable(format!("{id} is out, but its vote is not dropped yet; that may still happen"))
+                    .hint(format!("`sensorctl forget {id}` then deletes its readings"))
+            })??;
         }
     }
 
-    revoke_key(client, id).await?;
-    if is_local && !has_majority {
-        eprintln!("{id} is locked out; its vote and readings remain while its region has no majority");
-        return Ok(());
-    }
-
-    if is_local && !is_alive {
-        wait_for_leader(client, id).await?;
-        remove_voter(client, id).await?;
-    }
     forget(client, id).await?;
-    if status.leader.as_deref() == Some(id) {
+    if status.leader.as_deref() == Some(id) && !released.has_cost_majority {
         wait_for_leader(client, id).await?;
     }
-    eprintln!("{id} is removed, with its readings");
-    Ok(())
+    Ok(Outcome::Removed)
 }
 
-fn region_of<'a>(status: &'a Status, id: &str) -> Option<&'a RegionStatus> {
-    let node = status.nodes.iter().find(|node| node.id == id)?;
-    status.regions.iter().find(|region| region.id == node.region)
-}
-
-async fn remove_voter(client: &Client, id: &str) -> Result<(), CliError> {
-    client.command(&endpoints::REMOVE_VOTER.at(id), VOTERS_TIMEOUT).await.map(|_| ())
+/// Reports a removal that has to wait for a majority. In an open cluster nothing keeps the gateway out meanwhile.
+async fn locked_out(client: &Client, id: &str) -> Result<Outcome, CliError> {
+    if !tokens::is_closed(client).await? {
+        return Err(CliError::failed(format!("{id} is stopped, but its region has no majority to remove it"))
+            .hint("`sensorctl status` says how to bring that back; then run the same command again"));
+    }
+    eprintln!("{id} is locked out; its vote and readings remain while its region has no majority");
+    Ok(Outcome::LockedOut)
 }
 
 /// Makes all gateways of a closed cluster disconnect this one and refuse it from now on.

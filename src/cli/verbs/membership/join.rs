@@ -15,8 +15,8 @@ use crate::poll;
 use crate::print::output::print_note;
 use crate::print::time;
 use crate::verbs::membership::host::Host;
-use crate::verbs::membership::{Gateway, free_ports_for, print_location, rejoin, staging_dir};
-use crate::verbs::status;
+use crate::verbs::membership::{Gateway, arrival, free_ports_for, print_location, rejoin, staging_dir};
+use crate::verbs::{majority, status};
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::roster::{NotAdmitted, Roster, Welcome};
 use sensorctl_gateway::api::endpoints;
@@ -80,16 +80,15 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     process::run_node(&own, &[]).await?;
 
     let client = Client::new(Target { addrs: vec![own.api.clone()], cluster: Some(name.clone()) });
-    let others = |status: &Status| status.nodes.iter().filter(|other| other.id != *node.as_str()).count();
-    let status = until(&client, JOIN_TIMEOUT, |status| {
-        // The leader adds a region that is new, and recovers one whose only gateway was replaced.
-        let has_region = status.regions.iter().any(|known| known.id == region.as_str() && known.leader.is_some());
-        others(status) > 0 && status.leader.is_some() && has_region
-    })
-    .await?;
+    let (status, delay) = arrival::wait(&client, region.as_str(), JOIN_TIMEOUT).await?;
 
     if former_names.contains(&own.id) && !status.nodes.iter().any(|known| known.id == own.id && known.voter) {
-        allow_vote(&client, &own.id).await;
+        let has_leader = majority::region_named(&status, region.as_str()).is_some_and(|known| known.leader.is_some());
+        if !has_leader || !allow_vote(&client, &own.id).await {
+            print_note(&format!(
+                "warning: no leader has confirmed that {node} may vote; if it was removed, join again with --rejoin"
+            ));
+        }
     }
     for removed in roster.removed_names() {
         if former_names.contains(&removed.to_string())
@@ -99,8 +98,11 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
         }
     }
 
-    let others = others(&status);
+    let others = status.nodes.iter().filter(|other| other.id != *node.as_str()).count();
     println!("{node} has joined {name}, with {others} other {}", if others == 1 { "gateway" } else { "gateways" });
+    if let Some(delay) = delay {
+        print_note(&delay);
+    }
     if !args.rejoin {
         print_location(&own);
     }
@@ -137,18 +139,14 @@ async fn forget_former_name(client: &Client, former: &NodeId) {
     }
 }
 
-/// Ends the ban on voting that a removal has put on the gateway's store.
-async fn allow_vote(client: &Client, node: &str) {
+/// Ends the ban on voting that a removal has put on the gateway's store. Returns false if no leader has answered.
+async fn allow_vote(client: &Client, node: &str) -> bool {
     let attempt = async || match client.try_command(&endpoints::ALLOW_VOTER.at(node), JOIN_TIMEOUT).await {
         Ok(_) => Some(()),
         // An outpost never votes. Other failures pass once the leader knows the gateway.
         Err(error) => (error.is("refused") || error.is("forbidden")).then_some(()),
     };
-    if poll::until(JOIN_TIMEOUT, attempt).await.is_none() {
-        print_note(&format!(
-            "warning: no leader has confirmed that {node} may vote; if it was removed, join again with --rejoin"
-        ));
-    }
+    poll::until(JOIN_TIMEOUT, attempt).await.is_some()
 }
 
 /// Requests admission, under the name of this machine's gateway if the cluster has removed that.
