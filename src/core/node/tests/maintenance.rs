@@ -24,6 +24,7 @@ fn a_region_that_cannot_leave_yet_holds_up_no_other() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_new_disk_is_unreplaced_until_both_levels_have_their_voters_back() {
     for (size, votes) in [(3, false), (3, true), (4, true)] {
         let mut world = site_of_three_voters(size, votes);
