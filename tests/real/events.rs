@@ -139,7 +139,10 @@ fn every_gateway_names_the_region_that_was_cut_off_and_later_its_removal() {
         (has_end && lists.iter().all(|list| *list == lists[0])).then(|| lists[0].clone())
     });
     let [lost, back] = &outages[..] else { panic!("{outages:?}") };
-    assert!(lost.starts_with("eu cannot be reached \"") && back.starts_with("eu is back after "), "{outages:?}");
+    assert!(
+        lost.starts_with("eu cannot be reached (seen by gw-") && back.starts_with("eu is back after "),
+        "{outages:?}"
+    );
 
     c.ok(&["cluster", "remove-region", "ap"]);
     let removals = c.until("the removal is listed", || {
@@ -168,4 +171,36 @@ fn every_gateway_names_the_region_that_was_cut_off_and_later_its_removal() {
     let refusal = c.fails(1, &["cluster", "remove-region", "us"]);
     let [partition, majority] = ["a partition cuts", "has no majority"].map(|text| refusal.find(text));
     assert!(partition.is_some() && partition < majority, "{refusal}");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_watch_on_the_side_that_was_cut_off_ends_its_outages_and_all_gateways_name_that_side() {
+    let c = Cluster::start();
+    let mut watch = Running::start(&c, &["events", "--watch", "--node", "gw-1"]);
+    let mut lines = Vec::new();
+    let mut await_lines = |texts: [&str; 3]| {
+        c.until(&format!("the watch prints {texts:?}"), || {
+            lines.extend(watch.lines_so_far());
+            texts.iter().all(|text| lines.iter().any(|line| line.contains(text))).then_some(())
+        });
+    };
+
+    c.ok(&["cluster", "partition", "gw-1"]);
+    await_lines(["gw-2 is offline (seen by gw-1)", "gw-3 is offline (seen by gw-1)", "checkpoints (seen by gw-1)"]);
+    for api in &c.apis[1..] {
+        c.until("the others have recorded the cut", || {
+            ask(api, "GET", "/v1/events", &[("Host", api)], "")?.1.contains("gw-1 is offline").then_some(())
+        });
+    }
+
+    c.ok(&["cluster", "heal"]);
+    await_lines(["gw-2 is back after", "gw-3 is back after", "has a leader again"]);
+    for gateway in ["gw-1", "gw-2", "gw-3"] {
+        c.until("only gw-1 is named", || {
+            let losses = of_kind(&c.json(&["events", "--node", gateway]), "gateway_lost");
+            let [loss] = &losses[..] else { return None };
+            loss["text"].as_str()?.starts_with("gw-1 is offline (seen by gw-").then_some(())
+        });
+    }
 }

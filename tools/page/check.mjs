@@ -257,6 +257,7 @@ await check('everything is found by keyboard', async () => {
   await tab.sees('3 sensors with “porto”');
   await tab.press('Escape');
   await tab.sees('What happened');
+  assert.match(await tab.get('document.querySelector("aside").innerText'), /As \S+ saw it/);
 });
 
 await check('a limit is tried and saved as an alarm, and a room is added, edited and deleted', async () => {

@@ -64,6 +64,18 @@ impl Event {
         kinds.contains(&self.kind.as_str()) && self.room.is_none() && self.alarm.is_none()
     }
 
+    /// Whether it begins or ends a loss or a stall. Such an event depends on whom its gateway could reach.
+    #[doc(hidden)]
+    pub fn is_about_outage(&self) -> bool {
+        self.is_about_loss() || ["no_leader", "leader_back", "not_saved", "saved"].contains(&self.kind.as_str())
+    }
+
+    /// Adds to the text which gateway has seen it.
+    #[doc(hidden)]
+    pub fn name_witness(&mut self, gateway: &str) {
+        self.text += &format!(" (seen by {gateway})");
+    }
+
     /// Whether it is of a kind that a gateway records about itself, and that no other one may have.
     pub(crate) fn is_first_hand(&self) -> bool {
         ["gateway_off", "gateway_stopped", "gateway_started", "store_lost", "history_full", "access"]

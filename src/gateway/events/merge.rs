@@ -42,7 +42,11 @@ struct Occurrence {
 pub(crate) fn merge(own: &str, lists: &[(String, Vec<Event>)]) -> Vec<Event> {
     let mut all: Vec<(&String, &Event)> =
         lists.iter().flat_map(|(gateway, events)| events.iter().map(move |event| (gateway, event))).collect();
-    all.sort_by_key(|(gateway, event)| (&event.time, *gateway != own, event.id));
+    // Of witnesses that saw an outage in the same millisecond, every gateway names the same one.
+    all.sort_by_key(|(gateway, event)| {
+        let witness = event.is_about_outage().then_some(*gateway);
+        (&event.time, witness, *gateway != own, event.id)
+    });
 
     let mut occurrences = Occurrences::default();
     let mut merged: Vec<Event> = Vec::new();

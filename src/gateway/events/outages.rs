@@ -1,7 +1,8 @@
 //! Decides which side of a network fault the merged list names.
 //!
 //! Each side of a cut records the other as lost. A gateway or region that all others had lost is the one that was cut
-//! off, so what it has recorded about those that kept in contact is left out. Otherwise both sides are listed.
+//! off, so what it has recorded about those that kept in contact is left out. Otherwise both sides are listed. An
+//! outage that is listed may still be the view of one side, so it names its witness.
 //!
 //! Invariant: an outage is left out only if another one names its observer, and that one is listed.
 
@@ -57,27 +58,24 @@ struct Outage<'a> {
     positions: Vec<usize>,
 }
 
-/// Removes what the side that was cut off has recorded about the others, and names the witness of each outage that is
-/// the view of one side.
+/// Removes what the side that was cut off has recorded about the others, and names the witness of each other loss or
+/// stall, unless its subject was off.
 pub(crate) fn attribute(witnesses: &mut [Witness]) {
     let outages: Vec<Outage<'_>> = witnesses.iter().enumerate().flat_map(outages_of).collect();
     let all = Outages::new(witnesses, outages.iter());
     let (mistaken, kept): (Vec<&Outage<'_>>, Vec<&Outage<'_>>) = outages.iter().partition(|it| all.is_mistaken(it));
 
-    let listed = Outages::new(witnesses, kept.iter().copied());
-    let is_one_sided = |outage: &&Outage<'_>| {
-        let observer = witnesses[outage.witness].party();
-        // If the subject was not running, its loss is a fact, whatever became of the observer.
-        let was_off = listed.about(outage.subject, Fault::Off, &outage.span).next().is_some();
-        !was_off && !listed.that_lost(observer, &outage.span).is_empty()
+    // If the subject was not running, its outage is a fact, whoever saw it.
+    let was_off = |outage: &Outage<'_>| {
+        outage.fault == Fault::Off || all.about(outage.subject, Fault::Off, &outage.span).next().is_some()
     };
-    let one_sided = events_of(kept.iter().copied().filter(is_one_sided));
+    let observed = events_of(kept.into_iter().filter(|outage| !was_off(outage)));
     let mistaken = events_of(mistaken.into_iter());
 
     for (number, witness) in witnesses.iter_mut().enumerate() {
         for (position, mut event) in std::mem::take(&mut witness.events).into_iter().enumerate() {
-            if one_sided.contains(&(number, position)) {
-                event.text += &format!(" (seen by {})", witness.gateway);
+            if observed.contains(&(number, position)) {
+                event.name_witness(&witness.gateway);
             }
             if !mistaken.contains(&(number, position)) {
                 witness.events.push(event);
@@ -303,17 +301,48 @@ mod tests {
         Vec::from_iter(texts).join(", ")
     }
 
+    /// The distinct subjects in the result of [`listed`].
+    fn subjects(listed: &str) -> String {
+        let subjects: BTreeSet<&str> = listed.split(", ").filter_map(|text| text.split(' ').next()).collect();
+        Vec::from_iter(subjects).join(", ")
+    }
+
+    /// A witness that was not running from one second to another.
+    fn stopped(gateway: &str, from: u64, to: u64) -> Witness {
+        let mut stopped = witness(gateway, &[(gateway, from, to)]);
+        stopped.events[0].kind = "gateway_stopped".into();
+        stopped.events[1].kind = "gateway_started".into();
+        stopped
+    }
+
+    #[test]
+    fn what_only_one_side_of_a_short_cut_has_recorded_names_its_witness() {
+        assert_eq!(after_cut(&[("a1", "-"), ("a2", ""), ("a3", "")]), "- (seen by a1)");
+        assert_eq!(after_cut(&[("a1", "a2 b"), ("a2", ""), ("b1", "")]), "a2 (seen by a1), b (seen by a1)");
+    }
+
+    #[test]
+    fn a_loss_names_no_witness_only_while_its_subject_was_off() {
+        let lost = || witness("a1", &[("a2", 10, 30)]);
+
+        assert_eq!(listed(vec![lost(), stopped("a2", 8, 29)]), "a2");
+        assert_eq!(listed(vec![lost(), stopped("a2", 40, 50)]), "a2, a2 (seen by a1)");
+    }
+
     #[test]
     fn only_the_side_that_all_others_had_lost_is_named() {
-        assert_eq!(after_cut(&[("a1", "b c"), ("a2", "b c"), ("b1", "a"), ("c1", "a")]), "a");
-        assert_eq!(after_cut(&[("a1", "b1 c1"), ("b1", "a1"), ("c1", "a1")]), "a1");
-        assert_eq!(after_cut(&[("a1", "a2 a3 -"), ("a2", "a1"), ("a3", "a1")]), "a1");
-        assert_eq!(after_cut(&[("a1", "a2 b -"), ("a2", "a1"), ("b1", "a1"), ("b2", "a1")]), "a1");
+        assert_eq!(
+            after_cut(&[("a1", "b c"), ("a2", "b c"), ("b1", "a"), ("c1", "a")]),
+            "a (seen by b1), a (seen by c1)"
+        );
+        assert_eq!(subjects(&after_cut(&[("a1", "b1 c1"), ("b1", "a1"), ("c1", "a1")])), "a1");
+        assert_eq!(subjects(&after_cut(&[("a1", "a2 a3 -"), ("a2", "a1"), ("a3", "a1")])), "a1");
+        assert_eq!(subjects(&after_cut(&[("a1", "a2 b -"), ("a2", "a1"), ("b1", "a1"), ("b2", "a1")])), "a1");
     }
 
     #[test]
     fn a_cut_keeps_its_side_when_the_third_witness_is_gone() {
-        assert_eq!(after_cut(&[("a1", "b c"), ("b1", "a")]), "a");
+        assert_eq!(subjects(&after_cut(&[("a1", "b c"), ("b1", "a")])), "a");
         assert_eq!(after_cut(&[("a1", "b c"), ("b1", "a c")]).matches("seen by").count(), 4, "c was down");
         assert!(after_cut(&[("a1", "s1 t1"), ("s1", "a1")]).contains("s1 (seen by a1)"), "s1 never saw t1");
     }
@@ -330,19 +359,19 @@ mod tests {
 
     #[test]
     fn a_hub_that_has_lost_all_its_sites_lists_them() {
-        assert_eq!(after_cut(&[("a1", "s1 t1")]), "s1, t1", "they are still away");
-        assert_eq!(after_cut(&[("a1", "s1 t1"), ("s1", ""), ("t1", "")]), "s1, t1", "they had no power");
+        assert_eq!(subjects(&after_cut(&[("a1", "s1 t1")])), "s1, t1", "they are still away");
+        assert_eq!(subjects(&after_cut(&[("a1", "s1 t1"), ("s1", ""), ("t1", "")])), "s1, t1", "they had no power");
 
         let uplink = after_cut(&[("a1", "s1 t1"), ("s1", "a1"), ("t1", "a1")]);
         assert!(uplink.ends_with("s1 (seen by a1), t1 (seen by a1)"), "{uplink}");
-        assert_eq!(after_cut(&[("a1", "s1"), ("s1", "a1"), ("t1", "")]), "s1", "only one site was cut off");
+        assert_eq!(subjects(&after_cut(&[("a1", "s1"), ("s1", "a1"), ("t1", "")])), "s1", "only one site was cut off");
     }
 
     #[test]
     fn what_has_failed_besides_the_cut_is_listed() {
         let behind_the_cut = after_cut(&[("a1", "a2 b c -"), ("b1", "a"), ("c1", "a")]);
-        assert_eq!(behind_the_cut, "- (seen by a1), a, a2 (seen by a1)");
-        assert!(after_cut(&[("a1", "b c d"), ("b1", "a d"), ("c1", "a d")]).starts_with("a, d"));
+        assert_eq!(behind_the_cut, "- (seen by a1), a (seen by b1), a (seen by c1), a2 (seen by a1)");
+        assert_eq!(subjects(&after_cut(&[("a1", "b c d"), ("b1", "a d"), ("c1", "a d")])), "a, d");
     }
 
     #[test]
@@ -363,7 +392,7 @@ mod tests {
             let cut_off = witness("a1", &[("b", 10, 30), ("c", 10, end)]);
             listed(vec![cut_off, witness("b1", &[("a", 10, 30)]), witness("c1", &[("a", 10, end)])])
         };
-        assert_eq!(with_end(36), "a", "one link took longer to come back");
+        assert_eq!(subjects(&with_end(36)), "a", "one link took longer to come back");
         assert!(with_end(45).contains("c (seen by a1)"), "{}", with_end(45));
     }
 
@@ -372,11 +401,8 @@ mod tests {
         let cut = || vec![witness("a1", &[("a2 a3", 10, 30)]), witness("a2", &[("a1", 10, 30)])];
         let third = || witness("a3", &[("a1", 10, 30)]);
         let joined = Witness { joined: Some(Wall::from_millis(40_000)), ..witness("a4", &[]) };
-        let mut stopped = witness("a4", &[("a4", 5, 40)]);
-        stopped.events[0].kind = "gateway_stopped".into();
-        stopped.events[1].kind = "gateway_started".into();
 
-        assert_eq!(listed(cut().into_iter().chain([third(), joined]).collect()), "a1");
-        assert_eq!(listed(cut().into_iter().chain([third(), stopped]).collect()), "a1, a4");
+        assert_eq!(subjects(&listed(cut().into_iter().chain([third(), joined]).collect())), "a1");
+        assert_eq!(subjects(&listed(cut().into_iter().chain([third(), stopped("a4", 5, 40)]).collect())), "a1, a4");
     }
 }

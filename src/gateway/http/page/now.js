@@ -25,7 +25,9 @@ export function now({ overview, alarms, wanted, place }) {
         overview.more_rooms > 0 && make('p', { class: 'soft' }, `and ${overview.more_rooms} more: `, make('code', {}, 'sensorctl fuse'), ' lists all'),
         overview.rooms.length === 0 && nothing(overview)),
       make('aside', {},
-        make('h2', {}, 'What happened'), happened(overview.events ?? [], 9),
+        make('h2', {}, 'What happened'),
+        make('p', { class: 'soft' }, `As ${overview.answered_by} saw it`),
+        happened(overview.events ?? [], 9),
         make('p', {}, make('a', { class: 'plain', href: link({ screen: 'events' }) }, 'All events →')),
         overview.rooms.length > 0 && make('p', { class: 'key' }, `Lines show ${SPANS[place.span]}${step ? `, as means of ${length(step)}` : ''}. `
           + 'Shaded: from the lowest to the highest reading. '

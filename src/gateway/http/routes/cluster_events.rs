@@ -173,7 +173,7 @@ pub(super) async fn add_others(api: &Api, own: EventList, filter: &Filter) -> Re
     lists.push((me, own.events));
     if is_whole {
         for (source, events) in &mut lists {
-            events.retain(|event| !is_outage(event) || source.has(event, sites));
+            events.retain(|event| !event.is_about_outage() || source.has(event, sites));
         }
     }
 
@@ -198,11 +198,6 @@ pub(super) async fn add_others(api: &Api, own: EventList, filter: &Filter) -> Re
     });
     let events = merged.await.into_iter().rev().take(filter.limit).collect();
     Ok(EventList { events, silent, metered: plan.metered, notes, ..own })
-}
-
-/// Whether an event depends on whom its gateway could reach.
-fn is_outage(event: &Event) -> bool {
-    event.is_about_loss() || ["no_leader", "leader_back", "not_saved", "saved"].contains(&event.kind.as_str())
 }
 
 impl Plan {
