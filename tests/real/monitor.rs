@@ -126,3 +126,25 @@ fn a_gateway_that_hangs_is_named_and_one_that_is_added_is_covered() {
     let fields: BTreeSet<&str> = message.as_object().unwrap().keys().map(String::as_str).collect();
     assert_eq!(fields, ["schema", "time", "from", "to", "type", "carries", "about", "routine", "monotonic_us"].into());
 }
+
+#[test]
+fn a_pattern_without_a_sensor_gets_a_note_and_is_followed_once_it_has_one() {
+    let c = Cluster::of(1).started();
+    c.ok(&["put", "lobby/door", "1"]);
+    let [mut known, mut typo, kind] =
+        ["lobby/door", "lobby/dor", "HEARTBEAT"].map(|pattern| Running::start(&c, &["monitor", pattern]));
+
+    let typo_note = "no sensor matches lobby/dor yet; did you mean 'lobby/door'?";
+    c.until("the typo is noted", || typo.stderr().contains(typo_note).then_some(()));
+    c.until("the type is noted", || kind.stderr().contains("use `--type 'HEARTBEAT'`").then_some(()));
+
+    let mut value = 1;
+    for (monitor, channel) in [(&mut typo, "lobby/dor"), (&mut known, "lobby/door")] {
+        c.until("the sensor is followed", || {
+            value += 1;
+            c.ok(&["put", channel, &value.to_string()]);
+            monitor.lines_so_far().iter().any(|line| line.contains(&format!("{channel} = "))).then_some(())
+        });
+    }
+    assert!(!known.stderr().contains("no sensor matches"), "{}", known.stderr());
+}

@@ -168,7 +168,7 @@ impl Screen {
                 print_note(&format!("{} of {gateway} came too fast to be shown", counted(count, "message")));
                 Ok(())
             }
-            Item::Connection(text) => {
+            Item::Remark(text) => {
                 print_note(&text);
                 Ok(())
             }

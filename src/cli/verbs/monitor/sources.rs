@@ -13,6 +13,7 @@ use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::order::natural;
 use crate::verbs::monitor::cuts::{Cut, follow_partition};
+use crate::verbs::monitor::types_matching;
 use crate::verbs::selection;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::monitor::{MessageRow, NoteRow};
@@ -39,8 +40,8 @@ pub(super) enum Item {
         gateway: String,
         count: u64,
     },
-    /// A gateway's messages are missing from now on, or are shown again.
-    Connection(String),
+    /// A remark on what is shown, such as that a gateway's messages are missing from now on.
+    Remark(String),
     Failed(CliError),
 }
 
@@ -51,7 +52,7 @@ impl Item {
             Self::Message(message) => Some(message.monotonic_us),
             Self::Note(note) => Some(note.monotonic_us),
             Self::Cut(cut) => Some(cut.monotonic_us),
-            Self::Gateways(_) | Self::Missed { .. } | Self::Connection(_) | Self::Failed(_) => None,
+            Self::Gateways(_) | Self::Missed { .. } | Self::Remark(_) | Self::Failed(_) => None,
         }
     }
 }
@@ -72,15 +73,18 @@ impl Sources {
     pub(super) async fn open(cx: &Context, pattern: Option<&str>, items: mpsc::Sender<Item>) -> Result<Self, CliError> {
         let client = cx.client()?.quickest_first().await;
         let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
-        let pattern = match pattern {
-            Some(text) => Some(resolve(&client, text).await),
-            None => None,
-        };
-        let call = endpoints::MONITOR.with_some("pattern", pattern);
+        let mut tasks = JoinSet::new();
+
+        let mut call = endpoints::MONITOR;
+        if let Some(text) = pattern {
+            let resolved = resolve(&client, text).await;
+            call = call.with("pattern", &resolved);
+            // No message is to be missed while a slow region is asked for its sensors.
+            tasks.spawn(note_if_unmatched(client.clone(), text.to_owned(), resolved, items.clone()));
+        }
 
         let local = client.target.cluster.as_ref().map(|name| cx.home.cluster(name)).transpose()?;
         let trial = local.filter(|cluster| !cluster.is_part_of_fleet());
-        let mut tasks = JoinSet::new();
         if let Some(cluster) = &trial {
             tasks.spawn(follow_partition(cluster.clone(), items.clone()));
         }
@@ -109,6 +113,22 @@ async fn resolve(client: &Client, text: &str) -> String {
         Ok(Ok(selection)) => selection.pattern,
         Ok(Err(_)) | Err(_) => text.to_owned(),
     }
+}
+
+/// Says so if the pattern that `text` stands for matches no sensor. Otherwise a typo would leave the screen blank.
+async fn note_if_unmatched(client: Client, text: String, pattern: String, items: mpsc::Sender<Item>) {
+    let answer = client.get(&endpoints::READINGS.with("pattern", &pattern), TIMEOUT).await;
+    if !answer.is_ok_and(|matching| matching.readings.is_empty()) {
+        return;
+    }
+
+    let is_type = text.contains(char::is_alphabetic) && types_matching(&text).is_ok();
+    let advice = if is_type {
+        format!("; for the messages of this type, use `--type '{text}'`")
+    } else {
+        selection::suggestions(&client, &text).await
+    };
+    let _ = items.send(Item::Remark(format!("no sensor matches {text} yet{advice}"))).await;
 }
 
 fn lanes<'a>(gateways: impl Iterator<Item = &'a String>) -> Vec<String> {
@@ -152,7 +172,7 @@ async fn follow_all(home: Home, mut cluster: LocalCluster, client: Client, call:
 
         cluster = current;
         let gateways = Item::Gateways(lanes(cluster.nodes.iter().map(|node| &node.id)));
-        for item in notes.into_iter().map(Item::Connection).chain([gateways]) {
+        for item in notes.into_iter().map(Item::Remark).chain([gateways]) {
             let _ = items.send(item).await;
         }
     }
@@ -175,7 +195,7 @@ impl Source {
             let ended = match opened {
                 Ok(Ok(stream)) => {
                     if std::mem::take(&mut is_missing) {
-                        let _ = items.send(Item::Connection(format!("{gateway} answers again"))).await;
+                        let _ = items.send(Item::Remark(format!("{gateway} answers again"))).await;
                     }
                     self.pass_on(stream, &items).await
                 }
@@ -188,8 +208,7 @@ impl Source {
                 return;
             }
             if !std::mem::replace(&mut is_missing, true) {
-                let _ =
-                    items.send(Item::Connection(format!("{gateway} does not answer: its messages are missing"))).await;
+                let _ = items.send(Item::Remark(format!("{gateway} does not answer: its messages are missing"))).await;
             }
             tokio::time::sleep(RECONNECT_INTERVAL).await;
         }
