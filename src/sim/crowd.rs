@@ -168,6 +168,9 @@ struct Gateway {
 /// Called with everything that gateways send, receive and change: the time in µs, the gateway, and what it was.
 pub type Onlooker = Box<dyn FnMut(u64, usize, Activity<'_>)>;
 
+/// Changes the parameters of a gateway.
+type Tuning = Box<dyn Fn(&mut Params)>;
+
 /// Number of messages and bytes of each type.
 pub type Traffic = BTreeMap<&'static str, (u64, u64)>;
 
@@ -195,6 +198,7 @@ pub struct ScaleSim {
     /// Answers to commands since the last [`ScaleSim::take_replies`].
     replies: Vec<(RequestId, Reply)>,
     onlooker: Option<Onlooker>,
+    tuning: Option<Tuning>,
     scratch: Vec<u8>,
     steps: u64,
 }
@@ -241,6 +245,7 @@ impl ScaleSim {
             traffic: Traffic::new(),
             replies: Vec::new(),
             onlooker: None,
+            tuning: None,
             scratch: Vec::new(),
             steps: 0,
             places,
@@ -304,6 +309,12 @@ impl ScaleSim {
     /// Calls `onlooker` from now on.
     pub fn look_on(&mut self, onlooker: Onlooker) {
         self.onlooker = Some(onlooker);
+    }
+
+    /// Lets `tuning` change the parameters of each gateway that starts from now on.
+    #[doc(hidden)]
+    pub fn tune(&mut self, tuning: impl Fn(&mut Params) + 'static) {
+        self.tuning = Some(Box::new(tuning));
     }
 
     /// Ends the process of a gateway. Its host closes the connections, and messages on their way are lost.
@@ -451,6 +462,9 @@ impl ScaleSim {
         let mut params = self.plan.params(node, self.first_regions);
         if self.has_frequent_checkpoints {
             params.consensus.checkpoint_interval = params.consensus.checkpoint_wait;
+        }
+        if let Some(tuning) = &self.tuning {
+            tuning(&mut params);
         }
         let started = Node::recover(params, identity, Recovered::default(), seed, self.clock());
         self.members[node].node = Some(started);

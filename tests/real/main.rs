@@ -20,6 +20,7 @@ mod walkthrough;
 mod wire_peer;
 mod events;
 mod everyday;
+mod extreme_settings;
 mod failover;
 mod first_hour;
 mod fusion;

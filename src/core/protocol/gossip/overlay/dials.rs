@@ -110,9 +110,29 @@ impl Retry {
         Self { due, wait: Duration::ZERO }
     }
 
-    /// Waits about twice as long as the last time, within `least` and `most`.
+    /// Waits about twice as long as the last time, within `least` and `most`. If `least` is the longer one, `most`
+    /// counts: one of them is often a setting, and the other a constant.
     pub(crate) fn back_off(&mut self, now: Mono, rng: &mut Rng, least: Duration, most: Duration) {
-        self.wait = (self.wait * 2).clamp(least, most);
+        self.wait = (self.wait * 2).max(least).min(most);
         self.due = now + rng.between(self.wait / 2, self.wait * 3 / 2);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_doubles_between_its_bounds_and_never_exceeds_the_upper_one() {
+        let waits = |least, most| {
+            let mut retry = Retry::default();
+            [(); 4].map(|()| {
+                retry.back_off(Mono::ZERO, &mut Rng::new(1), Duration::from_secs(least), Duration::from_secs(most));
+                retry.wait.as_secs()
+            })
+        };
+
+        assert_eq!(waits(2, 10), [2, 4, 8, 10]);
+        assert_eq!(waits(3600, 10), [10; 4]);
     }
 }

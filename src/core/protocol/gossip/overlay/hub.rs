@@ -132,7 +132,7 @@ impl Overlay {
         // The hub that was lost is dialed first, and has a moment to answer.
         let is_due = hubs.retry.due != Mono::ZERO && hubs.retry.due <= now;
         if hubs.retry.due <= now {
-            hubs.retry.back_off(now, cx.rng, least.min(most), most);
+            hubs.retry.back_off(now, cx.rng, least, most);
         }
         // The draw is made even if no dial is due.
         let drawn = cx.rng.pick(&hubs.nodes).cloned();
