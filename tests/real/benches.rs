@@ -314,6 +314,26 @@ fn opt_in_a_recorded_office_is_fused_and_sunlit_sensors_are_not_marked_faulty() 
 }
 
 #[test]
+fn a_comparison_ends_with_its_table_and_a_plain_run_with_its_notes() {
+    let c = Cluster::prepare();
+    // Both streams go to one file, as to a terminal.
+    let screen = |options: &[&str]| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let stream = || file.as_file().try_clone().unwrap();
+        let mut command = c.command(&[&["bench", "convergence", "--nodes", "4", "--writes", "10"], options].concat());
+        assert!(command.stdout(stream()).stderr(stream()).status().unwrap().success());
+        std::fs::read_to_string(file.path()).unwrap()
+    };
+
+    let compared = screen(&["--compare"]);
+    let (notes, table) = compared.split_once("TRANSPORT").unwrap();
+    assert!(notes.contains("COPIES is") && table.lines().count() == 3, "{compared}");
+
+    let plain = screen(&["--transport", "sim", "--repetitions", "1"]);
+    assert!(plain.split_once("TRANSPORT").unwrap().1.contains("COPIES is"), "{plain}");
+}
+
+#[test]
 #[ignore = "long"]
 fn flat_and_regions_are_compared_on_one_network_and_a_plain_simulation_keeps_its_own() {
     let c = Cluster::prepare();

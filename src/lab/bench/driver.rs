@@ -47,11 +47,17 @@ impl<'a> Driver<'a> {
         self.progress.get_or_init(|| progress::bar(steps, what))
     }
 
+    /// Ends the progress, and prints notes for people ahead of [`Driver::finish`].
+    pub(super) fn print_before_table(&self, notes: &[String]) {
+        self.end_progress();
+        if self.cx.format.is_for_people() {
+            print_note(&format!("\n{}\n", notes.join("\n")));
+        }
+    }
+
     /// Prints the result before writing the page, so that a wrong path does not lose the figures.
     pub(super) fn finish(&self, outcome: Outcome<'_, impl Serialize, impl Serialize>) -> Result<(), CliError> {
-        if let Some(progress) = self.progress.get() {
-            progress.finish_and_clear();
-        }
+        self.end_progress();
 
         let mut shown = output::print_with(self.cx.format, outcome.document, outcome.rows, outcome.table);
         if self.cx.format.is_for_people() && !outcome.notes.is_empty() {
@@ -67,6 +73,12 @@ impl<'a> Driver<'a> {
 
         // A reader that has closed the pipe does not make a missed threshold a success.
         outcome.verdict.and(shown)
+    }
+
+    fn end_progress(&self) {
+        if let Some(progress) = self.progress.get() {
+            progress.finish_and_clear();
+        }
     }
 }
 

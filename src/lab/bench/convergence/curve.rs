@@ -68,7 +68,10 @@ fn conditions(run: &Run) -> String {
         real => format!("{}, {}/s", real.as_str(), s.rate),
     };
 
-    if s.place_count() > 1 && s.transport.is_virtual() {
+    if s.real_places {
+        // Their mean distance may change along a curve, as more of them are used.
+        name.push_str(", real places");
+    } else if s.place_count() > 1 && s.transport.is_virtual() {
         let _ = write!(name, ", {}", s.distances());
     } else if s.transport.is_virtual() {
         let _ = write!(name, ", links of {} ms", s.link_ms);
@@ -234,6 +237,16 @@ mod tests {
         };
         assert!(legend(Some(3)).contains("places 30 ms apart") && !legend(Some(3)).contains("1 ms"));
         assert!(legend(None).contains("links of 1 ms"));
+    }
+
+    #[test]
+    fn runs_that_use_more_and_more_real_places_are_one_curve() {
+        let runs = [(3, 14.0), (10, 78.0)].map(|(nodes, far_ms)| {
+            let run = run(nodes, 1, 1);
+            let setting = Setting { transport: Transport::Sim, real_places: true, far_ms, ..run.setting };
+            Run { setting: Setting { places: Some(nodes), ..setting }, ..run }
+        });
+        assert_eq!(curves(&runs, true).len(), 1);
     }
 
     #[test]

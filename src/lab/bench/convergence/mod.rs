@@ -10,6 +10,7 @@ mod phases;
 mod real;
 mod report;
 mod result;
+mod round_trips;
 mod setting;
 mod table;
 mod virtual_time;
@@ -212,6 +213,10 @@ pub(super) async fn run(driver: &Driver<'_>, mut args: ConvergenceArgs) -> Resul
     let chart = curve::chart(&curve::curves(&report.runs, report.sweep), width);
     let mut notes = Vec::from_iter(chart.map(|chart| chart + "\n"));
     notes.extend(table::notes(&report).iter().flat_map(|note| wrap::wrap_lines(note, width)));
+    if args.compare {
+        // Its notes are longer than a terminal is high, and would scroll the table away.
+        driver.print_before_table(&std::mem::take(&mut notes));
+    }
     notes.extend(baseline.as_ref().map(|baseline| format!("\n{}", table::comparison(&report, baseline))));
     if !args.live && !args.sweep && baseline.is_none() {
         notes.push(

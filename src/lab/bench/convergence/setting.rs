@@ -286,9 +286,10 @@ fn with_nodes(mut setting: Setting, nodes: usize, args: &ConvergenceArgs, cities
             setting.regions = setting.regions.min(nodes);
         }
         let is_flat = setting.regions == 1;
-        setting.places = Some(cities.count().min(if is_flat { nodes } else { setting.regions }));
+        let in_use = cities.count().min(if is_flat { nodes } else { setting.regions });
+        setting.places = Some(in_use);
         setting.real_places = true;
-        setting.far_ms = cities.mean_ms();
+        setting.far_ms = cities.mean_ms(in_use);
     }
     setting
 }

@@ -1,4 +1,4 @@
-//! The table of results, the notes below it, and the comparison with a baseline.
+//! The table of results, the notes on it, and the comparison with a baseline.
 
 use std::path::Path;
 
@@ -189,7 +189,7 @@ fn percent(before: f64, current: f64) -> String {
     if before > 0.0 { format!("{:+.0}%", (current / before - 1.0) * 100.0) } else { NONE.to_owned() }
 }
 
-/// Notes to print below the table.
+/// Notes to print with the table.
 pub(super) fn notes(report: &Report) -> Vec<String> {
     if let [run @ Run { live: Some(live), .. }] = &report.runs[..] {
         return show::notes(run, live);
@@ -247,11 +247,26 @@ fn column_notes(report: &Report) -> Vec<String> {
             "Each region is at one place{}, with {}. DIRECT is the p99 of the network delay to \
              the farthest place{}, a lower bound. FAR BYTES is all traffic between places, with heartbeats, per write.",
             if report.sweep { ", and the flat cluster is spread over the same places" } else { "" },
-            run.setting.distances(),
+            distances(report, run),
             if run.setting.hub { " through the hub" } else { "" },
         ));
     }
     notes
+}
+
+/// Says how far apart the places of the first run are, and those of runs that use more or fewer of them.
+fn distances(report: &Report, first: &Run) -> String {
+    let mut text = first.setting.distances();
+    let mut named = vec![first.setting.far_ms];
+    for Run { setting, .. } in report.runs.iter().filter(|run| run.between_places.is_some()) {
+        if let Some(places) = setting.places
+            && !named.contains(&setting.far_ms)
+        {
+            named.push(setting.far_ms);
+            text += &format!(", or {} ms if {places} are used", setting.far_ms);
+        }
+    }
+    text
 }
 
 /// Compares a run of the model with the simulation of the same settings; `None` for other runs, or without one.
