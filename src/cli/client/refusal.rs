@@ -1,6 +1,6 @@
 //! Converts non-2xx responses into command errors.
 
-use reqwest::Response;
+use reqwest::{Response, StatusCode};
 
 use crate::client::compat;
 use crate::error::{CliError, Kind};
@@ -55,22 +55,47 @@ impl From<RequestError> for CliError {
 
 const TOKEN_HINT: &str = "`sensorctl context add NAME TOKEN` saves a token here; scripts can set SENSORCTL_TOKEN";
 
+/// Longer responses of other servers are not quoted.
+const QUOTED_BYTES_MAX: usize = 300;
+
 /// The response if it is a success, else its error.
 pub(super) async fn checked(response: Response) -> Result<Response, RequestError> {
     let status = response.status();
     if status.is_success() {
         return Ok(response);
     }
+    let server = response.url().authority().to_owned();
     let text = response.text().await.unwrap_or_default();
     Err(match serde_json::from_str(&text) {
         Ok(ApiErrorBody { error }) => RequestError::Refused(error),
-        Err(_) => CliError::failed(format!("the node answered {status}: {}", text.trim())).into(),
+        Err(_) => not_from_api(&server, status, text.trim()).into(),
     })
+}
+
+/// The error for a response that is not the API's. Only one line of plain text is quoted, such as a proxy's reason.
+fn not_from_api(server: &str, status: StatusCode, body: &str) -> CliError {
+    let is_plain_line = body.len() <= QUOTED_BYTES_MAX && !body.contains(|c: char| c == '<' || c.is_control());
+    if is_plain_line {
+        return CliError::failed(format!("the node answered {status}: {body}"));
+    }
+
+    CliError::failed(format!("{server} answered {status}, and not as a gateway does"))
+        .hint("another server or a proxy has this address; name a gateway's with --node")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_page_of_another_server_is_not_quoted_and_a_plain_reason_is() {
+        let message = |body| not_from_api("127.0.0.1:7501", StatusCode::NOT_FOUND, body).message;
+
+        for page in ["<!DOCTYPE html><title>Not found</title>", "first\nsecond", "\u{1b}[2J"] {
+            assert_eq!(message(page), "127.0.0.1:7501 answered 404 Not Found, and not as a gateway does");
+        }
+        assert!(message("no healthy upstream").ends_with("404 Not Found: no healthy upstream"));
+    }
 
     #[test]
     fn only_an_unknown_field_of_the_request_is_blamed_on_an_older_gateway() {
