@@ -3,8 +3,10 @@
 use std::fs;
 use std::process::Output;
 
+use rustix::process::Signal;
+
 use crate::closed::Machine;
-use crate::harness::{Cluster, free_row};
+use crate::harness::{Cluster, free_row, signal};
 use crate::poll::until;
 
 fn words(line: &str) -> Vec<&str> {
@@ -88,11 +90,45 @@ fn a_start_brings_back_killed_gateways_and_leaves_an_unhealthy_cluster_running()
     fs::write(&file, fs::read_to_string(&file).unwrap() + unplugged).unwrap();
     assert!(c.fails(3, &words("cluster start --detach")).contains("source cellar fails"));
     c.ok(&words("put lobby/temp 21 --ack peers=2"));
+}
 
+#[test]
+fn a_failed_start_ends_the_gateways_that_it_has_started_and_no_others() {
+    let c = Cluster::start();
+    let is_running = |gateway| c.status_of(gateway).is_some();
+    c.ok(&words("cluster kill gw-2"));
+    c.ok(&words("cluster kill gw-3"));
+    fs::write(c.dir("gw-3").join("node.toml"), "[").unwrap();
+
+    assert!(c.fails(1, &words("cluster start --detach")).contains("gw-3 ended"));
+    assert_eq!(["gw-1", "gw-2"].map(is_running), [true, false]);
+
+    // Without a log, the last process cannot even be started.
     c.ok(&words("cluster stop"));
-    fs::write(&file, "[").unwrap();
-    assert!(c.fails(1, &words("cluster start --detach")).contains("gw-2 ended"));
-    c.ok(&words("wait leader"));
+    fs::remove_file(c.dir("gw-3").join("log")).unwrap();
+    fs::create_dir(c.dir("gw-3").join("log")).unwrap();
+    assert!(c.fails(1, &words("cluster start --detach")).contains("stopping 2 gateways"));
+    assert_eq!(["gw-1", "gw-2"].map(is_running), [false, false]);
+}
+
+#[test]
+fn a_demo_whose_first_start_was_interrupted_gets_its_history_once() {
+    let c = home();
+    let port = free_row(108).to_string();
+    let mut first = c.command(&["cluster", "start", "--demo", "--base-port", &port]).spawn().unwrap();
+    until("the demo has its files", || c.home.path().join("home/clusters/demo/cluster.json").exists());
+    signal(first.id(), Signal::INT);
+    first.wait().unwrap();
+
+    let past_readings = || {
+        c.ok(&["cluster", "start", "--detach", "--name", "demo", "--base-port", &port]);
+        let rows = c.ok(&words("get gw-3:greenhouse/roof/temp --since 25h --until 1h -o csv")).lines().count();
+        c.ok(&words("cluster stop"));
+        rows
+    };
+    let first_count = past_readings();
+    assert!(first_count > 22 * 60, "{first_count}");
+    assert!(past_readings() < first_count + 60);
 }
 
 #[test]

@@ -60,8 +60,12 @@ pub fn spawn(node: &LocalNode, extra: &[String]) -> Result<std::process::Child, 
     }
 
     write_json(&node.pid_file(), &STARTING)?;
-    let child = command.spawn().map_err(|error| CliError::because("a node's process cannot be started", &error))?;
-    write_json(&node.pid_file(), &process_ref(child.id()))?;
+    let mut child = command.spawn().map_err(|error| CliError::because("a node's process cannot be started", &error))?;
+    if let Err(error) = write_json(&node.pid_file(), &process_ref(child.id())) {
+        // The caller does not learn of this process, and so could not end it.
+        let _ = child.kill();
+        return Err(error);
+    }
     Ok(child)
 }
 

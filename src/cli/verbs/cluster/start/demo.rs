@@ -1,5 +1,6 @@
 //! The demo: a simulated site that begins with a day of history.
 
+use std::fs;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -22,18 +23,34 @@ const CALM_PERIOD: Span = Span::secs(4 * 3600);
 /// Fraction of such a source's amplitude that its simulated history uses.
 const CALM_SHARE: f64 = 0.3;
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// An empty file in the folder of a gateway that has not got its history yet. It outlasts an interrupted start.
+const PENDING: &str = "demo-history.pending";
 
-/// Writes a day of readings for each simulated source to its gateway.
-pub(crate) async fn add_history(cluster: &LocalCluster, config: &ClusterConfig) -> Result<(), CliError> {
+/// Notes that the gateways of a new demo are to get a history.
+pub(super) fn request_history(cluster: &LocalCluster) -> Result<(), CliError> {
+    for node in &cluster.nodes {
+        fs::write(node.dir.join(PENDING), "")?;
+    }
+    Ok(())
+}
+
+/// Writes a day of readings for each simulated source to the gateways for which that was requested.
+pub(super) async fn add_history(cluster: &LocalCluster, config: &ClusterConfig) -> Result<(), CliError> {
     let client = cluster.client(&cluster.nodes);
     let now = Clock::new(0).now().wall;
     for (node, settings) in cluster.nodes.iter().zip(&config.nodes) {
+        let pending = node.dir.join(PENDING);
+        if !pending.exists() {
+            continue;
+        }
+
         let id = NodeId::new(&node.id).map_err(|error| CliError::failed(error.to_string()))?;
         for source in &settings.sources {
             let SourceConfig::Simulated(source) = source else { continue };
             let readings = history(source, &id, now);
             client.at(&node.api).command(&endpoints::WRITE.json(&readings), TIMEOUT).await?;
         }
+        fs::remove_file(pending)?;
     }
     Ok(())
 }
@@ -48,7 +65,7 @@ fn history(source: &SimulatedSource, node: &NodeId, now: Wall) -> Vec<Value> {
     let times = (1..=MINUTES).rev().map(|ago| Wall::from_millis(now.as_millis().saturating_sub(ago * 60_000)));
     let readings = times.filter_map(|time| sensor.read(time)).map(|reading| {
         let channel = &source.channel;
-let time = rfc3339(reading.time);
+        let time = rfc3339(reading.time);
         json!({ "channel": channel, "value": reading.value, "unit": reading.unit, "sigma": reading.sigma, "time": time })
     });
     readings.collect()

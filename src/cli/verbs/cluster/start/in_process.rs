@@ -9,7 +9,6 @@ use crate::local::process::process_ref;
 use crate::open_files;
 use crate::print::output::print_notes;
 use crate::print::progress::{Progress, bar};
-use crate::signals::terminated;
 use crate::verbs::cluster::start::{show, wait};
 use sensorctl_core::id::RegionId;
 use sensorctl_core::params::CROWD;
@@ -35,6 +34,7 @@ pub(super) async fn run(
     cluster: &LocalCluster,
     config: &ClusterConfig,
     report: impl AsyncFnOnce(&Status) -> Result<(), CliError>,
+    interrupted: impl Future<Output = ()>,
 ) -> Result<(), CliError> {
     telemetry::init("warn", LogFormat::Text).map_err(CliError::failed)?;
     open_files::allow(FILES_PER_GATEWAY * cluster.nodes.len() as u64 + FILES_BASE)?;
@@ -55,15 +55,15 @@ pub(super) async fn run(
     let depth = if is_crowded { Depth::System } else { Depth::Disk };
     let shared = SharedProcess { net: MemoryNet::beside_tcp(), depth };
 
+    let start = async {
+        let gateways = start_all(cluster, config, &shared).await?;
+        report(&wait::settled(cluster, || None).await?).await?;
+        Ok::<_, CliError>(gateways)
+    };
     let mut gateways = tokio::select! {
-        gateways = start_all(cluster, config, &shared) => gateways?,
-        () = terminated() => return Err(CliError::silent(Kind::Interrupted)),
+        gateways = start => gateways?,
+        () = interrupted => return Err(CliError::silent(Kind::Interrupted)),
     };
-    let status = tokio::select! {
-        status = wait::settled(cluster, || None) => status?,
-        () = terminated() => return Err(CliError::silent(Kind::Interrupted)),
-    };
-    report(&status).await?;
     show::live(cluster).await;
 
     futures_util::future::join_all(gateways.iter_mut().map(Gateway::leave)).await;

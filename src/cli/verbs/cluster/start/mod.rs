@@ -1,5 +1,6 @@
 //! `sensorctl cluster start`: starts the gateways of a local cluster that are down, and shows it while it runs.
 
+mod capacity;
 mod choose;
 mod demo;
 mod in_process;
@@ -10,6 +11,7 @@ mod show;
 mod wait;
 
 use std::path::PathBuf;
+use std::pin::pin;
 use std::time::Duration;
 
 use clap::Args;
@@ -17,6 +19,7 @@ use clap::Args;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::print_note;
+use crate::signals::terminated;
 use crate::values;
 use crate::verbs::cluster::start::prepare::Prepared;
 use sensorctl_gateway::api::model::Status;
@@ -84,7 +87,14 @@ pub fn run(cx: &Context, args: StartArgs) -> Result<(), CliError> {
 }
 
 async fn start(cx: &Context, args: &StartArgs) -> Result<(), CliError> {
-    let Prepared { cluster, config, down, is_new } = prepare::prepare(cx, args).await?;
+    // One listener serves the whole start. So no Ctrl-C is lost between two steps, and none leaves files half written.
+    let mut interrupted = pin!(terminated());
+    let Prepared { cluster, config, down, .. } = tokio::select! {
+        biased;
+        () = &mut interrupted => return Err(CliError::silent(Kind::Interrupted)),
+        prepared = prepare::prepare(cx, args) => prepared?,
+    };
+
     let name = &cluster.name;
     let is_stopped = down.len() == cluster.nodes.len();
     // Ctrl-C must not stop gateways that another command has started.
@@ -94,9 +104,7 @@ async fn start(cx: &Context, args: &StartArgs) -> Result<(), CliError> {
     }
 
     let report = async |status: &Status| {
-        if args.demo && is_new {
-            demo::add_history(&cluster, &config).await?;
-        }
+        demo::add_history(&cluster, &config).await?;
         if status.healthy {
             // The cluster keeps running if stdout is closed, as with `| head -1`.
             let _ = show::welcome(cx, &cluster, status, args.demo);
@@ -109,8 +117,8 @@ async fn start(cx: &Context, args: &StartArgs) -> Result<(), CliError> {
     };
 
     if args.in_process && is_stopped {
-        in_process::run(&cluster, &config, report).await
+        in_process::run(&cluster, &config, report, interrupted).await
     } else {
-        processes::run(&cx.home, &cluster, &down, detach, report).await
+        processes::run(&cx.home, &cluster, &down, detach, report, interrupted).await
     }
 }

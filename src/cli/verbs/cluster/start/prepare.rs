@@ -10,7 +10,7 @@ use crate::local::files::{config_of, local_nodes, require_no_gateway, write_node
 use crate::local::process::Processes;
 use crate::local::{keys, member};
 use crate::print::output::print_note;
-use crate::verbs::cluster::start::{StartArgs, choose, ports};
+use crate::verbs::cluster::start::{StartArgs, capacity, choose, demo, ports};
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::config::cluster::BASE_PORT;
 use sensorctl_gateway::config::{ClusterConfig, NodeConfig, Overrides, SourceConfig};
@@ -25,7 +25,7 @@ pub(super) struct Prepared {
     pub config: ClusterConfig,
     /// The gateways to start.
     pub down: Vec<LocalNode>,
-    pub is_new: bool,
+    is_new: bool,
 }
 
 /// Checks for conflicts, then writes the files of the cluster and its gateways.
@@ -46,6 +46,9 @@ pub(super) async fn prepare(cx: &Context, args: &StartArgs) -> Result<Prepared, 
     }
 
     write_files(&prepared)?;
+    if args.demo && *is_new {
+        demo::request_history(cluster)?;
+    }
 
     // Gateways in one process use in-memory links and need no keys. Those in other network namespaces are queried from
     // outside, where a closed cluster would require a token.
@@ -86,6 +89,9 @@ fn create(
     base_port: Option<u16>,
     args: &StartArgs,
 ) -> Result<Prepared, CliError> {
+    if !args.in_process {
+        capacity::check(config.nodes.len())?;
+    }
     recordings_exist(&config)?;
     if ports::are_derived(&config) {
         config = ports::choose(&cx.home, &config, base_port)?;
@@ -128,9 +134,14 @@ async fn resume(
         print_note(&format!("warning: --open has no effect, since {name} exists; see `sensorctl secure --help`"));
     }
 
-    // While some gateways run, ports and mode stay as they are.
     let down = down(&cluster).await;
-    if down.len() < cluster.nodes.len() {
+    let is_partly_running = down.len() < cluster.nodes.len();
+    if is_partly_running || !args.in_process {
+        capacity::check(down.len())?;
+    }
+
+    // While some gateways run, ports and mode stay as they are.
+    if is_partly_running {
         if args.in_process && !cluster.in_process {
             print_note(&format!("warning: --in-process has no effect while gateways of {name} are running"));
         }

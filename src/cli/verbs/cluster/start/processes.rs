@@ -7,6 +7,7 @@ use rustix::process::Signal;
 
 use crate::client::home::{Home, LocalCluster, LocalNode};
 use crate::error::{CliError, Kind};
+use crate::local::process::Processes;
 use crate::local::{partition, process};
 use crate::print::output::print_note;
 use crate::signals::terminated;
@@ -18,26 +19,36 @@ use sensorctl_gateway::text::counted;
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Starts the gateways that are `down`, and gives the status after the start to `report`. Unless `detach` is set, it
-/// then shows the cluster until Ctrl-C stops it. Trouble with one gateway never stops another.
+/// then shows the cluster until Ctrl-C stops it. If the start fails, it ends the processes that it has started. A
+/// cluster that has started and is not healthy keeps running.
 pub(super) async fn run(
     home: &Home,
     cluster: &LocalCluster,
     down: &[LocalNode],
     detach: bool,
     report: impl AsyncFnOnce(&Status) -> Result<(), CliError>,
+    interrupted: impl Future<Output = ()>,
 ) -> Result<(), CliError> {
-    let mut children = down.iter().map(|node| process::spawn(node, &[])).collect::<Result<Vec<_>, _>>()?;
-    let nodes: Vec<&LocalNode> = down.iter().collect();
-    let start = async { report(&wait::settled(cluster, || first_ended(&mut children, &nodes)).await?).await };
+    let mut children = Vec::new();
+    let start = async {
+        for node in down {
+            children.push((node, process::spawn(node, &[])?));
+        }
+        report(&wait::settled(cluster, || first_ended(&mut children)).await?).await
+    };
     let started = tokio::select! {
         started = start => started,
-        () = terminated() => Err(CliError::silent(Kind::Interrupted)),
+        () = interrupted => Err(CliError::silent(Kind::Interrupted)),
     };
 
     match started {
         Ok(()) if !detach => show::live(cluster).await,
         Err(error) if !detach && error.kind == Kind::Interrupted => {
             stop_all(home, cluster).await;
+            return Err(error);
+        }
+        Err(error) if !matches!(error.kind, Kind::Interrupted | Kind::Unhealthy) => {
+            end_children(children).await;
             return Err(error);
         }
         Err(error) if error.hint.is_none() && !process::running(cluster).is_empty() => {
@@ -53,10 +64,24 @@ pub(super) async fn run(
 }
 
 /// Reports which process has exited unexpectedly, with the last lines of its log.
-fn first_ended(children: &mut [Child], nodes: &[&LocalNode]) -> Option<String> {
-    let mut ended = children.iter_mut().zip(nodes).filter_map(|(child, node)| Some((node, child.try_wait().ok()??)));
+fn first_ended(children: &mut [(&LocalNode, Child)]) -> Option<String> {
+    let mut ended = children.iter_mut().filter_map(|(node, child)| Some((*node, child.try_wait().ok()??)));
     let (node, status) = ended.next()?;
     Some(format!("{} ended with {status}; the end of its log:\n{}", node.id, process::tail(&node.log_file(), 5)))
+}
+
+/// Ends these processes, and no other gateway.
+async fn end_children(children: Vec<(&LocalNode, Child)>) {
+    // Another command may have started the same gateway at the same time. The pid file then names that one's process.
+    let is_ours = |(node, child): &&(&LocalNode, Child)| Processes::running(node) == Some(child.id());
+    let nodes: Vec<&LocalNode> = children.iter().filter(is_ours).map(|(node, _)| *node).collect();
+    if !nodes.is_empty() {
+        stop(&nodes).await;
+    }
+
+    for (_, mut child) in children {
+        let _ = child.kill();
+    }
 }
 
 /// Stops the cluster as it is now: another command may have added gateways.
