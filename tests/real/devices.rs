@@ -259,6 +259,31 @@ fn connect_device(c: &Cluster, addr: &str) -> TcpStream {
     link
 }
 
+/// The address of a broker that gives each subscriber of this topic one message, and keeps its connection alive.
+pub(crate) fn broker(topic: &'static str, message: Value) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let addr = listener.local_addr().unwrap().to_string();
+    let serve_subscriber = move |mut link: TcpStream| {
+        accept_subscriber(&mut link, topic);
+        publish(&mut link, topic, &message, false);
+
+        while link.peek(&mut [0]).is_ok_and(|count| count > 0) {
+            let is_ping = receive(&mut link).0 == 0xC0;
+            if is_ping {
+                send(&mut link, 0xD0, &[]);
+            }
+        }
+    };
+
+    thread::spawn(move || {
+        for link in listener.incoming().flatten() {
+            let serve_subscriber = serve_subscriber.clone();
+            thread::spawn(move || serve_subscriber(link));
+        }
+    });
+    addr
+}
+
 /// Answers as a broker until the client has subscribed to `last`.
 fn accept_subscriber(link: &mut TcpStream, last: &str) {
     assert_eq!(receive(link).0, 0x10);

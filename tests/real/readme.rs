@@ -12,8 +12,7 @@ pub(crate) fn prints_the_lines_of(command: &str, c: &Cluster, arguments: &[&str]
     assert!(output.status.success(), "{output:?}");
     let output = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     let printed = wording(&output);
-    // The points of a chart follow the figures, so only its axis is compared.
-    for line in wording(output_of(command)).iter().filter(|line| !line.contains(['│', '┤'])) {
+    for line in wording(output_of(command)) {
         let start = line.trim_end_matches(['…', ' ']);
         assert!(printed.iter().any(|other| other.starts_with(start)), "the README has {line:?}:\n{output}");
     }

@@ -8,6 +8,7 @@ use rustix::process::Signal;
 
 use crate::alarms::webhook;
 use crate::closed::Machine;
+use crate::devices::broker;
 use crate::harness::{Cluster, signal};
 use crate::readme::{README, output_of, prints_the_lines_of, wording};
 use crate::restarts::Running;
@@ -130,7 +131,8 @@ fn readme_commands() -> Vec<Vec<&'static str>> {
 
 fn follow_the_readme(c: &Cluster, second: &Machine, measurements: Measurements) {
     let commands = readme_commands();
-    let [demo, export, status, fuse, start_regions, regions, get, bench, load, init, join] = &commands[..] else {
+    let [demo, export, status, fuse, alarms, start_regions, regions, get, bench, load, init, join] = &commands[..]
+    else {
         panic!("other steps: {commands:#?}")
     };
     // `cargo run` builds into this folder, and the tests run the program from there.
@@ -145,6 +147,7 @@ fn follow_the_readme(c: &Cluster, second: &Machine, measurements: Measurements) 
     c.until("the roof's sensor is rejected", || {
         String::from_utf8_lossy(&c.run(fuse).stdout).contains("gw-3:greenhouse/roof/temp").then_some(())
     });
+    add_the_real_sensor(c, alarms);
     signal(terminal.id(), Signal::INT);
     assert!(terminal.wait().unwrap().success());
 
@@ -178,6 +181,20 @@ fn follow_the_readme(c: &Cluster, second: &Machine, measurements: Measurements) 
     let address: &[&str] = if std::env::var_os(ISOLATED).is_some() { &[] } else { &["--address", "127.0.0.1"] };
     let printed = c.ok(&[init, address].concat());
     second.ok(&[join[0], printed.split_whitespace().find(|word| word.starts_with("sctl_")).unwrap()]);
+}
+
+/// Runs the README's script with a thermometer that is too warm, until `alarms` prints what the README shows.
+fn add_the_real_sensor(c: &Cluster, alarms: &[&str]) {
+    let broker = broker("zigbee2mqtt/freezer", serde_json::json!({"temperature": -9.5, "battery": 86}));
+    let script = README.split("```sh\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
+    assert!(script.contains("mqtt localhost "), "{script}");
+    run_script(c, &script.replace("localhost", &broker));
+
+    // The demo's own alarm may ring too.
+    let expected = wording(output_of("alarms"));
+    c.until(&format!("`alarms` prints {expected:#?}"), || {
+        wording(&String::from_utf8_lossy(&c.run(alarms).stdout)).is_superset(&expected).then_some(())
+    });
 }
 
 fn follow_the_tutorial(c: &Cluster) {
