@@ -12,7 +12,8 @@
 //! sensorctl = { version = "0.1", default-features = false, features = ["gateway"] }
 //! ```
 //!
-//! [`docs`] is the manual of the program `sensorctl`.
+//! [`docs`] is the manual of the program `sensorctl`. To read the code, begin with the
+//! [architecture](docs::architecture).
 
 #![warn(missing_docs)]
 
