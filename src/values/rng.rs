@@ -32,8 +32,14 @@ impl Rng {
     /// # Panics
     /// If `n` is zero: there is nothing to draw from.
     pub fn below(&mut self, n: usize) -> usize {
+        self.below_u64(n as u64) as usize
+    }
+
+    /// Like [`Self::below`], for a range that may exceed `usize` on a 32-bit machine.
+    #[doc(hidden)]
+    pub fn below_u64(&mut self, n: u64) -> u64 {
         assert!(n > 0, "a draw needs at least one outcome");
-        ((u128::from(self.bits()) * n as u128) >> 64) as usize
+        ((u128::from(self.bits()) * u128::from(n)) >> 64) as u64
     }
 
     /// Draws uniformly from `[0, 1)`.
@@ -48,8 +54,8 @@ impl Rng {
 
     /// Draws uniformly between two durations, in whole microseconds, `hi` excluded unless equal to `lo`.
     pub fn between(&mut self, lo: Duration, hi: Duration) -> Duration {
-        let span = hi.saturating_sub(lo).as_micros() as usize;
-        if span == 0 { lo } else { lo + Duration::from_micros(self.below(span) as u64) }
+        let span = hi.saturating_sub(lo).as_micros() as u64;
+        if span == 0 { lo } else { lo + Duration::from_micros(self.below_u64(span)) }
     }
 
     /// Picks one element; `None` from an empty slice.
@@ -75,6 +81,16 @@ mod tests {
         let draws: Vec<usize> = (0..100).map(|_| a.below(10)).collect();
         assert_eq!(draws, (0..100).map(|_| b.below(10)).collect::<Vec<_>>());
         assert!((0..10).all(|n| draws.contains(&n)));
+    }
+
+    #[test]
+    fn a_long_span_is_drawn_in_full_on_every_machine() {
+        let day = Duration::from_secs(24 * 3600);
+        let mut rng = Rng::new(1);
+
+        let longest = (0..100).map(|_| rng.between(Duration::ZERO, day)).max().unwrap();
+
+        assert!(longest > day / 2, "{longest:?}");
     }
 
     #[test]

@@ -271,7 +271,7 @@ impl Cluster {
             return;
         }
 
-        let origin = self.rng.below(1 << 40) as u64;
+        let origin = self.rng.below_u64(1 << 40);
         let seed = self.rng.bits();
         let at = self.queue.now();
         self.excuse_short_death(m);

@@ -116,7 +116,7 @@ impl Cluster {
         if self.rng.chance(0.5) {
             for m in 0..self.members.len() {
                 self.crash(m, false);
-                self.queue.after(self.rng.below(SECOND as usize) as u64, SimEvent::Start { member: m });
+                self.queue.after(self.rng.below_u64(SECOND), SimEvent::Start { member: m });
             }
         }
         // A region of one or two voters has no majority without its leader.
