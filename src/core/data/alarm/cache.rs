@@ -68,7 +68,10 @@ impl Cache {
         let indexed = self.index.with(rules);
 
         let replays_groups = rules.iter().any(|rule| rule.is_instant() && rule.watches_groups());
-        let replay_into = if replays_groups { self.groups.as_mut() } else { None };
+        let mut replay_into = if replays_groups { self.groups.as_mut() } else { None };
+        if let Some(groups) = &mut replay_into {
+            add_first_readings(groups, &self.readings, changes, scene);
+        }
         let excursions = excursions(indexed, scene, replay_into, changes);
 
         if let Some(groups) = &mut self.groups {
@@ -90,9 +93,23 @@ impl Cache {
         self.index = AlarmIndex::new(rules);
         self.findings = SteadyCache::default();
 
-        // The changes are applied to the groups as they were at the last evaluation.
-        let before = Scene { readings: &self.readings, ..scene.clone() };
+        // The changes are applied to the groups as they were at the last evaluation. If that has kept no readings, the
+        // present ones stand in: they are the same for each sensor without a change.
+        let readings = if self.readings.is_empty() { scene.readings } else { &self.readings };
+        let before = Scene { readings, ..scene.clone() };
         self.groups = rules.iter().any(Checked::watches_groups).then(|| before.groups(rules));
+    }
+}
+
+/// Lets each sensor that had no current reading `before` begin with the first of its `changes`. Otherwise the probe that
+/// happens to be replayed first would be the whole room.
+fn add_first_readings(groups: &mut Groups, before: &[(Key, Reading)], changes: &[(Key, Reading)], scene: &Scene<'_>) {
+    // In reverse, so that the first change of a sensor remains.
+    for (key, reading) in changes.iter().rev() {
+        let former = before.binary_search_by(|(former, _)| former.cmp(key));
+        if !former.is_ok_and(|index| scene.is_current(key, &before[index].1)) {
+            groups.put(scene.region, &key.origin, &key.channel, reading);
+        }
     }
 }
 

@@ -135,6 +135,20 @@ fn advance(alarms: &mut Alarms, rules: &[Checked], evaluated: Evaluated, now: Wa
     alarms.advance(rules, found, now);
 }
 
+/// The reading with which each sensor begins: a current one from `before`, else its first change, else any that it has.
+fn start_of_replay<'a>(
+    before: &'a [(Key, Reading)],
+    changes: &'a [(Key, Reading)],
+    scene: &Scene<'a>,
+) -> BTreeMap<&'a Key, &'a Reading> {
+    let current = before.iter().filter(|(key, reading)| scene.is_current(key, reading));
+    let mut start = BTreeMap::new();
+    for (key, reading) in current.chain(changes).chain(before).chain(scene.readings) {
+        start.entry(key).or_insert(reading);
+    }
+    start
+}
+
 /// Findings without the numbers of good ones.
 fn verdicts(found: &Findings) -> Findings {
     let mut found = found.clone();
@@ -165,7 +179,9 @@ fn alarms_are_the_same_as_without_a_cache_after_any_readings_rules_losses_and_ti
             let mut found = evaluate_with_units(&mut rules, &scene);
             site.absences.qualify(&rules, &scene, &mut found);
             let mut groups = Groups::new(site.fusion.clone());
-            before.iter().for_each(|(key, reading)| groups.put(region, &key.origin, &key.channel, reading));
+            for (key, reading) in start_of_replay(&before, &site.changes, &scene) {
+                groups.put(region, &key.origin, &key.channel, reading);
+            }
             let excursions = excursions(AlarmIndex::new(&rules).with(&rules), &scene, Some(&mut groups), &site.changes);
             let expected = Evaluated { found, excursions };
 
@@ -180,11 +196,69 @@ fn alarms_are_the_same_as_without_a_cache_after_any_readings_rules_losses_and_ti
             advance(&mut expected_alarms, &rules, expected, site.now);
             assert_eq!(alarms, expected_alarms, "seed {seed}, step {step}");
 
-            // The changes of groups count from the first evaluation that has watched groups.
+            // An evaluation that watches no groups keeps no readings.
             before = if rules.iter().any(Checked::watches_groups) { readings.clone() } else { Vec::new() };
             cache.keep(readings);
         }
         fired += alarms.last;
     }
     assert!(kept_findings > 200 && fired > 100, "{kept_findings} evaluations used the cache, {fired} alarms fired");
+}
+
+/// The readings of the probes of `room-0`, one at each gateway, so many seconds after the start.
+fn probes(values: &[f64], second: u64) -> Vec<(Key, Reading)> {
+    let time = Wall::from_millis(1_700_000_000_000 + 1000 * second);
+    let reading = |value: &f64| Reading { unit: Some("°C".into()), ..Reading::new(*value, time) };
+    values.iter().enumerate().map(|(gateway, value)| (key(0, gateway), reading(value))).collect()
+}
+
+/// Evaluates an alarm on a sensor, and one on rooms if `watches_rooms`. Returns the values of the rooms' excursions.
+fn replayed_excursions(
+    cache: &mut Cache,
+    watches_rooms: bool,
+    readings: &[(Key, Reading)],
+    changes: &[(Key, Reading)],
+) -> Vec<f64> {
+    let of_sensor = Rule { name: "a".into(), sensor: Some("door".into()), above: Some(5.0), ..Rule::default() };
+    let of_rooms = Rule { name: "b".into(), sensor: None, group: Some("room-*".into()), ..of_sensor.clone() };
+    let rules = [of_sensor].into_iter().chain(watches_rooms.then_some(of_rooms));
+    let mut rules = rules.map(|rule| rule.check().unwrap()).collect();
+
+    let room = GroupRule { name: "room-{n}".into(), channels: vec!["room-{n}/temp".into()], ..GroupRule::default() };
+    let fusion = &Rules::new(FusionParams { groups: vec![room], ..FusionParams::default() }).unwrap();
+    let (region, gateways, regions) = (&RegionId::new("main").unwrap(), &BTreeMap::new(), &BTreeMap::new());
+    let at = changes.last().unwrap().1.time;
+    let scene = Scene { at, region, rules: fusion, readings, gateways, regions };
+
+    let evaluated = cache.evaluate(&mut rules, &scene, changes, &BTreeSet::new());
+    cache.keep(readings.to_vec());
+    evaluated.excursions.into_values().filter_map(|finding| finding.sight.value).collect()
+}
+
+#[test]
+fn a_new_room_rule_is_not_judged_on_the_one_probe_that_has_just_reported() {
+    let room = probes(&[12.0, 3.9, 4.0, 4.1], 0);
+    let mut cache = Cache::default();
+    replayed_excursions(&mut cache, false, &room, &room);
+    assert_eq!(replayed_excursions(&mut cache, true, &room, &room[..1]), [0.0; 0]);
+}
+
+#[test]
+fn a_room_that_begins_or_resumes_with_a_broken_probe_has_no_excursion() {
+    let mut cache = Cache::default();
+    for second in [0, 3600] {
+        let room = probes(&[12.0, 3.9, 4.0, 4.1], second);
+        assert_eq!(replayed_excursions(&mut cache, true, &room, &room), [0.0; 0], "at {second} s");
+    }
+}
+
+#[test]
+fn a_short_excursion_of_a_whole_room_is_found_by_a_new_rule_and_by_an_old_one() {
+    let mut cache = Cache::default();
+    for second in [0, 2] {
+        let good = probes(&[4.0; 4], second + 1);
+        let changes = [probes(&[9.0; 4], second), good.clone()].concat();
+        let found = replayed_excursions(&mut cache, true, &good, &changes);
+        assert!(matches!(found[..], [value] if value > 5.0), "at {second} s: {found:?}");
+    }
 }
