@@ -9,6 +9,7 @@
 
 use std::ops::Range;
 
+use crate::circle::shortest;
 use crate::edition::Edition;
 use crate::interval::faults_tolerated;
 use crate::member::{Member, Terms};
@@ -119,9 +120,19 @@ fn far_end(
     is_far([len - count, len - count - 1, 0]).then_some(len - count..len)
 }
 
-fn contradict((one, a): (&Member, f64), (other, b): (&Member, f64), limit: Limit, terms: &Terms) -> bool {
+/// The distance of two sensors in multiples of what they may differ by. Above 1, they contradict each other.
+pub(super) fn distance_in_limits(one: (&Member, f64), other: (&Member, f64), terms: &Terms, unit: Option<&str>) -> f64 {
+    shortest(one.1 - other.1, terms.measure.turn).abs() / widened(Limit::of(terms, unit), one, other, terms)
+}
+
+fn contradict(one: (&Member, f64), other: (&Member, f64), limit: Limit, terms: &Terms) -> bool {
+    (one.1 - other.1).abs() > widened(limit, one, other, terms)
+}
+
+/// By how much two sensors may differ: the limit, or more if their uncertainties explain that.
+fn widened(limit: Limit, (one, a): (&Member, f64), (other, b): (&Member, f64), terms: &Terms) -> f64 {
     let excused = terms.coverage * (known_sigma(one) + known_sigma(other));
-    (a - b).abs() > limit.between(a, b).max(excused)
+    limit.between(a, b).max(excused)
 }
 
 /// The uncertainty that a sensor has without its record, by its sigma, its resolution and its place.

@@ -2,7 +2,9 @@
 //!
 //! A sensor keeps its groups until its region, or the unit or metadata of its readings, change. New rules need new groups.
 
+mod left_out;
 mod notable;
+mod pair;
 #[cfg(test)]
 mod rebuild_tests;
 mod steady;
@@ -23,6 +25,10 @@ use sensorctl_values::reading::Reading;
 use sensorctl_values::time::Wall;
 use sensorctl_values::vec_map::{VecMap, VecSet};
 
+#[doc(hidden)]
+pub use crate::groups::left_out::LeftOut;
+#[doc(hidden)]
+pub use crate::groups::pair::contradict;
 #[doc(hidden)]
 pub use crate::groups::steady::{Steady, SteadyCache};
 pub use crate::places::{GLOBAL, GroupKey, is_meant, quantity};

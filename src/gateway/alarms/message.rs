@@ -22,7 +22,8 @@ const SCHEMA: &str = "sensorctl/alarm/v1";
 pub(super) struct Message {
     /// The sentence: one line of plain text.
     pub text: String,
-    /// The beginning of the sentence: the rule, the place and the value. All of it if there is no value.
+    /// The beginning of the sentence: the rule, the place and the value. All of it if there is no value, or if it
+    /// names a probe that is left out.
     pub title: String,
     /// When it happened, for people.
     pub when: String,
@@ -208,8 +209,9 @@ impl Message {
             None => format!("since {}", context.clock(alarm.since)),
         };
         let link = acknowledge.or(context.public_page).map(str::to_owned);
-        let title =
-            if observation.value.is_some() { headline(&notification.id, region, alarm, names) } else { text.clone() };
+        // A good value alone would hide a probe that is left out.
+        let is_told_by_value = observation.value.is_some() && observation.left_out().is_none();
+        let title = if is_told_by_value { headline(&notification.id, region, alarm, names) } else { text.clone() };
         Self { text, title, when, link, key, rule: alarm.rule.clone(), severity, kind, fields }
     }
 
@@ -370,6 +372,21 @@ mod tests {
         for (value, limit, expected) in cases {
             assert_eq!(number(value, Some(limit)), expected);
         }
+    }
+
+    #[test]
+    fn the_title_of_an_all_clear_has_a_probe_that_is_left_out_and_no_other_detail() {
+        let title = |detail: &str| {
+            let sight = Observation { value: Some(4.2), detail: Some(detail.to_owned().into()), ..Default::default() };
+            let alarm = Alarm { rule: "warm".into(), state: State::Over, sight, ..Alarm::default() };
+            let by = sensorctl_core::id::NodeId::new("gw-1").unwrap();
+            let notification =
+                Notification { by, region: None, id: "1".into(), to: "duty".into(), unconfirmed: false, alarm };
+            let context = Context { names: Names::default(), page: None, public_page: None, zone: TimeZone::UTC };
+            Message::of(&notification, &context, None).title
+        };
+        assert_eq!(title("left out: gw-1:door at 11.5"), "Over: warm: 4.2; left out: gw-1:door at 11.5; alarm 1");
+        assert_eq!(title("1 further alarm was held back"), "Over: warm: 4.2");
     }
 
     #[test]

@@ -162,6 +162,12 @@ impl Observation {
         matches!(self.detail, Some(Detail::Outdated(_)))
     }
 
+    /// Its detail, if that names probes that are left out of the room's value.
+    #[doc(hidden)]
+    pub fn left_out(&self) -> Option<&str> {
+        if let Some(Detail::LeftOut(text)) = &self.detail { Some(text) } else { None }
+    }
+
     /// Whether the times of its alarm are only bounds.
     #[doc(hidden)]
     pub fn is_undated(&self) -> bool {
@@ -205,12 +211,24 @@ pub enum Detail {
     TimeUncertain,
     /// The value is the last one that was known. The text says so, and why there is none now.
     Outdated(String),
+    /// It names probes that are left out of the room's value.
+    LeftOut(String),
     /// A text for people, on which no decision depends.
     Text(String),
 }
 
 /// The beginning of [`Detail::Outdated`].
 const NO_VALUE: &str = "when last known; there is no reliable value now";
+
+/// The beginning of [`Detail::LeftOut`].
+const LEFT_OUT: &str = "left out";
+
+impl Detail {
+    /// `rest` continues the words "left out".
+    pub(crate) fn left_out(rest: &str) -> Self {
+        Self::LeftOut(format!("{LEFT_OUT}{rest}"))
+    }
+}
 
 impl Deref for Detail {
     type Target = str;
@@ -220,7 +238,7 @@ impl Deref for Detail {
             Self::SeveralTimes => "several times",
             Self::DurationUnknown => "duration unknown, since the readings have waited at the broker",
             Self::TimeUncertain => "the time is uncertain, since the readings have waited at the broker",
-            Self::Outdated(text) | Self::Text(text) => text,
+            Self::Outdated(text) | Self::LeftOut(text) | Self::Text(text) => text,
         }
     }
 }
@@ -229,6 +247,9 @@ impl From<String> for Detail {
     fn from(text: String) -> Self {
         if text.starts_with(NO_VALUE) {
             return Self::Outdated(text);
+        }
+        if text.starts_with(LEFT_OUT) {
+            return Self::LeftOut(text);
         }
 
         let fixed = [Self::SeveralTimes, Self::DurationUnknown, Self::TimeUncertain];

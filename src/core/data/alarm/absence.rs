@@ -6,10 +6,12 @@
 //! Invariant: only a live sensor beyond a limit begins an alarm, and the values of absent gateways end none that lacks a
 //! value.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::data::alarm::about::{About, Cause, DETAIL_CHARS_MAX, Observation};
-use crate::data::alarm::evaluation::{Finding, Findings, Scene, Verdict, evaluate_groups};
+use crate::data::alarm::evaluation::{Finding, Findings, Scene, Verdict, evaluate_groups, is_member};
+use crate::data::alarm::gap;
 use crate::data::alarm::readers::are_of_same_sensor;
 use crate::data::alarm::rule::Checked;
 use crate::data::state::entry::Key;
@@ -46,12 +48,15 @@ impl Absences {
     pub(crate) fn qualify(&self, rules: &[Checked], scene: &Scene<'_>, found: &mut Findings) {
         if !self.lost.is_empty() {
             let is_lost = |key: &Key, _: &Reading| self.lost.contains(&key.origin);
-            for (subject, live) in without(is_lost, rules, scene).into_iter().flatten() {
+            let absent = absent_sensors(is_lost, scene);
+            let groups = LazyCell::new(|| scene.groups(rules));
+            for (subject, live) in without(&absent, rules, scene).into_iter().flatten() {
                 if let Some(finding) = found.get_mut(&subject)
                     && is_good_mean(&rules[subject.0], finding)
                     && has_excursion(&live, finding)
                 {
-                    *finding = self.cannot_tell(live);
+                    let of_room = absent.iter().filter(|key| is_member(key, &subject.1, &groups));
+                    *finding = cannot_tell(live, &of_room.map(|key| &key.origin).collect());
                 }
             }
         }
@@ -62,7 +67,7 @@ impl Absences {
                 || self.returned.get(&key.origin).is_some_and(|back| reading.time < back.alarm_since)
         };
         if !self.undecided.is_empty()
-            && let Some(live) = without(is_doubtful, rules, scene)
+            && let Some(live) = without(&absent_sensors(is_doubtful, scene), rules, scene)
         {
             for (subject, finding) in found.iter_mut().filter(|((_, about), _)| self.undecided.contains(about)) {
                 // Live sensors between the limit and `until` end no alarm, however good the old values are.
@@ -76,36 +81,33 @@ impl Absences {
             }
         }
     }
-
-    /// The finding about a group whose `live` sensors show an excursion. They may be the broken ones, so it has no value.
-    fn cannot_tell(&self, live: Finding) -> Finding {
-        let shown = match live.sight.value {
-            Some(value) => {
-                let rounded = format!("{value:.3e}").parse().unwrap_or(value);
-                format!("{rounded} {}", live.sight.unit.as_deref().unwrap_or_default())
-            }
-            None => live.sight.detail.as_deref().unwrap_or_default().to_owned(),
-        };
-        let lost: Vec<&str> = self.lost.iter().take(NAMED_MAX).map(NodeId::as_str).collect();
-        let more = if self.lost.len() > NAMED_MAX { ", …" } else { "" };
-        let detail = format!(
-            "within the limit only by the last values of lost gateways ({}{more}); without them: {}",
-            lost.join(", "),
-            shown.trim_end()
-        );
-
-        let sight = Observation {
-            cause: Some(Cause::CannotTell),
-            unit: live.sight.unit.clone(),
-            detail: Some(detail.chars().take(DETAIL_CHARS_MAX).collect::<String>().into()),
-            ..Observation::default()
-        };
-        Finding { sight, worst_excess: live.worst_excess.or(live.sight.excess()), ..live }
-    }
 }
 
-/// The findings about groups without the current readings that `is_absent` selects. `None` if it selects none.
-fn without(is_absent: impl Fn(&Key, &Reading) -> bool, rules: &[Checked], scene: &Scene<'_>) -> Option<Findings> {
+/// The finding about a group whose `live` sensors show an excursion. They may be the broken ones, so it has no value.
+/// `lost` are the gateways of its other sensors.
+fn cannot_tell(live: Finding, lost: &BTreeSet<&NodeId>) -> Finding {
+    let shown = match live.sight.value {
+        Some(value) => gap::describe_mean(value, live.sight.unit.as_deref()),
+        None => live.sight.detail.as_deref().unwrap_or_default().to_owned(),
+    };
+    let named: Vec<&str> = lost.iter().take(NAMED_MAX).map(|node| node.as_str()).collect();
+    let more = if lost.len() > NAMED_MAX { ", …" } else { "" };
+    let detail = format!(
+        "within the limit only by the last values of lost gateways ({}{more}); without them: {shown}",
+        named.join(", ")
+    );
+
+    let sight = Observation {
+        cause: Some(Cause::CannotTell),
+        unit: live.sight.unit.clone(),
+        detail: Some(detail.chars().take(DETAIL_CHARS_MAX).collect::<String>().into()),
+        ..Observation::default()
+    };
+    Finding { sight, worst_excess: live.worst_excess.or(live.sight.excess()), ..live }
+}
+
+/// The sensors with a current reading that `is_absent` selects, and that no other gateway reads.
+fn absent_sensors<'a>(is_absent: impl Fn(&Key, &Reading) -> bool, scene: &Scene<'a>) -> BTreeSet<&'a Key> {
     let is_live = |key: &Key, reading: &Reading| {
         !is_absent(key, reading) && reading.usable_value().is_some() && scene.is_current(key, reading)
     };
@@ -121,14 +123,20 @@ fn without(is_absent: impl Fn(&Key, &Reading) -> bool, rules: &[Checked], scene:
         let of_device = reading.device.as_deref().and_then(|device| live_by_device.get(device));
         of_device.into_iter().flatten().any(|live| are_of_same_sensor(*live, (key, reading)))
     };
-    let is_left_out = |(key, reading): &(Key, Reading)| {
+    let absent = scene.readings.iter().filter(|(key, reading)| {
         is_absent(key, reading) && scene.is_current(key, reading) && !has_live_reader(key, reading)
-    };
-    if !scene.readings.iter().any(is_left_out) {
+    });
+    absent.map(|(key, _)| key).collect()
+}
+
+/// The findings about groups without the `absent` sensors. `None` if there are none.
+fn without(absent: &BTreeSet<&Key>, rules: &[Checked], scene: &Scene<'_>) -> Option<Findings> {
+    if absent.is_empty() {
         return None;
     }
 
-    let readings: Vec<(Key, Reading)> = scene.readings.iter().filter(|sensor| !is_left_out(sensor)).cloned().collect();
+    let readings: Vec<(Key, Reading)> =
+        scene.readings.iter().filter(|(key, _)| !absent.contains(key)).cloned().collect();
     Some(evaluate_groups(rules, &Scene { readings: &readings, ..scene.clone() }))
 }
 

@@ -1,6 +1,7 @@
 //! Evaluates rules against groups, sensors and gateways at one instant.
 
 mod groups;
+mod left_out;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -20,7 +21,9 @@ use crate::id::{NodeId, RegionId};
 use crate::reading::{Quality, Reading};
 use crate::time::Wall;
 
-pub(super) use groups::{GroupFindings, evaluate_groups, of_groups_with, update_groups};
+pub(super) use groups::{GroupFindings, evaluate_groups, is_member, of_groups_with, update_groups};
+#[doc(hidden)]
+pub use left_out::IgnoredProbe;
 
 /// Readings that are older than this when they are written are archives, and notify nobody.
 pub(crate) const ARCHIVE_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -71,6 +74,9 @@ pub struct Finding {
     /// The expiry time of a reading that would contradict this finding. The finding does not resolve alarms that began
     /// before that time.
     pub contradicted_until: Option<Wall>,
+    /// If a room is within its limits: the probes that are beyond them and left out, the worst first.
+    #[doc(hidden)]
+    pub ignored: Vec<IgnoredProbe>,
     /// Set if the finding is that the sensors of a group contradict each other.
     pub(crate) contradiction: Option<Contradiction>,
     /// The same sensor as other gateways read it.
@@ -109,6 +115,7 @@ impl Finding {
             evidence: None,
             is_partial: false,
             contradicted_until: None,
+            ignored: Vec::new(),
             contradiction: None,
             aliases: Vec::new(),
             problems: BTreeMap::new(),

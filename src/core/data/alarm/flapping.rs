@@ -204,7 +204,8 @@ impl Flapping {
         first.hovers = false;
         first.held.clear();
         if let Some(unsent) = self.unsent.take() {
-            first.sight.detail = Some(unsent.describe().into());
+            let left_out = first.sight.left_out().map(|probes| format!("{probes}; ")).unwrap_or_default();
+            first.sight.detail = Some((left_out + &unsent.describe()).into());
         }
         for alarm in released {
             // Only a value that has flapped was acknowledged.

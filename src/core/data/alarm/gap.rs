@@ -60,3 +60,9 @@ pub(super) fn describe_all(sensors: &[&(Key, Reading)], scene: &Scene<'_>) -> Op
     });
     described.reduce(|all, next| if all.len() < DETAIL_CHARS_MAX * 2 / 3 { format!("{all}; {next}") } else { all })
 }
+
+/// A mean to four digits, with its unit.
+pub(super) fn describe_mean(value: f64, unit: Option<&str>) -> String {
+    let rounded = format!("{value:.3e}").parse().unwrap_or(value);
+    format!("{rounded} {}", unit.unwrap_or_default()).trim_end().to_owned()
+}

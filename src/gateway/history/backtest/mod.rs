@@ -22,6 +22,7 @@ use crate::spans::Spans;
 use crate::text::first_few;
 use sensorctl_core::alarm::Watchers;
 use sensorctl_core::alarm::about::About;
+use sensorctl_core::alarm::evaluation::IgnoredProbe;
 use sensorctl_core::alarm::rule::Checked;
 use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::fusion::params::Rules;
@@ -378,6 +379,22 @@ impl Run<'_> {
         replaced
     }
 
+    /// For each rule, the probes that were beyond its limit and did not ring it.
+    fn notes_about_ignored_probes(&self) -> Vec<String> {
+        let mut by_alarm = BTreeMap::<&str, Vec<&IgnoredProbe>>::new();
+        for trial in self.trials.iter().filter(|trial| !trial.ignored.is_empty()) {
+            by_alarm.entry(trial.alarm()).or_default().extend(trial.ignored.values());
+        }
+
+        let mut notes = Vec::new();
+        for (alarm, mut probes) in by_alarm {
+            probes.sort_by(|a, b| b.excess.total_cmp(&a.excess));
+            let probes = first_few(probes.iter().map(|probe| &probe.text), LISTED_MAX);
+            notes.push(format!("beyond the limit of {alarm:?}, but left out of the room's value; at worst: {probes}"));
+        }
+        notes
+    }
+
     fn finish(mut self, report: &mut BacktestReport) {
         for trial in &mut self.trials {
             trial.finish(self.backtest.period.end);
@@ -387,6 +404,8 @@ impl Run<'_> {
             let sensors = first_few(&replaced, LISTED_MAX);
             report.notes.push(format!("dead or replaced before the period, and not listed as excursions: {sensors}"));
         }
+
+        report.notes.extend(self.notes_about_ignored_probes());
 
         let matched: VecSet<usize> = self.indices.keys().map(|(number, ..)| *number).collect();
         let unmatched = self.rules.iter().enumerate().filter(|(number, _)| !matched.contains(number));

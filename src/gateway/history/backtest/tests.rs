@@ -116,6 +116,28 @@ fn the_worst_value_of_a_room_is_that_of_its_worst_sensor_which_alone_rings_no_al
 }
 
 #[test]
+fn a_probe_that_is_left_out_beyond_the_limit_is_noted_and_rings_disagree() {
+    let tried = |peak: f64, condition: &str, minutes| {
+        let series = (0..8).map(|probe| {
+            let value = move |minute| if probe == 3 && (130..170).contains(&minute) { peak } else { 4.0 };
+            samples(&format!("{probe}/temp"), "°C", (0..300).map(|minute| (minute * MINUTE, value(minute))))
+        });
+        let rules = ROOM.replace("sigma = 0.3", "ttl = '5m'") + &alarm(&format!("group = 'room'\n{condition}"));
+        Stored::of(series).backtest(&rules, minutes)
+    };
+
+    let report = tried(11.0, "above = 5.0", 0..300);
+    assert!(report.rang.is_empty());
+    assert!(matches!(&report.notes[..], [note] if note.ends_with(": gw-1:3/temp at 11 °C (outlier)")), "{report:?}");
+    assert_eq!(tried(11.0, "above = 5.0", 200..300).notes, [""; 0], "it was before the period");
+    assert_eq!(tried(-9.0, "above = 5.0", 0..300).notes, [""; 0], "it is within the limit");
+
+    for (peak, alarms) in [(8.7, 1), (-0.7, 1), (8.0, 0)] {
+        assert_eq!(tried(peak, "when = 'disagree'", 0..300).rang.len(), alarms, "{peak}");
+    }
+}
+
+#[test]
 fn a_short_excursion_is_found_without_reading_quiet_hours() {
     let value = |second| if (300_005..300_045).contains(&second) { 9.0 } else { 3.0 };
     let seconds = (0..302_400).step_by(5);

@@ -10,7 +10,7 @@ use crate::api::backtest::Excursion;
 use crate::api::rfc3339;
 use sensorctl_core::alarm::SEEN_WITHIN;
 use sensorctl_core::alarm::about::{About, Cause, Observation};
-use sensorctl_core::alarm::evaluation::{Finding, Findings, Scene, Verdict, evaluate_with_units};
+use sensorctl_core::alarm::evaluation::{Finding, Findings, IgnoredProbe, Scene, Verdict, evaluate_with_units};
 use sensorctl_core::alarm::rule::{Checked, Rule, When};
 use sensorctl_core::alarm::state::{Alarm, Alarms, State, due};
 use sensorctl_core::fusion::params::Rules;
@@ -118,6 +118,8 @@ pub(super) struct Trial {
     courses: BTreeMap<About, Course>,
     /// By the number of the alarm.
     pub excursions: BTreeMap<u64, Excursion>,
+    /// The probes that were beyond a limit while their room was not, each with its worst value.
+    pub ignored: BTreeMap<Key, IgnoredProbe>,
 }
 
 impl Trial {
@@ -139,6 +141,7 @@ impl Trial {
             alarms: Alarms::default(),
             courses: BTreeMap::new(),
             excursions: BTreeMap::new(),
+            ignored: BTreeMap::new(),
         }
     }
 
@@ -219,6 +222,16 @@ impl Trial {
             scenarios.push(shares.clone().map(value).collect());
             scenarios.push(shares.rev().map(f64::round).map(value).collect());
         }
+
+        // A single probe that is far from all others rings `disagree`, even if two halves of the room would not.
+        if self.rule.rule().when == Some(When::Disagree) && spans.len() > 2 {
+            let indices = 0..spans.len();
+            let lowest = indices.clone().min_by(|a, b| spans[*a].extremes[0].total_cmp(&spans[*b].extremes[0]));
+            let highest = indices.clone().max_by(|a, b| spans[*a].extremes[1].total_cmp(&spans[*b].extremes[1]));
+            for (single, own, others) in [(lowest, low, high), (highest, high, low)] {
+                scenarios.push(indices.clone().map(|index| if Some(index) == single { own } else { others }).collect());
+            }
+        }
         scenarios
     }
 
@@ -257,6 +270,11 @@ impl Trial {
         self.record(until);
     }
 
+    /// The name of its rule.
+    pub(super) fn alarm(&self) -> &str {
+        &self.rule.rule().name
+    }
+
     /// Whether none of its sensors has had a reading at this time or later.
     pub(super) fn is_silent_since(&self, time: Wall) -> bool {
         self.readings.iter().all(|(_, reading)| reading.time < time)
@@ -285,8 +303,17 @@ impl Trial {
         self.deadline = self.next_deadline(&found);
         if at >= self.since {
             self.record(at);
+            self.record_ignored(&found);
         }
         self.alarms.alarms.retain(|alarm| alarm.is_on());
+    }
+
+    fn record_ignored(&mut self, found: &Findings) {
+        for probe in found.values().flat_map(|finding| &finding.ignored) {
+            if self.ignored.get(&probe.key).is_none_or(|worst| probe.excess > worst.excess) {
+                self.ignored.insert(probe.key.clone(), probe.clone());
+            }
+        }
     }
 
     /// How long a reading counts for the rule.

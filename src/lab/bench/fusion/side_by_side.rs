@@ -5,6 +5,7 @@
 //! Each table goes row by row through the functions that a gateway calls. Only what follows its first two days is scored.
 //! With `EDITION=4`, `5` or `6`, the estimates are those of that edition.
 
+mod disagree;
 mod gross_faults;
 
 use std::collections::BTreeMap;
@@ -19,6 +20,7 @@ use sensorctl_core::fusion::params::{Edition, FusionParams, GroupRule, Rules, Se
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::id::{Channel, NodeId, RegionId};
 use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
 
 /// Name, rows per hour, data sheet sigma, and the size of an injected fault.
@@ -53,6 +55,15 @@ struct Recording {
     sensors: Vec<Column>,
     /// The row from which a sensor is known to be broken, and that sensor.
     broken: Option<(usize, usize)>,
+}
+
+/// A group after one row of a table.
+struct PlayedRow<'a> {
+    at: Wall,
+    rules: &'a Rules,
+    /// The latest reading of each sensor, with its mark.
+    readings: &'a BTreeMap<Key, Reading>,
+    estimate: Estimate,
 }
 
 #[test]
@@ -321,6 +332,19 @@ impl Recording {
 
     /// The estimate after each row.
     fn play(&self, columns: &[Column], rules: Vec<SensorRule>, sigma: Option<f64>) -> Vec<Estimate> {
+        let mut estimates = Vec::new();
+        self.play_rows(columns, rules, sigma, |row| estimates.push(row.estimate));
+        estimates
+    }
+
+    /// Diagnoses and fuses the sensors row by row.
+    fn play_rows(
+        &self,
+        columns: &[Column],
+        rules: Vec<SensorRule>,
+        sigma: Option<f64>,
+        mut on_row: impl FnMut(PlayedRow<'_>),
+    ) {
         let region = RegionId::new("main").unwrap();
         let node = NodeId::new("gw").unwrap();
         let row_ms = self.row_ms();
@@ -348,7 +372,7 @@ impl Recording {
         let kind = groups.rules().kind(&region, &node, &sensors[0].0.channel, Some(&self.unit));
         let mut diagnoses: Vec<Option<Diagnosis>> = vec![None; columns.len()];
 
-        let mut estimates = Vec::new();
+        let mut readings = BTreeMap::new();
         for row in 0..columns[0].len() {
             let at = Wall::from_millis(1_600_000_000_000 + row as u64 * row_ms);
             for ((column, (sensor, unit)), diagnosis) in columns.iter().zip(&sensors).zip(&mut diagnoses) {
@@ -365,6 +389,7 @@ impl Recording {
                 let reading =
                     Reading { unit: unit.clone(), step: diagnosis.step(), quality, note, ..Reading::new(value, at) };
                 groups.put(&region, &node, &sensor.channel, &reading);
+                readings.insert(Key::new(node.clone(), sensor.channel.clone()), reading);
             }
 
             for (comparison, diagnosis) in
@@ -376,9 +401,9 @@ impl Recording {
             }
 
             let key = sensors.iter().find_map(|(sensor, _)| groups.of(sensor).last()).map(|(key, _)| key);
-            estimates.push(groups.estimate(key.expect("the first row has a value"), Some(&region), at));
+            let estimate = groups.estimate(key.expect("the first row has a value"), Some(&region), at);
+            on_row(PlayedRow { at, rules: groups.rules(), readings: &readings, estimate });
         }
-        estimates
     }
 
     fn is_named(&self, estimate: &Estimate, sensor: usize) -> bool {

@@ -28,7 +28,7 @@ fn warm(group: &str) -> Rule {
     Rule { name: "warm".into(), group: Some(group.into()), above: Some(5.0), ..Rule::default() }
 }
 
-/// The finding of a rule while the gateway `lost` is lost.
+/// The finding of a rule while all gateways except `live` are lost.
 fn finding(rule: Rule, readings: &[(Key, Reading)]) -> Finding {
     let cold = GroupRule { name: "cold".into(), channels: vec!["cold/**".into()], ..GroupRule::default() };
     let derived = [("sum", Operation::Sum, "cold/*/temp"), ("highest", Operation::Maximum, "cold:temp")]
@@ -39,7 +39,9 @@ fn finding(rule: Rule, readings: &[(Key, Reading)]) -> Finding {
 
     let checked = [rule.check().unwrap()];
     let mut found = evaluate(&checked, &scene);
-    let absences = Absences { lost: [NodeId::new("lost").unwrap()].into(), ..Absences::default() };
+    let mut lost: BTreeSet<NodeId> = readings.iter().map(|(key, _)| key.origin.clone()).collect();
+    lost.retain(|node| node.as_str() != "live");
+    let absences = Absences { lost, ..Absences::default() };
     absences.qualify(&checked, &scene, &mut found);
     found.into_values().next().unwrap()
 }
@@ -144,4 +146,16 @@ fn warm_probes_that_are_no_gross_errors_ring_and_a_maximum_has_one_that_is() {
     let with_broken = room(&[3.5, 4.0, 4.5, 11.1], &[]);
     assert_eq!(cause(&with_broken), None);
     assert_eq!(finding(warm("highest"), &with_broken).sight.value, Some(11.1));
+}
+
+#[test]
+fn the_detail_names_only_the_lost_gateways_of_the_room() {
+    let mut readings = [probes("live", &[12.0]), probes("lost", &[3.0]), probes("lost-too", &[3.1])].concat();
+    let elsewhere = Key::new(NodeId::new("elsewhere").unwrap(), Channel::new("hall/temp").unwrap());
+    readings.push((elsewhere, Reading::new(21.0, NOW)));
+    let (key, reading) = probes("for-weeks", &[3.0]).remove(0);
+    readings.push((key, Reading { time: NOW - Duration::from_secs(20 * 86_400), ..reading }));
+
+    let detail = finding(warm("cold"), &readings).sight.detail.unwrap();
+    assert!(detail.contains("lost gateways (lost, lost-too);"), "{detail:?}");
 }

@@ -4,7 +4,7 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Finding, Findings, Scene, Verdict, add_worst, compare, of_sensor, shows_excursion, violation};
+use super::{Finding, Findings, Scene, Verdict, add_worst, compare, left_out, of_sensor, shows_excursion, violation};
 use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::contradiction::Contradiction;
 use crate::data::alarm::index::{AlarmIndex, IndexedRules};
@@ -12,7 +12,7 @@ use crate::data::alarm::rule::{Checked, Condition};
 use crate::data::alarm::{flapping, gap, queued};
 use crate::data::fusion::derived::Operation;
 use crate::data::fusion::estimate::{Contribution, Estimate, Status};
-use crate::data::fusion::groups::{GroupKey, Groups, Steady, SteadyCache};
+use crate::data::fusion::groups::{GroupKey, Groups, LeftOut, Steady, SteadyCache};
 use crate::data::fusion::kind::Kind;
 use crate::data::fusion::partial::Sensor;
 use crate::data::fusion::rejection::Rejection;
@@ -77,6 +77,7 @@ fn evaluate_group<'a>(
     // Most findings need only the estimate, so the sensors are looked up on demand.
     let estimate = groups.estimate(key, Some(scene.region), scene.at);
     let parts = LazyCell::new(|| parts(groups, key, scene));
+    let left_out = LazyCell::new(|| groups.left_out(key, scene.region, &estimate, scene.at));
     let sensors = |is_selected: fn(&Contribution) -> bool| -> Vec<&(Key, Reading)> {
         parts.iter().filter(|part| is_selected(part)).filter_map(|part| reading_of(&part.sensor)).collect()
     };
@@ -100,7 +101,7 @@ fn evaluate_group<'a>(
     let mut by_rule = Vec::with_capacity(watching.len());
     for index in watching {
         let rule = &rules.all[index];
-        let mut finding = of_group(rule, &estimate, || &parts).measured_at(time, is_partial);
+        let mut finding = of_group(rule, &estimate, || &parts, || &left_out).measured_at(time, is_partial);
         finding.is_partial = is_partial;
         finding.has_only_switches = has_only_switches;
         finding.is_of_mean = is_of_mean(&estimate);
@@ -112,11 +113,22 @@ fn evaluate_group<'a>(
             let described = gap::describe_all(&sensors(|_| true), scene).map(|all| format!("{why}{all}").into());
             finding.sight.detail = finding.sight.detail.or(described);
         }
-        if finding.sight.value.is_none() {
+        if finding.sight.cause == Some(Cause::Disagree) && estimate.status == Status::Ok {
+            let far =
+                left_out.iter().filter(|probe| left_out::rings(probe)).filter_map(|probe| reading_of(&probe.sensor));
+            finding.contradiction = Some(Contradiction::among(far.map(|(_, reading)| reading)));
+        } else if finding.sight.value.is_none() {
             qualify_missing(&mut finding, rule, &estimate, &current, *retry_s, scene);
         }
         if is_partial && finding.verdict == Verdict::Right {
             finding.contradicted_until = contradicted_until(rule, &estimate, &sensors(is_stale), scene);
+        }
+        if is_partial && finding.verdict == Verdict::Right && rule.condition == Condition::Disagree {
+            // The other probes have outvoted this one all along, so its silence is no news.
+            let far =
+                left_out.iter().filter(|probe| probe.rejection() == Rejection::Stale && left_out::contradicts(probe));
+            let expiries = far.filter_map(|probe| reading_of(&probe.sensor)).map(|sensor| expiry(sensor, scene));
+            finding.contradicted_until = finding.contradicted_until.max(expiries.max());
         }
         if has_queued {
             let voters = sensors(|part| !is_stale(part) && part.rejection() != Some(Rejection::Copy));
@@ -213,7 +225,7 @@ fn contradicted_until(
     scene: &Scene<'_>,
 ) -> Option<Wall> {
     let mut expiries = Vec::new();
-    for (key, reading) in expired {
+    for sensor @ (key, reading) in expired {
         let last = of_sensor(rule, key, reading, &Scene { at: reading.time, ..scene.clone() }).sight;
         let contradicts = match estimate.derived {
             Some(Operation::Maximum) => last.cause == Some(Cause::Above),
@@ -222,13 +234,25 @@ fn contradicted_until(
             None => rule.condition == Condition::Disagree || last.is_beyond_limit(),
         };
         if contradicts {
-            let ttl_ms = scene.rules.ttl_of(scene.region, &key.origin, &key.channel, reading.interval_s);
-            expiries.push(reading.time + Duration::from_millis(ttl_ms));
+            expiries.push(expiry(sensor, scene));
         }
     }
 
     let is_outvoted = estimate.derived.is_none() && estimate.used > expiries.len() as u64;
     if is_outvoted { None } else { expiries.into_iter().max() }
+}
+
+fn expiry((key, reading): &(Key, Reading), scene: &Scene<'_>) -> Wall {
+    reading.time
+        + Duration::from_millis(scene.rules.ttl_of(scene.region, &key.origin, &key.channel, reading.interval_s))
+}
+
+/// Whether a sensor counts for the group or derived value that an alarm is about.
+pub(in crate::data::alarm) fn is_member(key: &Key, about: &About, groups: &Groups) -> bool {
+    let sensor = Sensor { node: key.origin.clone(), channel: key.channel.clone() };
+    let is_derived = about.group.as_ref().is_some_and(|name| groups.rules().is_derived(name));
+    groups.of(&sensor).iter().any(|(group, region)| about_group(group, region) == *about)
+        || (is_derived && groups.is_shared_input(&sensor))
 }
 
 /// Evaluates the selected rules for a sensor's groups.
@@ -249,8 +273,10 @@ pub(in crate::data::alarm) fn of_groups_with(
 
         let estimate = groups.estimate(group, Some(scene.region), scene.at);
         let parts = LazyCell::new(|| parts(groups, group, scene));
+        let left_out = LazyCell::new(|| groups.left_out(group, scene.region, &estimate, scene.at));
         for index in watching {
-            found.insert((index, about_group(group, scene.region)), of_group(&rules.all[index], &estimate, || &parts));
+            let finding = of_group(&rules.all[index], &estimate, || &parts, || &left_out);
+            found.insert((index, about_group(group, scene.region)), finding);
         }
     }
     found
@@ -270,7 +296,20 @@ fn about_group(key: &GroupKey, region: &RegionId) -> About {
     About { group: Some(name), quantity: Some(key.quantity.clone()), ..About::default() }
 }
 
-fn of_group<'a>(rule: &Checked, estimate: &Estimate, parts: impl Fn() -> &'a [Contribution]) -> Finding {
+fn of_group<'a>(
+    rule: &Checked,
+    estimate: &Estimate,
+    parts: impl Fn() -> &'a [Contribution],
+    left_out: impl Fn() -> &'a [LeftOut],
+) -> Finding {
+    let finding = of_estimate(rule, estimate, parts);
+    if finding.verdict == Verdict::Wrong || estimate.rejected.is_empty() {
+        return finding;
+    }
+    left_out::qualify(finding, rule, estimate, left_out())
+}
+
+fn of_estimate<'a>(rule: &Checked, estimate: &Estimate, parts: impl Fn() -> &'a [Contribution]) -> Finding {
     let is_sure = estimate.status == Status::Ok;
     let observation = Observation {
         value: if is_sure { estimate.value } else { None },

@@ -60,7 +60,8 @@ pub(super) fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wal
         Verdict::Between => {
             // It still fires for the earlier cause.
             let Observation { cause, limit, .. } = alarm.sight;
-            let detail = rule.rule().until.map(|until| format!("not yet back at {until}").into());
+            let not_back = rule.rule().until.map(|until| format!("not yet back at {until}").into());
+            let detail = not_back.or(finding.sight.detail);
             alarm.sight = Observation { cause, limit, detail, ..finding.sight };
             alarm.unsure = None;
         }
