@@ -46,6 +46,7 @@ mod reference;
 mod regions;
 mod reload;
 mod restarts;
+mod rooms;
 mod service;
 #[cfg(target_os = "linux")]
 mod setup;

@@ -16,6 +16,7 @@ use crate::print::output::{Column, size, text, until_full};
 use crate::print::{output, time};
 use crate::verbs::{outputs, status};
 use sensorctl_core::vec_map::VecMap;
+use sensorctl_gateway::api::devices::DeviceConflict;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::{DiskUse, Estimates, HistoryUse, NodeStatus, RegionStatus, Status};
 use sensorctl_gateway::api::warning::Warning;
@@ -106,6 +107,7 @@ async fn cluster(cx: &Context) -> Result<Vec<Finding>, CliError> {
     findings.extend(status::slow_disks::note(&status.nodes).map(|note| Finding::warning("disk", note)));
     findings.extend(warnings(&status));
     findings.extend(missing_sites(&client, &status).await);
+    findings.extend(shared_devices(&client, &status).await);
     findings.extend(access(&client, &status).await);
     Ok(findings)
 }
@@ -166,6 +168,22 @@ async fn missing_sites(client: &Client, status: &Status) -> Vec<Finding> {
     let survey = client.ask_each(status, is_asked, &endpoints::OUTPUTS, TIMEOUT).await;
     let notes = outputs::missing_site_notes(survey.answers.iter().flat_map(|answer| &answer.body.outputs));
     notes.into_iter().map(|note| Finding::warning("outputs", note)).collect()
+}
+
+/// Warns of probes that hide each other, since their readings name the same `device`.
+async fn shared_devices(client: &Client, status: &Status) -> Option<Finding> {
+    let survey = client.ask_each(status, |node| node.is_alive(), &endpoints::DEVICE_CONFLICTS, TIMEOUT).await;
+    let conflicts = survey.answers.iter().flat_map(|answer| {
+        answer.body.conflicts.iter().map(|DeviceConflict { device, channels: [first, second] }| {
+            format!("{}:{first} and {second} (device {device:?})", answer.gateway)
+        })
+    });
+    warning_about(
+        "devices",
+        &abridged(conflicts),
+        "these channels count as one sensor, although their values contradict each other:",
+        "one can hide the alarm of the other, so give each probe its own `device`, such as logger-7/meat",
+    )
 }
 
 /// Warnings about who may administer, files that all users can read, and tokens of removed gateways.

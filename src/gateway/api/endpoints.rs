@@ -12,6 +12,7 @@ use crate::api::backtest::{BacktestReport, BacktestRequest};
 use crate::api::baselines::Baselines;
 use crate::api::calibrations::{Calibrations, SensorRecords};
 use crate::api::corrections::{Corrected, Correction};
+use crate::api::devices::DeviceConflicts;
 use crate::api::effective_rules::{EffectiveRules, GroupMembers};
 use crate::api::events::EventList;
 use crate::api::fleet::{AddRegion, RegionSettings, Reloaded, RosterBackup, RunningConfig};
@@ -83,6 +84,8 @@ endpoints! {
     TOKENS: GET "/v1/tokens", READER => Tokens as "sensorctl/tokens/v1";
     /// what `sensorctl sensors` shows: the sources of this gateway
     SENSORS: GET "/v1/sensors", READER => Sources as "sensorctl/sensors/v1";
+    /// the channels of this gateway that count as one sensor by their `device`, although their values contradict each other
+    DEVICE_CONFLICTS: GET "/v1/sensors/conflicts", READER => DeviceConflicts as "sensorctl/device-conflicts/v1";
     /// the outputs of this gateway, with lag, counts and last error
     OUTPUTS: GET "/v1/outputs", READER => OutputList as "sensorctl/outputs/v1";
     /// the calibration record of each sensor, and whether it still holds

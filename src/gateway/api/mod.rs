@@ -10,6 +10,8 @@ pub mod baselines;
 #[doc(hidden)]
 pub mod corrections;
 #[doc(hidden)]
+pub mod devices;
+#[doc(hidden)]
 pub mod effective_rules;
 #[doc(hidden)]
 pub mod endpoints;

@@ -44,7 +44,8 @@ pub struct PutArgs {
     /// A text to keep with the reading, for instance why it is not good
     #[arg(long)]
     note: Option<String>,
-    /// The measuring device, if several gateways receive it; estimates count it once
+    /// The one probe that measures it, as in logger-7/meat, if several gateways receive it. Readings with the same
+    /// device count as one sensor
     #[arg(long)]
     device: Option<String>,
     /// How safe the reading must be before the command returns: memory, disk, mirrored, peers=K or checkpoint

@@ -24,6 +24,7 @@
 //! - `problems`: which problems of an unhealthy gateway were sent.
 //! - `queued`: values that have waited at a broker.
 //! - `readers`: gateways that read the same device.
+//! - `conflicts`: probes that share a device by mistake.
 //! - [`silence`]: times in which nobody is notified.
 
 pub mod about;
@@ -49,9 +50,12 @@ pub(crate) mod flapping;
 pub(crate) mod problems;
 pub(crate) mod queued;
 mod readers;
+mod conflicts;
 #[doc(hidden)]
 pub mod silence;
 
+#[doc(hidden)]
+pub use conflicts::device_conflicts;
 #[doc(hidden)]
 pub use contradiction::SEEN_WITHIN;
 #[doc(hidden)]

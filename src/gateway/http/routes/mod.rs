@@ -15,6 +15,7 @@ mod commands;
 mod compat;
 mod config;
 mod corrections;
+mod devices;
 mod disk;
 mod effective_rules;
 mod events;
@@ -70,6 +71,7 @@ pub(super) fn all() -> Routes {
         .route(endpoints::NODE, status::node)
         .route(endpoints::TOKENS, tokens::list)
         .route(endpoints::SENSORS, status::sensors)
+        .route(endpoints::DEVICE_CONFLICTS, devices::conflicts)
         .route(endpoints::OUTPUTS, outputs::list)
         .route(endpoints::CALIBRATIONS, calibrations::list)
         .route(endpoints::SENSOR_RECORDS, calibrations::of_sensor)

@@ -1,0 +1,28 @@
+//! `GET /v1/sensors/conflicts`: the channels of this gateway that share a `device`, and cannot be the same probe.
+
+use axum::Json;
+use axum::extract::State;
+
+use crate::api::devices::{DeviceConflict, DeviceConflicts};
+use crate::http::error::Failure;
+use crate::http::state::Api;
+use sensorctl_core::alarm::device_conflicts;
+use sensorctl_core::node::Node;
+use sensorctl_core::spelling::written;
+
+pub(super) async fn conflicts(State(api): State<Api>) -> Result<Json<DeviceConflicts>, Failure> {
+    let own = api.node.inspect(|node: &Node, now| {
+        let entries = node.replica().of_origin(&node.params().node).filter(|(key, _)| !key.channel.is_system());
+        let values: Vec<_> = entries.map(|(key, entry)| (key.to_key(), entry.value.clone())).collect();
+        (values, node.alarm_rules(), now.wall)
+    });
+    let (values, rules, now) = own.await?;
+
+    let readings: Vec<_> = values.into_iter().filter_map(|(key, value)| Some((key, value.reading()?))).collect();
+    let found = device_conflicts(&readings, &rules, &api.node.rules().get(), &api.node.params().region, now);
+    let conflicts = found.into_iter().map(|(device, keys)| DeviceConflict {
+        device: device.to_owned(),
+        channels: keys.map(|key| written(key.channel.as_str()).into_owned()),
+    });
+    Ok(Json(DeviceConflicts { schema: DeviceConflicts::SCHEMA.into(), conflicts: conflicts.collect() }))
+}
