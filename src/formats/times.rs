@@ -3,11 +3,15 @@
 //! Nothing is guessed. The date order is inferred from a whole column, see [`Dates`]. Row order disambiguates the hour
 //! that repeats when clocks are set back, see [`Passes`].
 
+mod printed;
+
 use std::str::FromStr;
 
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
+
+pub(crate) use printed::in_usual_order;
 
 /// The order of day, month and year in a numeric date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +86,8 @@ pub fn read(text: &str, order: Option<Order>) -> Option<Moment> {
     if let Ok(time) = text.parse::<Timestamp>() {
         return Some(Moment::Sure(time.as_millisecond()));
     }
-    let (local, offset) = zone(text);
+    let text = in_usual_order(text.into());
+    let (local, offset) = zone(&text);
     let local = local.parse().ok().or_else(|| civil(local, order))?;
     match offset {
         Some(offset) => Some(Moment::Sure(offset.to_timestamp(local).ok()?.as_millisecond())),
@@ -92,7 +97,8 @@ pub fn read(text: &str, order: Option<Order>) -> Option<Moment> {
 
 /// Whether this is a date in any order.
 pub(crate) fn is_date(text: &str) -> bool {
-    let (text, _) = split_unclear_zone(text);
+    let text = in_usual_order(text.into());
+    let (text, _) = split_unclear_zone(&text);
     read(text, None).is_some() || ORDERS.iter().any(|order| read(text, Some(*order)).is_some())
 }
 
@@ -203,6 +209,15 @@ pub(crate) fn split_unclear_zone(text: &str) -> (&str, Option<&str>) {
     let is_in_capitals = word.bytes().all(|byte| byte.is_ascii_uppercase());
     let is_abbreviation = is_in_capitals && (word.ends_with('T') || ["MSK", "WIB", "WITA"].contains(&word));
     if is_abbreviation || is_zone(word) { (rest.trim_end(), Some(word)) } else { (text, None) }
+}
+
+/// Reads a time that ends in an abbreviation with a known offset, if `zone` uses that too. It may mean another offset
+/// there: `PST` is also the time of the Philippines.
+pub(crate) fn read_abbreviated_in(text: &str, order: Option<Order>, zone: &TimeZone) -> Option<Moment> {
+    let text = text.trim_end();
+    let (at, _) = trailing_zone_name(text).filter(|(_, hours)| *hours != 0)?;
+    let Moment::Local(local) = read(&text[..at], order)? else { return None };
+    abbreviated_time_ms(local, &text[at..], zone).map(Moment::Sure)
 }
 
 /// The instant of a local time that has this abbreviation, if the zone uses the abbreviation in that year. Some
@@ -573,6 +588,17 @@ mod tests {
             ("4. März 2024 12:00", "2024-03-04T12:00:00"),
             ("Mar 4, 2024 12:05 AM", "2024-03-04T00:05:00"),
             ("Mon, 04-Mar-24 1:00 p.m.", "2024-03-04T13:00:00"),
+            ("Sat Oct 26 14:00:00 CEST 2024", "2024-10-26T12:00:00Z"),
+            ("Sun Oct  6 02:00:00 PM UTC 2024", "2024-10-06T14:00:00Z"),
+            ("Sat 26 Oct 14:00:00 -03 2024", "2024-10-26T17:00:00Z"),
+            ("Sa 26. Okt 14:00:00 CEST 2024", "2024-10-26T12:00:00Z"),
+            ("Sat 26 Oct 2024 02:00:00 PM CEST", "2024-10-26T12:00:00Z"),
+            ("Sat, 26 Oct 2024 14:00:00 +0200", "2024-10-26T12:00:00Z"),
+            ("Sat\u{a0}Oct\u{a0}26\u{a0}14:00:00\u{a0}CEST\u{a0}2024", "2024-10-26T12:00:00Z"),
+            ("Sat Oct 26 14:00:00 2024", "2024-10-26T14:00:00"),
+            ("2024-10-26 14:00:00.25 +0200 CEST", "2024-10-26T12:00:00.25Z"),
+            ("2024-10-26 14:00:00 +0800 PST m=+0.000012", "2024-10-26T06:00:00Z"),
+            ("2024-10-26 14:00:00 -0300 -03", "2024-10-26T17:00:00Z"),
         ] {
             assert_eq!(parsed(text, None).as_deref(), Some(time), "{text}");
         }
@@ -590,6 +616,10 @@ mod tests {
             "Mittel",
             "é:é",
             "1:é",
+            "Sat Oct 26 14:00:00 CEST",
+            "Oct 26 2024 14:00:00 1013",
+            "Sat Oct 26 14:00:00 21.5 2024",
+            "2024-10-26 14:00:00 +0200 door open",
         ] {
             assert_eq!(parsed(text, None), None, "{text}");
         }

@@ -52,7 +52,7 @@ pub enum LoggerError {
     UnknownColumn { name: String, known: String },
     #[error("{name:?} is both a --sensor-column and an --ignore-column: choose one")]
     IgnoredSensorColumn { name: String },
-    #[error("{name:?} does not name one time zone: say which, as in --timezone America/Chicago")]
+    #[error("{name:?} does not name one time zone: {}", zone::advice(.name))]
     AmbiguousZone { name: String },
     #[error(
         "{name:?} may or may not have daylight saving time, and no row tells which: pass --timezone {place} if the \
@@ -476,6 +476,7 @@ impl Logger {
             rows += 1;
             let is_sampled = rows <= LEARNED_ROWS;
 
+            let text = times::in_usual_order(text);
             if is_sampled || dates.is_needed() {
                 dates.learn(times::split_unclear_zone(&text).0);
             }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::cell::{self, Content, DecimalMarks};
 use super::header::{self, Header, Kind};
 use super::series::Series;
-use super::zone::Stated;
+use super::zone::{self, Stated};
 use super::{Logger, LoggerError, Row, export};
 use crate::columns::{self, Columns, Value};
 use crate::logger::export::ExportError;
@@ -161,7 +161,7 @@ pub enum RowError {
     TooManyChannels { columns: String },
     #[error(transparent)]
     Channel(#[from] NameError),
-    #[error("{name:?} does not name one time zone: say which, as in --timezone America/Chicago")]
+    #[error("{name:?} does not name one time zone: {}", zone::advice(.name))]
     UnclearZone { name: String },
     #[error("{0}")]
     LocalTime(String),
@@ -315,15 +315,29 @@ impl Logger {
     fn moment(&self, cells: &Cells<'_>, cursor: &mut Cursor) -> Option<Moment> {
         if !cursor.time.are(cells, &self.header.columns.times) {
             cursor.time.set(cells, &self.header.columns.times);
-            let text = time_text(&self.header.columns, cells);
+            let text = times::in_usual_order(time_text(&self.header.columns, cells));
             let (text, unclear_zone) = match times::split_unclear_zone(&text) {
                 (_, Some(word)) if !self.has_unknown_zones && !times::is_zone(word) => (&*text, None),
                 split => split,
             };
             cursor.unclear_zone = unclear_zone.map(str::to_owned);
-            cursor.moment = if self.has_day_numbers { times::day_number(text) } else { times::read(text, self.order) };
+            cursor.moment = if self.has_day_numbers { times::day_number(text) } else { self.read_time(text) };
         }
         cursor.moment
+    }
+
+    /// The zone that the user or the table names knows best what its own abbreviations mean.
+    fn read_time(&self, text: &str) -> Option<Moment> {
+        if self.has_named_zone()
+            && let Some(moment) = times::read_abbreviated_in(text, self.order, &self.zone)
+        {
+            return Some(moment);
+        }
+        times::read(text, self.order)
+    }
+
+    fn has_named_zone(&self) -> bool {
+        self.settings.zone.is_some() || matches!(self.stated_zone, Stated::Zone(_))
     }
 
     /// Reads a time that ends in an abbreviation such as `CST` in the zone that the user or the table names.
@@ -331,12 +345,10 @@ impl Logger {
     fn resolve_abbreviation(&self, moment: Moment, name: Option<&str>) -> Result<Moment, RowError> {
         let (Moment::Local(local), Some(name)) = (moment, name) else { return Ok(moment) };
 
-        let is_given = self.settings.zone.is_some();
-        let is_stated = matches!(self.stated_zone, Stated::Zone(_));
         match times::abbreviated_time_ms(local, name, &self.zone) {
-            Some(time_ms) if is_given || is_stated => Ok(Moment::Sure(time_ms)),
+            Some(time_ms) if self.has_named_zone() => Ok(Moment::Sure(time_ms)),
             // An offset has no abbreviation, and neither have many zones in the IANA database.
-            None if is_given => Ok(moment),
+            None if self.settings.zone.is_some() => Ok(moment),
             _ => Err(RowError::UnclearZone { name: name.to_owned() }),
         }
     }

@@ -488,6 +488,53 @@ fn an_ambiguous_abbreviation_behind_a_time_is_read_in_the_named_zone_only() {
 }
 
 #[test]
+fn an_abbreviation_that_the_named_zone_uses_has_its_offset_there_and_any_other_its_usual_one() {
+    for (time, zone, utc) in [
+        ("2024-06-03 08:00 PST", "Asia/Manila", "03 00:00"),
+        ("2024-06-03 08:00 CDT", "America/Havana", "03 12:00"),
+        ("Mon Jun  3 08:00:00 AM PST 2024", "Asia/Manila", "03 00:00"),
+        ("Mon  3 Jun 08:00:00 BST 2024", "Europe/London", "03 07:00"),
+        ("2024-06-03 08:00 PST", "America/Los_Angeles", "03 16:00"),
+        ("2024-07-03 08:00 CET", "Europe/Berlin", "03 07:00"),
+        ("2024-06-03 08:00 PST", "Europe/Berlin", "03 16:00"),
+        ("2024-06-03 08:00 PST", "+08:00", "03 16:00"),
+        ("2024-06-03 08:00 UTC", "Asia/Manila", "03 08:00"),
+        ("2024-06-03 08:00:00 -0800 PST", "Asia/Manila", "03 16:00"),
+    ] {
+        let expected = [format!("t {utc} 4")];
+        let named = Settings { zone: Some(times::zone_named(zone).unwrap()), ..Settings::default() };
+        assert_eq!(render(&parse_table(&format!("when,t\n{time},4\n"), named).unwrap()), expected, "{time}, {zone}");
+
+        let stated = format!("Time zone,{zone}\ntime,t\n{time},4\n");
+        assert_eq!(render(&parse_table(&stated, Settings::default()).unwrap()), expected, "{stated}");
+    }
+}
+
+#[test]
+fn the_log_of_a_shell_script_is_read_across_a_change_of_the_clocks() {
+    let table = "Sun Oct 27 02:30:00 CEST 2024,4.5\nSun Oct 27 02:30:00 CET 2024,4.6\n";
+    let parsed = parse_table(table, Settings::default()).unwrap();
+    assert_eq!(render(&parsed), ["column2 27 00:30 4.5", "column2 27 01:30 4.6"]);
+}
+
+#[test]
+fn the_advice_names_only_zones_that_use_the_abbreviation() {
+    for (table, expected) in [
+        ("time,t\n2024-06-03 08:00 BST,4\n", &["Europe/London"][..]),
+        ("time,t\nMon Jun  3 08:00:00 CST 2024,4\n", &["America/Chicago", "Asia/Shanghai"]),
+        ("Time (CST/CDT),t\n2024-06-03 08:00,4\n", &["America/Chicago"]),
+        ("Time (PST/PDT),t\n2024-06-03 08:00,4\n", &["America/Los_Angeles"]),
+        ("time,t\n2024-06-03 08:00 NPT,4\n", &[]),
+        ("Time zone,GMT+5.5\ntime,t\n2024-06-03 08:00,4\n", &[]),
+    ] {
+        let why = parse_table(table, Settings::default()).err().unwrap();
+        let zones: Vec<&str> =
+            why.split(' ').filter(|word| TimeZone::get(word).is_ok() && word.contains('/')).collect();
+        assert!(zones == expected && why.contains("--timezone"), "{why}");
+    }
+}
+
+#[test]
 fn a_clear_abbreviation_an_offset_or_a_stated_zone_needs_no_option() {
     for table in [
         "time,t\n2023-01-01 13:00 CDT,4\n",

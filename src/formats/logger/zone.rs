@@ -90,6 +90,16 @@ pub(super) fn name(zone: &TimeZone) -> String {
     }
 }
 
+/// How to name the zone of a text that does not determine it.
+pub(super) fn advice(text: &str) -> String {
+    let options: Vec<String> =
+        place::with_abbreviations(text).iter().map(|zone| format!("--timezone {zone}")).collect();
+    if options.is_empty() {
+        return "pass the logger's zone with --timezone, as AREA/CITY or as an offset ±HH:MM".to_owned();
+    }
+    format!("say which, as in {}", options.join(" or "))
+}
+
 /// The zone in a table of locations, as Open-Meteo writes one. Its times keep their offset all year, whatever zone it
 /// names beside it.
 fn of_locations(preamble: &[Vec<String>]) -> Option<Stated> {
