@@ -99,6 +99,8 @@ pub struct Measured {
     pub is_switch: bool,
     /// Whether it has a time of its own, apart from the message's.
     pub has_time: bool,
+    /// Whether an OPC UA status says that it has no value.
+    pub has_bad_status: bool,
 }
 
 impl Decoded {

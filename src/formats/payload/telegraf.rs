@@ -111,7 +111,9 @@ pub(super) fn opcua_status(metric: &Value) -> Option<&str> {
 pub(super) fn apply_status(status: Option<&str>, decoded: &mut Decoded) {
     let Some(status) = status else { return };
     for value in &mut decoded.values {
+        let had_value = value.reading.value.is_some();
         apply_opcua_status(status, &mut value.reading);
+        value.has_bad_status = had_value && value.reading.value.is_none();
     }
 }
 

@@ -270,6 +270,7 @@ impl<'a> Walk<'a> {
             on_change: *on_change && relayed_at.is_none(),
             is_switch: number.is_switch,
             has_time: time.is_some(),
+            has_bad_status: false,
         })
     }
 

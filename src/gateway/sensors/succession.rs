@@ -46,6 +46,8 @@ pub(crate) struct Succession {
 struct Recent {
     arrived: Option<Mono>,
     time: Option<Wall>,
+    /// The time of the last one that was routed. All messages of a batch are routed before the first is recorded.
+    routed: Option<Wall>,
     /// The times between arrivals.
     pauses: VecDeque<Duration>,
     /// The times between measurements.
@@ -57,6 +59,8 @@ struct Recent {
 pub(super) enum Role {
     /// It has the channels without tags.
     Current,
+    /// It has those channels, and has left out measurements. The candidates since its last message took their place.
+    Returned,
     /// It runs beside another, so only the first series has those channels from now on.
     Displaced,
     /// It has channels of its own.
@@ -66,8 +70,9 @@ pub(super) enum Role {
 }
 
 impl Succession {
-    /// `candidate` is the newest other series since the last message of the current one.
-    pub(super) fn role_of(&mut self, series: &Series, first: &str, candidate: Option<&Series>) -> Role {
+    /// `candidates` are the oldest and the newest other series since the last message of the current one.
+    pub(super) fn role_of(&mut self, series: &Series, first: &str, candidates: Option<[&Series; 2]>) -> Role {
+        let candidate = candidates.map(|[_, newest]| newest);
         if self.has_ended {
             if series.id == first {
                 self.pass_to(first);
@@ -77,6 +82,14 @@ impl Succession {
 
         if series.id == self.current(first) {
             // A short change of a tag takes the place of a measurement, and a second probe takes none.
+            let previous = std::mem::replace(&mut self.recent.routed, series.time).max(self.recent.time);
+            if let Some(candidates @ [_, newest]) = candidates
+                && self.fill_gap(candidates, previous, series.time)
+            {
+                // Otherwise frequent changes would double the usual step.
+                self.recent.time = newest.time;
+                return Role::Returned;
+            }
             if candidate.is_none() || !self.is_on_schedule(series) {
                 return Role::Current;
             }
@@ -144,6 +157,7 @@ impl Succession {
             self.heir = Some(series.to_owned());
             self.recent.arrived = None;
             self.recent.time = None;
+            self.recent.routed = None;
             self.is_changed = true;
         }
     }
@@ -166,6 +180,16 @@ impl Succession {
     /// Whether the current series has left out no measurement before this one.
     fn is_on_schedule(&self, series: &Series) -> bool {
         self.step_to(series).zip(self.usual_step()).is_some_and(|(step, usual)| 2 * step <= 3 * usual)
+    }
+
+    /// Whether these series were measured between two times of the current one, and at neither of them. False while the
+    /// usual step is unknown.
+    fn fill_gap(&self, [oldest, newest]: [&Series; 2], from: Option<Wall>, to: Option<Wall>) -> bool {
+        let Some(usual) = self.usual_step() else { return false };
+        let is_next_step = |earlier: Option<Wall>, later: Option<Wall>| {
+            earlier.zip(later).is_some_and(|(earlier, later)| earlier + usual * 3 / 4 <= later)
+        };
+        is_next_step(from, oldest.time) && is_next_step(newest.time, to)
     }
 
     fn step_to(&self, series: &Series) -> Option<Duration> {

@@ -5,6 +5,7 @@
 //! | is the first of its topic, and no other follows within [`BURST`] | have no tags, for good |
 //! | is new, and the series without tags goes on | have tags |
 //! | differs from that series only in tags that tell a state, and that series has stopped | are those of that series |
+//! | differs in the same way, and takes the place of measurements which that series leaves out | are those of that series |
 //!
 //! Invariant: no channel is renamed, and none is inherited once its sensor has had two series at a time.
 
@@ -53,6 +54,7 @@ pub(super) struct SeriesRouter {
 /// The other series that a topic has had since the last message of the one with its channels.
 struct Candidates {
     since: Mono,
+    oldest: Series,
     newest: Series,
     /// The longest time between two of their messages.
     longest_pause: Duration,
@@ -187,16 +189,20 @@ impl SeriesRouter {
     fn route(&mut self, message: SeriesMessage, first: &str, tracker: &mut Tracker) {
         let series = &message.series;
         let candidates = self.candidates.get(first);
-        let newest = candidates.map(|candidates| &candidates.newest);
-        let role = tracker.update_succession(first, |it| it.role_of(series, first, newest));
+        let candidates = candidates.map(|candidates| [&candidates.oldest, &candidates.newest]);
+        let role = tracker.update_succession(first, |it| it.role_of(series, first, candidates));
 
         match role.unwrap_or(Role::Separate) {
             Role::Current => {
-                self.dismiss_candidates(first);
+                self.release_candidates(first, None);
+                self.pass(message, Some(first));
+            }
+            Role::Returned => {
+                self.release_candidates(first, Some(first));
                 self.pass(message, Some(first));
             }
             Role::Displaced => {
-                self.dismiss_candidates(first);
+                self.release_candidates(first, None);
                 let is_first = message.series.id == first;
                 self.pass(message, is_first.then_some(first));
             }
@@ -209,6 +215,7 @@ impl SeriesRouter {
         let has_room = self.has_room_for(&message);
         let candidates = self.candidates.entry(first.to_owned()).or_insert_with(|| Candidates {
             since: message.arrived,
+            oldest: message.series.clone(),
             newest: message.series.clone(),
             longest_pause: Duration::ZERO,
             last_arrival: message.arrived,
@@ -229,9 +236,9 @@ impl SeriesRouter {
         }
     }
 
-    fn dismiss_candidates(&mut self, first: &str) {
+    fn release_candidates(&mut self, first: &str, untagged_as: Option<&str>) {
         if let Some(candidates) = self.candidates.remove(first) {
-            self.release(candidates.waiting, None);
+            self.release(candidates.waiting, untagged_as);
         }
     }
 

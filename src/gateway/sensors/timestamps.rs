@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use crate::sensors::held::Held;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Wall;
 
 /// Readings that arrive together get successive timestamps. The source waits once those are this far in the future.
 pub(super) const AHEAD_MAX_MS: i64 = 20;
+const MILLISECOND: Duration = Duration::from_millis(1);
 
 /// Assigns the times of one sensor.
 #[derive(Default)]
@@ -23,6 +25,14 @@ struct Stated {
     since: Wall,
     /// The last value received with this timestamp, and the time assigned to it.
     last: (Option<f64>, Wall),
+    /// The value that a bad status with this timestamp has followed.
+    interrupted: Option<f64>,
+}
+
+impl Stated {
+    fn new(time: Wall, value: Option<f64>, now: Wall) -> Self {
+        Self { time, since: now, last: (value, time), interrupted: None }
+    }
 }
 
 impl Timestamps {
@@ -32,21 +42,95 @@ impl Timestamps {
     pub(super) fn stated_time(&mut self, reading: &Reading, now: Wall) -> Wall {
         self.heard = self.heard.max(now);
         let Some(stated) = self.stated.as_mut().filter(|stated| stated.time == reading.time) else {
-            self.stated = Some(Stated { time: reading.time, since: now, last: (reading.value, reading.time) });
+            self.stated = Some(Stated::new(reading.time, reading.value, now));
             return reading.time;
         };
+
         let (value, time) = stated.last;
         if value != reading.value {
-            let next = time + Duration::from_millis(1);
-            stated.last = (reading.value, if now.millis_after(stated.since) < 2000 { next } else { now.max(next) });
+            let is_same_second = now.millis_after(stated.since) < 2000;
+            let is_resumed = stated.interrupted.take().is_some_and(|value| Some(value) == reading.value);
+            let next = time + MILLISECOND;
+            stated.last = (reading.value, if is_same_second || is_resumed { next } else { now.max(next) });
         }
         stated.last.1
+    }
+
+    /// The time for a bad OPC UA status. One that repeats the timestamp of the last value comes right after the channel's
+    /// last reading, which is `held`. At its arrival, it would hide a value that was measured before and is sent after it.
+    pub(super) fn time_of_bad_status(&mut self, reading: &Reading, held: Option<&Held>, now: Wall) -> Wall {
+        // After a restart, only the stored reading tells the last timestamp.
+        if self.stated.is_none()
+            && let Some(held) = held.filter(|held| held.time == reading.time)
+        {
+            self.stated = Some(Stated::new(held.time, Some(held.value), now));
+        }
+
+        if let Some(stated) = self.stated.as_mut().filter(|stated| stated.time == reading.time)
+            && let (Some(value), time) = stated.last
+        {
+            // The gateway may have repeated the value since, with a later time.
+            let last = held.map_or(time, |held| held.time.max(time));
+            stated.last = (None, last + MILLISECOND);
+            stated.interrupted = Some(value);
+        }
+        self.stated_time(reading, now)
     }
 
     /// A unique timestamp for a reading that arrives `now`: the history stores one reading per millisecond.
     pub(super) fn next_time(&mut self, now: Wall) -> Wall {
         let is_taken = (0..=2 * AHEAD_MAX_MS).contains(&self.heard.millis_after(now));
-        self.heard = if is_taken { self.heard + Duration::from_millis(1) } else { now };
+        self.heard = if is_taken { self.heard + MILLISECOND } else { now };
         self.heard
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MEASURED: Wall = Wall::from_millis(1_000_000);
+    const NOW: Wall = Wall::from_millis(1_600_000);
+
+    fn held(time: Wall) -> Option<Held> {
+        let mut held = None;
+        Held::update(&mut held, &Reading::new(4.5, time));
+        held
+    }
+
+    fn bad_status() -> Reading {
+        Reading { value: None, ..Reading::new(0.0, MEASURED) }
+    }
+
+    #[test]
+    fn a_bad_status_follows_a_value_from_before_a_restart_and_one_that_the_gateway_has_repeated() {
+        let mut times = Timestamps::default();
+        assert_eq!(times.time_of_bad_status(&bad_status(), held(MEASURED).as_ref(), NOW), MEASURED + MILLISECOND);
+
+        let mut times = Timestamps::default();
+        times.stated_time(&Reading::new(4.5, MEASURED), MEASURED);
+        let repeated = MEASURED + Duration::from_secs(60);
+        assert_eq!(times.time_of_bad_status(&bad_status(), held(repeated).as_ref(), NOW), repeated + MILLISECOND);
+    }
+
+    #[test]
+    fn new_values_of_a_device_whose_timestamp_never_changes_have_their_arrival() {
+        let mut times = Timestamps::default();
+        times.stated_time(&Reading::new(4.5, MEASURED), MEASURED);
+        times.time_of_bad_status(&bad_status(), None, MEASURED);
+        assert_eq!(times.stated_time(&Reading::new(5.0, MEASURED), NOW), NOW);
+
+        let later = NOW + Duration::from_secs(10);
+        assert_eq!(times.stated_time(&bad_status(), later), later, "a missing value that is no OPC UA status");
+    }
+
+    #[test]
+    fn a_value_that_returns_with_its_timestamp_follows_the_bad_status() {
+        let mut times = Timestamps::default();
+        times.stated_time(&Reading::new(4.5, MEASURED), MEASURED);
+        for _ in 0..2 {
+            assert_eq!(times.time_of_bad_status(&bad_status(), None, NOW), MEASURED + MILLISECOND);
+        }
+        assert_eq!(times.stated_time(&Reading::new(4.5, MEASURED), NOW), MEASURED + 2 * MILLISECOND);
     }
 }

@@ -369,6 +369,7 @@ impl Tracker {
             return Some((channel, known.fail(why, now)));
         }
 
+        let has_bad_status = value.has_bad_status;
         let Measured { channel: named, mut reading, key, entry_id, shape, is_listed, on_change, has_time, .. } = value;
         let may_lose_changes = on_change && message.is_at_most_once;
         self.is_changed |= known.profile.as_ref() != Some(&message.profile)
@@ -406,10 +407,12 @@ impl Tracker {
             let stated = reading.interval_s.map(|seconds| Duration::from_secs(seconds.into()));
             reading.retry_s = known.retry_s(interval.or(stated), now);
         }
-        reading.time = if message.has_time || has_time {
-            known.times.stated_time(&reading, now)
-        } else {
+        reading.time = if !message.has_time && !has_time {
             known.times.next_time(now)
+        } else if has_bad_status {
+            known.times.time_of_bad_status(&reading, known.held.as_ref(), now)
+        } else {
+            known.times.stated_time(&reading, now)
         };
         Some((channel, reading))
     }

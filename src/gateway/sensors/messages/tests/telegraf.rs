@@ -108,6 +108,34 @@ async fn a_line_keeps_its_time_and_an_invalid_one_spoils_no_other() {
 }
 
 #[tokio::test]
+async fn a_bad_opcua_status_hides_no_later_value_and_a_backlog_keeps_its_times() {
+    const GOOD: &str = "StatusGood (0x0)";
+    const BAD: &str = "StatusBadNoCommunication (0x80310000)";
+    let line = |value: f64, status: &str, ms: u64| format!("opcua,id=1 tank={value},Quality={status:?} {ms}000000");
+    let json = |value: f64, status: &str, ms: u64| {
+        let fields = serde_json::json!({ "tank": value, "Quality": status });
+        serde_json::json!({ "name": "opcua", "tags": {}, "fields": fields, "timestamp": ms }).to_string()
+    };
+
+    for format in [line, json] {
+        let mut reader = Reader::new();
+        let start = 1_700_000_000_000;
+        for (value, status, stated_ms, expected) in [
+            (4.5, GOOD, 0, (Some(4.5), 0)),
+            (4.5, BAD, 0, (None, 1)),
+            (12.0, GOOD, 6000, (Some(12.0), 6000)),
+            (12.0, BAD, 9000, (None, 9000)),
+            (5.0, GOOD, 20_000, (Some(5.0), 20_000)),
+        ] {
+            let payload: String = format(value, status, start + stated_ms);
+            let sent = reader.readings("telegraf/plc/opcua", &payload).await;
+            let (_, tank) = sent.iter().find(|(channel, _)| channel.as_str().ends_with("/tank")).unwrap();
+            assert_eq!((tank.value, tank.time.as_millis() - start), expected);
+        }
+    }
+}
+
+#[tokio::test]
 async fn the_limit_on_channels_bounds_a_tag_that_keeps_changing() {
     let mut reader = Reader::new();
     reader.readings(TOPIC, "temp,sensor=freezer temp=-4").await;
@@ -136,8 +164,49 @@ async fn the_only_series_keeps_its_channel_and_its_vote_when_its_tags_change() {
 #[tokio::test]
 async fn a_tag_that_changes_for_one_message_is_no_second_probe() {
     let mut reader = Reader::with_one_series().await;
-    reader.expect_rounds(&["b=2", "a=3", "b=4", "a=5"], &[("fields", &[3, 5]), ("status/b", &[2, 4])]).await;
+    for _ in 0..6 {
+        reader.expect_rounds(&["b=2", "a=3"], &[("fields", &[2, 3])]).await;
+    }
     reader.expect_rounds(&["b=6", "b=7", "b=8"], &[("fields", &[6, 7, 8])]).await;
+
+    // The series that has inherited the channels has short states too.
+    reader.expect_rounds(&["b=9", "c=10", "b=11"], &[("fields", &[9, 10, 11])]).await;
+}
+
+#[tokio::test]
+async fn a_message_keeps_its_tags_unless_it_is_known_to_replace_a_measurement() {
+    // Just after a restart, the usual step is unknown.
+    let expected = [("fields", &[1, 3][..]), ("status/b", &[2])];
+    Reader::with_one_series().await.restarted().expect_rounds(&["a=1", "b=2", "a=3"], &expected).await;
+
+    // The other series has also reported beside the first one.
+    let expected = [("fields", &[1, 3][..]), ("status/b", &[2, 2])];
+    Reader::with_one_series().await.expect_rounds(&["a=1 b=2", "b=2", "a=3"], &expected).await;
+}
+
+#[tokio::test]
+async fn a_batch_has_a_short_state_in_the_plain_channels_and_a_second_probe_beside_them() {
+    let batch = |metrics: &[(&str, u64)]| {
+        let metrics = metrics.iter().map(|(tag, second)| metric("pi", tag, i32::from(*tag != "a"), *second));
+        serde_json::json!({ "metrics": Vec::from_iter(metrics) }).to_string()
+    };
+
+    for (metrics, plain) in [
+        (&[("a", 40), ("b", 50), ("a", 60)][..], &[0.0, 1.0, 0.0][..]),
+        (&[("a", 40), ("b", 40), ("a", 50), ("b", 50)], &[0.0, 0.0]),
+        (&[("a", 40), ("b", 45), ("a", 50), ("b", 55)], &[0.0, 0.0]),
+    ] {
+        let mut reader = Reader::new();
+        reader.readings(TOPIC, &batch(&[("a", 10)])).await;
+        let own = reader.end_wait().await.remove(0);
+        for second in [20, 30] {
+            reader.readings(TOPIC, &batch(&[("a", second)])).await;
+        }
+
+        let readings = reader.readings(TOPIC, &batch(metrics)).await;
+        let of_own = readings.iter().filter(|(channel, _)| channel.as_str() == own);
+        assert_eq!(Vec::from_iter(of_own.filter_map(|(_, reading)| reading.value)), plain, "{metrics:?}");
+    }
 }
 
 #[tokio::test]
