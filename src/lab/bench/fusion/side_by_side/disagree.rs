@@ -39,6 +39,12 @@ impl Recording {
         let (mut alarms, mut baseline) = (Alarms::default(), Alarms::default());
 
         self.play_rows(columns, Vec::new(), None, |row| {
+            // Most rows can neither begin nor end an alarm.
+            let uses_all = row.estimate.status == Status::Ok && row.estimate.rejected.is_empty();
+            if uses_all && alarms.alarms.is_empty() && baseline.alarms.is_empty() {
+                return;
+            }
+
             let readings = &Vec::from_iter(row.readings.clone());
             let scene = Scene { at: row.at, region, rules: row.rules, readings, gateways, regions };
             let mut found = evaluate(rules, &scene);
