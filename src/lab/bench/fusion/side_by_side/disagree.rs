@@ -1,11 +1,8 @@
 //! How often `when = "disagree"` rings in rooms of healthy sensors. Each of these alarms is a false one.
 
-use std::slice;
-
 use super::*;
 use sensorctl_core::alarm::evaluation::{Scene, Verdict, evaluate};
 use sensorctl_core::alarm::rule::{Rule, When};
-use sensorctl_core::alarm::state::Alarms;
 
 /// The baseline is the rule of version 0.1.6, which rings only while the estimate is inconsistent.
 #[test]
@@ -29,34 +26,52 @@ fn opt_in_probes_that_are_left_out_add_at_most_half_to_the_false_alarms_of_disag
     assert!(baseline > 0 && 2 * alarms <= 3 * baseline);
 }
 
+/// Counts the alarms in a series of verdicts. It has no `for`, which would hide the short ones.
+#[derive(Default)]
+struct Counter {
+    is_ringing: bool,
+    alarms: u64,
+}
+
+impl Counter {
+    fn take(&mut self, verdict: Verdict) {
+        match verdict {
+            Verdict::Wrong => {
+                self.alarms += u64::from(!self.is_ringing);
+                self.is_ringing = true;
+            }
+            Verdict::Right => self.is_ringing = false,
+            Verdict::Between | Verdict::Unknown => {}
+        }
+    }
+}
+
 impl Recording {
     /// The number of alarms in a room of these sensors, and that of the baseline.
     fn disagreements(&self, columns: &[Column]) -> [u64; 2] {
         let rule = Rule { name: "n".into(), group: Some("all".into()), when: Some(When::Disagree), ..Rule::default() };
-        let rule = Rule { for_ms: 600_000, ..rule }.check().unwrap();
-        let rules = slice::from_ref(&rule);
+        let rules = [rule.check().unwrap()];
         let (region, gateways, regions) = (&RegionId::new("main").unwrap(), &BTreeMap::new(), &BTreeMap::new());
-        let (mut alarms, mut baseline) = (Alarms::default(), Alarms::default());
+        let (mut own, mut baseline) = (Counter::default(), Counter::default());
 
         self.play_rows(columns, Vec::new(), None, |row| {
-            // Most rows can neither begin nor end an alarm.
-            let uses_all = row.estimate.status == Status::Ok && row.estimate.rejected.is_empty();
-            if uses_all && alarms.alarms.is_empty() && baseline.alarms.is_empty() {
-                return;
-            }
+            let by_status = match row.estimate.status {
+                Status::Ok => Verdict::Right,
+                Status::Inconsistent => Verdict::Wrong,
+                Status::Insufficient => Verdict::Between,
+            };
+            baseline.take(by_status);
 
+            // Most rows leave out no sensor, and need no second estimate.
+            if row.estimate.rejected.is_empty() {
+                return own.take(by_status);
+            }
             let readings = &Vec::from_iter(row.readings.clone());
             let scene = Scene { at: row.at, region, rules: row.rules, readings, gateways, regions };
-            let mut found = evaluate(rules, &scene);
-            alarms.advance(rules, found.clone(), row.at);
-
-            if row.estimate.status == Status::Ok {
-                for finding in found.values_mut() {
-                    finding.verdict = Verdict::Right;
-                }
+            for finding in evaluate(&rules, &scene).values() {
+                own.take(finding.verdict);
             }
-            baseline.advance(rules, found, row.at);
         });
-        [alarms.last, baseline.last]
+        [own.alarms, baseline.alarms]
     }
 }
