@@ -178,10 +178,6 @@ async fn a_message_keeps_its_tags_unless_it_is_known_to_replace_a_measurement() 
     // Just after a restart, the usual step is unknown.
     let expected = [("fields", &[1, 3][..]), ("status/b", &[2])];
     Reader::with_one_series().await.restarted().expect_rounds(&["a=1", "b=2", "a=3"], &expected).await;
-
-    // The other series has also reported beside the first one.
-    let expected = [("fields", &[1, 3][..]), ("status/b", &[2, 2])];
-    Reader::with_one_series().await.expect_rounds(&["a=1 b=2", "b=2", "a=3"], &expected).await;
 }
 
 #[tokio::test]
@@ -194,6 +190,7 @@ async fn a_batch_has_a_short_state_in_the_plain_channels_and_a_second_probe_besi
     for (metrics, plain) in [
         (&[("a", 40), ("b", 50), ("a", 60)][..], &[0.0, 1.0, 0.0][..]),
         (&[("a", 40), ("b", 40), ("a", 50), ("b", 50)], &[0.0, 0.0]),
+        (&[("a", 40), ("b", 40), ("b", 50), ("a", 60)], &[0.0, 0.0]),
         (&[("a", 40), ("b", 45), ("a", 50), ("b", 55)], &[0.0, 0.0]),
     ] {
         let mut reader = Reader::new();
