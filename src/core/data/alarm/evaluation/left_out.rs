@@ -21,7 +21,7 @@ use crate::reading::note::Note;
 use crate::spelling::written;
 
 /// `disagree` rings for a probe that is further than this many limits from the others, and ends at one limit. Healthy
-/// probes are often left out at a smaller distance: ringing for each would give six times as many alarms.
+/// probes are often left out at a smaller distance: ringing for each would multiply the false alarms.
 const RINGING_DISTANCE: f64 = 1.5;
 /// Maximum number of probes that a detail names.
 const NAMED_MAX: usize = 3;

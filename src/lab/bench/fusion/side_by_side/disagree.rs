@@ -23,7 +23,9 @@ fn opt_in_probes_that_are_left_out_add_at_most_half_to_the_false_alarms_of_disag
         }
         println!("up to {:15} {alarms} alarms in {rooms} rooms, {baseline} for inconsistent estimates", table.name);
     }
-    assert!(baseline > 0 && 2 * alarms <= 3 * baseline);
+
+    // The limit applies only to the full set of tables.
+    assert!((baseline > 0 && 2 * alarms <= 3 * baseline) || std::env::var_os("TABLES").is_some());
 }
 
 /// Counts the alarms in a series of verdicts. It has no `for`, which would hide the short ones.
