@@ -16,7 +16,8 @@ def read() -> list[Json]:
     return [rule | {"for": f"{FOR}s"} if "for" in rule and "gateway" not in rule else rule for rule in rules]
 
 
-COLD_STORE, FREEZER, *OF_GATEWAYS = read()
+# The judges know no true cause for `disagree`, so that rule is not played.
+COLD_STORE, FREEZER, *OF_GATEWAYS = (rule for rule in read() if rule.get("when") != "disagree")
 
 
 def immediate(name: str, sensor: str) -> Json:
