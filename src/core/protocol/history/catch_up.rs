@@ -38,16 +38,19 @@ impl History {
             return;
         }
 
-        let last_asked = self.catch_up_due;
+        self.catch_up_asked.retain(|(chain, _), _| !self.ring.has(&chain.node) && self.steady.has(&chain.node));
         let chains: Vec<Voter> =
             self.held().into_iter().filter(|chain| self.replicates_dead(&chain.node)).cloned().collect();
         for chain in chains {
             let part = Part::After(self.newest_stored(&chain));
             for to in self.ring.keepers_of(&chain.node).filter(|keeper| **keeper != self.me.node) {
                 // The answer to the last request may still be on its way.
-                if self.congested.delays(now, to, last_asked) {
+                let request = (chain.clone(), to.clone());
+                if self.catch_up_asked.get(&request).is_some_and(|asked| self.congested.delays(now, to, *asked)) {
                     continue;
                 }
+
+                self.catch_up_asked.insert(request, now);
                 let message = HistoryMessage::HistoryFetch(HistoryFetch { chain: chain.clone(), part });
                 self.facts.push(Fact::Send { to: to.clone(), message });
                 self.catch_up_due = now + INTERVAL;

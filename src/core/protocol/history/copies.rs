@@ -210,8 +210,12 @@ impl History {
     pub(crate) fn pieces_following(&self, chain: &Voter, mut after: TailPosition) -> Vec<Arc<Segment>> {
         let mut segments = self.pieces_after(chain, after);
         let Some(copy) = self.copies.get(chain) else { return segments };
+
+        // A copy also counts as complete if its first segments are in blocks that are not stored here, as at a stand-in
+        // replica. Those segments would be skipped.
+        let has_all = copy.is_complete && copy.covered <= after;
         let contiguous = segments.iter().take_while(|segment| {
-            let begins_incarnation = segment.place.number == 1 && copy.is_complete;
+            let begins_incarnation = segment.place.number == 1 && has_all;
             let is_next = after.next() == segment.place;
             after = segment.place;
             is_next || begins_incarnation

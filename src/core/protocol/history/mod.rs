@@ -22,6 +22,8 @@ mod seal;
 mod storing;
 mod watermarks;
 mod writers;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -160,6 +162,8 @@ pub struct History {
     /// Gateways whose history we host, and until when their tails are retained after a disconnect.
     guests: VecMap<Voter, Mono>,
     catch_up_due: Mono,
+    /// When each other replica was last asked for the tail of a dead gateway's chain.
+    catch_up_asked: VecMap<(Voter, NodeId), Mono>,
     fetching: Fetching,
     /// Peers to which nothing is sent a second time, since the first copy or its answer is still on its way.
     congested: CongestedPeers,
@@ -236,6 +240,7 @@ impl History {
             host: None,
             guests: VecMap::new(),
             catch_up_due: Mono::ZERO,
+            catch_up_asked: VecMap::new(),
             fetching: Fetching::default(),
             congested: CongestedPeers::default(),
             members_due: Mono::NEVER,
