@@ -100,6 +100,10 @@ fn seeds_that_have_found_faults_pass() {
         ("closed", &[130_402]),
         // A region that loses all disks while cut off recovers without its last writes.
         ("recovery", &[130_040]),
+        // A stand-in replica does not deliver past blocks that it lacks.
+        ("history-clocks", &[782_170_409]),
+        // A late reading gets the stamp of its channel's newest one.
+        ("history-clocks", &[782_170_710]),
     ];
 
     for (scenario, seeds) in runs {

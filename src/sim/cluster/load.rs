@@ -148,6 +148,9 @@ impl Cluster {
         let id = self.request();
         let node = self.members[m].id.clone();
         self.oracles.stamps.asked(id, &node);
+        if let Some(gateway) = &self.members[m].node {
+            self.oracles.stamps.note_late(id, &readings, gateway.replica());
+        }
         self.oracles.acks.asked(id, Write { member: m, node, channels, ack });
         self.ask(m, id, Command::Put { readings, ack });
     }

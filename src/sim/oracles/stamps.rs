@@ -1,4 +1,5 @@
-//! Stamps: no origin uses one twice, not even after a restart, and a later write of a client gets a later stamp.
+//! Stamps: no origin uses one twice, not even after a restart, and a later write of a client gets a later stamp. Only a
+//! reading that is older than the newest of its channel gets the stamp of that one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,8 +7,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::oracles::OracleResult;
 use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::state::entry::KeyedEntry;
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::reading::Reading;
+use sensorctl_core::replica::Replica;
+use sensorctl_core::state::entry::{Key, KeyedEntry};
 
 /// For each origin, what each stamp was used for, and what was acknowledged to clients.
 #[derive(Debug, Default)]
@@ -16,10 +19,19 @@ pub struct Stamps {
     used: BTreeMap<NodeId, BTreeMap<Hlc, u64>>,
     /// Newest stamp acknowledged by each origin.
     acked: BTreeMap<NodeId, Hlc>,
-    /// Unanswered writes, each with the stamp that the write's own stamp must exceed.
-    open: BTreeMap<u64, (NodeId, Hlc)>,
+    open: BTreeMap<u64, OpenWrite>,
     /// Origins that may use a stamp twice.
     excused: BTreeSet<NodeId>,
+}
+
+/// An unanswered write.
+#[derive(Debug)]
+struct OpenWrite {
+    node: NodeId,
+    /// The stamp that its own stamps must exceed.
+    floor: Hlc,
+    /// For each late reading, by its position in the write: the stamp of its channel's newest reading.
+    late: BTreeMap<usize, Hlc>,
 }
 
 impl Stamps {
@@ -28,7 +40,7 @@ impl Stamps {
         self.excused.insert(origin.clone());
         self.used.remove(origin);
         self.acked.remove(origin);
-        self.open.retain(|_, (of, _)| of != origin);
+        self.open.retain(|_, write| write.node != *origin);
     }
 
     /// An origin has written an entry.
@@ -53,9 +65,20 @@ impl Stamps {
     /// A client writes on a gateway.
     pub fn asked(&mut self, write: u64, node: &NodeId) {
         let floor = self.acked.get(node).copied().unwrap_or(Hlc::ZERO);
-        self.open.insert(write, (node.clone(), floor));
+        self.open.insert(write, OpenWrite { node: node.clone(), floor, late: BTreeMap::new() });
         while self.open.len() > 10_000 {
             self.open.pop_first();
+        }
+    }
+
+    /// Notes which readings of an open write are older than the newest of their channels in the gateway's `replica`.
+    pub(crate) fn note_late(&mut self, write: u64, readings: &[(Channel, Reading)], replica: &Replica) {
+        let Some(OpenWrite { node, late, .. }) = self.open.get_mut(&write) else { return };
+        for (position, (channel, reading)) in readings.iter().enumerate() {
+            let Some(newest) = replica.get(&Key::new(node.clone(), channel.clone())) else { continue };
+            if newest.value.reading().is_some_and(|newest| reading.time < newest.time) {
+                late.insert(position, newest.stamp);
+            }
         }
     }
 
@@ -64,11 +87,14 @@ impl Stamps {
     /// # Errors
     /// If the stamps do not rise, or do not exceed every stamp that was acknowledged before the client asked.
     pub fn answered(&mut self, write: u64, stamps: &[Hlc]) -> OracleResult {
-        let Some((node, floor)) = self.open.remove(&write) else { return Ok(()) };
-        if stamps.first().is_some_and(|first| *first <= floor) || !stamps.is_sorted_by(|a, b| a < b) {
+        let Some(OpenWrite { node, floor, late }) = self.open.remove(&write) else { return Ok(()) };
+        let issued = stamps.iter().enumerate().filter(|(position, stamp)| late.get(position) != Some(stamp));
+        let issued: Vec<Hlc> = issued.map(|(_, stamp)| *stamp).collect();
+
+        if issued.first().is_some_and(|first| *first <= floor) || !issued.is_sorted_by(|a, b| a < b) {
             return Err(format!("{node} acknowledges {stamps:?} for a write asked after {floor} was acknowledged"));
         }
-        if let Some(last) = stamps.last() {
+        if let Some(last) = issued.last() {
             let acked = self.acked.entry(node).or_insert(*last);
             *acked = (*acked).max(*last);
         }
@@ -79,7 +105,6 @@ impl Stamps {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::Channel;
     use sensorctl_core::state::entry::{Scope, Value};
 
     fn entry(channel: &str, stamp: u64, value: &str) -> KeyedEntry {
@@ -112,5 +137,18 @@ mod tests {
         assert_eq!(stamps.answered(1, &[Hlc::from_bits(7), Hlc::from_bits(8)]), Ok(()));
         stamps.asked(2, &a);
         assert!(stamps.answered(2, &[Hlc::from_bits(8)]).is_err());
+    }
+
+    #[test]
+    fn a_late_reading_may_get_the_stamp_of_its_channel_and_no_other_old_one() {
+        let answer = |given: [u64; 2]| {
+            let (mut stamps, a) = (Stamps::default(), NodeId::new("a").unwrap());
+            stamps.acked.insert(a.clone(), Hlc::from_bits(8));
+            stamps.asked(1, &a);
+            stamps.open.get_mut(&1).unwrap().late.insert(1, Hlc::from_bits(5));
+            stamps.answered(1, &given.map(Hlc::from_bits))
+        };
+        assert_eq!([answer([9, 5]), answer([9, 10])], [Ok(()), Ok(())]);
+        assert!(answer([9, 6]).is_err() && answer([5, 9]).is_err());
     }
 }
