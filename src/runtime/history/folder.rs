@@ -94,6 +94,29 @@ impl Folder {
         }
     }
 
+    /// Writes the beginning of a file, and makes it if there is none. A power cut may undo that.
+    pub(super) fn write_unflushed(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        let Self::Disk { dir, .. } = self else { return self.write_at(name, 0, bytes) };
+        fs::create_dir_all(dir)?;
+        OpenOptions::new().write(true).create(true).truncate(false).open(dir.join(name))?.write_all_at(bytes, 0)
+    }
+
+    /// Shortens the file. That is durable when this returns.
+    pub(super) fn truncate(&self, name: &str, length: u64) -> io::Result<()> {
+        match self {
+            Self::Disk { dir, depth } => {
+                let file = OpenOptions::new().write(true).open(dir.join(name))?;
+                file.set_len(length)?;
+                if *depth == Depth::Disk { file.sync_data() } else { Ok(()) }
+            }
+            Self::Memory { files, .. } => {
+                let mut files = files.lock().expect("the lock is not poisoned");
+                files.get_mut(name).ok_or_else(missing)?.truncate(length as usize);
+                Ok(())
+            }
+        }
+    }
+
     /// Replaces the file atomically. The old content goes to `aside`.
     pub(super) fn replace(&self, name: &str, bytes: &[u8], aside: Option<&str>) -> io::Result<()> {
         let Self::Disk { dir, depth } = self else {

@@ -74,7 +74,7 @@ impl Entry {
 }
 
 /// What the payloads of one file have in common.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Class {
     Of(Kind),
     /// Samples that a rule retains.

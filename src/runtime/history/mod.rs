@@ -8,6 +8,7 @@
 //! thinned             the numbers of the files of payloads that were deleted to make room
 //! retained-deleted    when readings were last deleted that a rule retained
 //! headers             a line for each block, for ever: see `headers`
+//! appending           the range of `headers` that is being written: see `append`
 //! payloads-000001 …   concatenated payloads: samples, minute rollups or hour rollups
 //! ```
 //!
@@ -19,6 +20,7 @@
 //!
 //! Invariant: what [`History::keep`] accepted is found again, and nothing else is ever handed out as history.
 
+mod append;
 mod damage;
 mod deleted;
 mod folder;

@@ -11,7 +11,7 @@ use crate::history::folder::Folder;
 use crate::history::headers::Extent;
 use crate::history::index::{Entry, Index};
 use crate::history::tail::Tail;
-use crate::history::{History, INVENTORY, Inner, Tails, WATERMARKS, damage, deleted, headers};
+use crate::history::{History, INVENTORY, Inner, Tails, WATERMARKS, append, damage, deleted, headers};
 use crate::storage::Depth;
 use sensorctl_core::id::{NodeId, StoreId, Voter};
 use sensorctl_core::keeping::{Block, RecoveredHistory};
@@ -117,10 +117,7 @@ impl Contents {
             }
         }
 
-        let file = match folder.read(headers::FILE) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            file => file?,
-        };
+        let file = append::recover_headers(folder)?;
         let Self { index, newest, .. } = &mut contents;
         let mut missing = Vec::new();
         let state = headers::read(&file, |extent, line| {

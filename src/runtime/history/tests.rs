@@ -1,5 +1,6 @@
 //! The history on disk survives restarts and damage to its files.
 
+mod batches;
 mod full;
 mod pruning;
 

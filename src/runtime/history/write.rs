@@ -4,7 +4,7 @@ use std::io;
 
 use crate::history::headers::{Extent, Line};
 use crate::history::index::Class;
-use crate::history::{History, headers, payloads};
+use crate::history::{History, append, payloads};
 use sensorctl_core::keeping::Block;
 use sensorctl_core::series::{Kind, has_details, has_tallies};
 
@@ -34,7 +34,8 @@ impl History {
             return Ok(());
         }
 
-        blocks.sort_by_key(|(class, _)| *class == Class::Retained);
+        // Each class has its own file, which is then flushed once.
+        blocks.sort_by_key(|(class, _)| *class);
         let mut lines = Vec::new();
         while lines.len() < blocks.len() {
             lines.extend(self.write_payloads(&blocks[lines.len()..])?);
@@ -44,7 +45,7 @@ impl History {
         let texts: Vec<Vec<u8>> = lines.iter().map(Line::write).collect();
         let at = self.index().headers;
         let bytes = texts.concat();
-        self.0.folder.write_at(headers::FILE, at, &bytes)?;
+        append::headers(&self.0.folder, at, &bytes, lines.len())?;
 
         let mut index = self.index();
         index.written.add(bytes.len() as u64);

@@ -1,5 +1,8 @@
 //! Block transfer between the holders of a chain: one block at a time, in order, one chunk per request. So a gateway
 //! that was offline for days catches up without delaying new data.
+//!
+//! Missing blocks are written in [batches](super::batch), and repairs singly. Nothing is fetched during such a write, so
+//! other writes wait for one of them at most.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,6 +16,7 @@ use crate::interface::effect::Effect;
 use crate::interface::keeping::Block;
 use crate::interface::message::HistoryMessage;
 use crate::interface::message::history::{HistoryBlock, HistoryFetch, Part};
+use crate::protocol::history::batch::Batch;
 use crate::protocol::history::{Fact, History, MEMBERS_DELAY};
 use crate::series::Header;
 use crate::time::Mono;
@@ -32,6 +36,8 @@ pub(super) struct Fetching {
     /// The length of each chain at each gateway that stores it.
     holders: BTreeMap<Voter, BTreeMap<NodeId, u64>>,
     in_flight: Option<InFlight>,
+    batch: Batch,
+    writing: Writing,
     due: Mono,
     /// When the present chunk was asked for.
     asked: Mono,
@@ -52,6 +58,8 @@ impl Default for Fetching {
         Self {
             holders,
             in_flight: None,
+            batch: Batch::default(),
+            writing: Writing::Idle,
             due: Mono::NEVER,
             asked: Mono::ZERO,
             damaged,
@@ -73,8 +81,16 @@ struct InFlight {
     /// True if one of them has deleted the payload to make room.
     is_pruned: bool,
     payload: Vec<u8>,
-    /// True once the complete block was handed to the driver.
-    is_whole: bool,
+}
+
+/// The write of fetched blocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Writing {
+    Idle,
+    /// The driver has not answered the write with this number.
+    Pending(u64),
+    /// The blocks are fetched again after a pause.
+    Failed,
 }
 
 impl Fetching {
@@ -84,7 +100,7 @@ impl Fetching {
 
     /// The link to `peer` is congested: its chunk is late, but on its way.
     pub(super) fn on_congested(&mut self, now: Mono, peer: &NodeId) {
-        if self.in_flight.as_ref().is_some_and(|in_flight| in_flight.from == *peer && !in_flight.is_whole) {
+        if self.in_flight.as_ref().is_some_and(|in_flight| in_flight.from == *peer) {
             self.due = postponed(self.due, self.asked, now);
         }
     }
@@ -113,6 +129,19 @@ impl Fetching {
     /// A block is durable here.
     pub(super) fn on_kept(&mut self, chain: &Voter, number: u64) {
         self.damaged.remove(&(chain.clone(), number));
+    }
+
+    /// The driver has answered a write.
+    pub(super) fn on_written(&mut self, now: Mono, seq: u64, is_durable: bool) {
+        if self.writing != Writing::Pending(seq) {
+            return;
+        }
+        if is_durable {
+            self.writing = Writing::Idle;
+        } else {
+            self.writing = Writing::Failed;
+            self.due = now + ANSWER_MAX;
+        }
     }
 
     /// The newest block of a chain that this many gateways hold.
@@ -157,12 +186,7 @@ impl History {
     /// Gateways have died or come back. No answer of a dead one is waited for.
     pub(super) fn on_holders_changed(&mut self) {
         self.fetching.postponed.clear();
-        if self
-            .fetching
-            .in_flight
-            .as_ref()
-            .is_some_and(|in_flight| !in_flight.is_whole && !self.is_reachable(&in_flight.from))
-        {
+        if self.fetching.in_flight.as_ref().is_some_and(|in_flight| !self.is_reachable(&in_flight.from)) {
             self.fetching.in_flight = None;
         }
     }
@@ -171,14 +195,24 @@ impl History {
         self.ring.has(holder) || self.is_guest(holder) || self.host() == Some(holder)
     }
 
-    fn reachable_with(&self, chain: &Voter, number: u64) -> Vec<NodeId> {
+    /// The gateways that can be asked for a block now.
+    fn sources_of(&self, chain: &Voter, number: u64) -> Vec<NodeId> {
+        if self.fetching.postponed.contains(&(chain.clone(), number)) {
+            return Vec::new();
+        }
         self.fetching.with(chain, number).into_iter().filter(|holder| self.is_reachable(holder)).collect()
+    }
+
+    /// The id that the next block of a chain has as its parent.
+    fn head_id(&self, chain: &Voter) -> Hash {
+        self.heads.get(chain).map_or(Header::no_parent(), |head| head.id)
     }
 
     /// Another holder is asked if one does not answer.
     pub(super) fn tick_fetch(&mut self, cx: &mut Cx<'_>) {
         if self.fetching.due <= cx.now.mono {
             self.fetching.in_flight = None;
+            self.fetching.writing = Writing::Idle;
             self.fetch_next(cx);
         }
     }
@@ -191,26 +225,26 @@ impl History {
 
     /// Asks for the next block that is missing, if none is under way.
     pub(super) fn fetch_next(&mut self, cx: &mut Cx<'_>) {
-        if self
-            .fetching
-            .in_flight
-            .as_ref()
-            .is_some_and(|in_flight| in_flight.is_whole && self.has(&in_flight.chain, in_flight.number))
-        {
-            self.fetching.in_flight = None;
-        }
-        if self.fetching.in_flight.is_some() {
+        if self.fetching.in_flight.is_some() || self.fetching.writing != Writing::Idle {
             return;
         }
-
         self.fetching.due = Mono::NEVER;
+
+        if let Some(last) = self.fetching.batch.last() {
+            let chain = last.chain();
+            let number = last.header.number + 1;
+            let holders = self.sources_of(&chain, number);
+            if holders.is_empty() || self.fetching.batch.is_full(cx.now.mono) {
+                return self.write_batch(cx);
+            }
+            return self.ask_for(cx, chain, number, holders, None);
+        }
+
         let chains = self.fetching.holders.keys().filter(|chain| self.replicates_chain(chain));
         let missing = chains.map(|chain| (chain, self.number_of(chain) + 1));
         let damaged = self.fetching.damaged.keys().map(|(chain, number)| (chain, *number));
-        let all = missing
-            .chain(damaged)
-            .filter(|(chain, number)| !self.fetching.postponed.contains(&((*chain).clone(), *number)));
-        let mut next = all.map(|(chain, number)| (chain.clone(), number, self.reachable_with(chain, number)));
+        let mut next =
+            missing.chain(damaged).map(|(chain, number)| (chain.clone(), number, self.sources_of(chain, number)));
         let Some((chain, number, holders)) = next.find(|(.., holders)| !holders.is_empty()) else { return };
         self.ask_for(cx, chain, number, holders, None);
     }
@@ -220,8 +254,7 @@ impl History {
         let near: Vec<NodeId> = holders.iter().filter(|holder| !self.is_guest(holder)).cloned().collect();
         let Some(from) = cx.rng.pick(if near.is_empty() { &holders } else { &near }).cloned() else { return };
         let (thinned, is_pruned) = before.map(|before| (before.thinned, before.is_pruned)).unwrap_or_default();
-        self.fetching.in_flight =
-            Some(InFlight { chain, number, from, thinned, is_pruned, payload: Vec::new(), is_whole: false });
+        self.fetching.in_flight = Some(InFlight { chain, number, from, thinned, is_pruned, payload: Vec::new() });
         self.ask_chunk(cx);
     }
 
@@ -243,7 +276,6 @@ impl History {
 
         let Some(mut in_flight) = self.fetching.in_flight.take_if(|in_flight| {
             in_flight.from == *from
-                && !in_flight.is_whole
                 && (&in_flight.chain, in_flight.number) == (&chunk.chain, chunk.number)
                 && in_flight.payload.len() as u64 == chunk.offset
         }) else {
@@ -253,7 +285,7 @@ impl History {
         let chain = in_flight.chain.clone();
         let number = in_flight.number;
         let damaged = self.fetching.damaged.get(&(chain.clone(), number)).copied();
-        let parent = self.heads.get(&chain).map_or(Header::no_parent(), |head| head.id);
+        let parent = self.fetching.batch.last().map_or_else(|| self.head_id(&chain), |last| last.header.id());
         let block = chunk.block.filter(|block| match damaged {
             Some(id) => block.header.id() == id,
             None => follows(block, &chain, number, parent),
@@ -279,8 +311,7 @@ impl History {
             return self.skip_holder(cx, &chain, from);
         }
 
-        let payload = Some(std::mem::take(&mut in_flight.payload));
-        self.on_block_complete(cx, in_flight, Block { payload, ..*block });
+        self.on_block_complete(cx, Block { payload: Some(in_flight.payload), ..*block });
     }
 
     /// A holder has sent a wrong block: continues with the other holders of the chain.
@@ -312,13 +343,33 @@ impl History {
         }
 
         // Nobody has the payload any more.
-        self.on_block_complete(cx, in_flight, block);
+        self.on_block_complete(cx, block);
     }
 
-    fn on_block_complete(&mut self, cx: &mut Cx<'_>, in_flight: InFlight, block: Block) {
-        self.fetching.in_flight = Some(InFlight { is_whole: true, ..in_flight });
-        self.fetching.due = cx.now.mono + ANSWER_MAX;
-        self.store_blocks(cx, &[Arc::new(block)], None);
+    fn on_block_complete(&mut self, cx: &mut Cx<'_>, block: Block) {
+        if self.fetching.is_damaged(&block.chain(), block.header.number) {
+            return self.write_fetched(cx, &[Arc::new(block)]);
+        }
+        self.fetching.batch.push(cx.now.mono, block);
+        self.fetch_next(cx);
+    }
+
+    fn write_batch(&mut self, cx: &mut Cx<'_>) {
+        let blocks = self.fetching.batch.take();
+        // This gateway may have appended to a chain of its own meanwhile.
+        let follows_head = blocks.first().is_some_and(|first| first.header.parent == self.head_id(&first.chain()));
+        if follows_head {
+            self.write_fetched(cx, &blocks);
+        } else {
+            self.fetch_next(cx);
+        }
+    }
+
+    /// There is no timeout: the driver answers each write, and a second one would only queue up behind a slow disk.
+    fn write_fetched(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>]) {
+        self.store_blocks(cx, blocks, None);
+        self.fetching.writing = Writing::Pending(self.seq);
+        self.fetching.due = Mono::NEVER;
     }
 
     /// A peer requests a chunk.
@@ -354,7 +405,13 @@ fn follows(block: &Block, chain: &Voter, number: u64, parent: Hash) -> bool {
     block.chain() == *chain && header.number == number && header.parent == parent && header.len <= PAYLOAD_BYTES_MAX
 }
 
-fn chunk(chain: &Voter, number: u64, offset: u64, block: Option<&Block>, is_damaged: bool) -> HistoryMessage {
+pub(super) fn chunk(
+    chain: &Voter,
+    number: u64,
+    offset: u64,
+    block: Option<&Block>,
+    is_damaged: bool,
+) -> HistoryMessage {
     let payload = block.and_then(|block| block.payload.as_deref());
     let from = usize::try_from(offset).unwrap_or(usize::MAX);
     let data = payload.and_then(|payload| payload.get(from..)).unwrap_or_default();

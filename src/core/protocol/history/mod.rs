@@ -11,6 +11,7 @@
 //! A chain takes each segment once, however often it is offered.
 
 mod backlog;
+mod batch;
 mod catch_up;
 mod copies;
 mod fetch;
@@ -134,8 +135,8 @@ pub struct History {
     is_rollup_running: bool,
     /// Whether the next rollup takes priority over sealing.
     is_rollup_needed: bool,
-    /// The last block of each write that the driver has not answered.
-    pending_blocks: VecMap<u64, Arc<Block>>,
+    /// The blocks of each write that the driver has not answered: consecutive ones of one chain.
+    pending_blocks: VecMap<u64, Vec<Arc<Block>>>,
     seq: u64,
     /// The heads of all chains that are durable here.
     heads: BTreeMap<Voter, Head>,

@@ -149,22 +149,21 @@ impl History {
     pub(super) fn store_blocks(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>], inventory: Option<Inventory>) {
         self.seq += 1;
         let items = blocks.iter().cloned().map(Keep::Block).chain(inventory.map(Keep::Inventory)).collect();
-        if let Some(last) = blocks.last() {
-            self.pending_blocks.insert(self.seq, Arc::clone(last));
-        }
+        self.pending_blocks.insert(self.seq, blocks.to_vec());
         cx.fx.push(Effect::Keep { seq: self.seq, items });
     }
 
     /// A write by the driver has succeeded or failed.
     pub fn on_kept(&mut self, cx: &mut Cx<'_>, seq: u64, outcome: Result<(), String>) {
         self.start_requested_rollup(cx);
-        let block = self.pending_blocks.remove(&seq);
+        let blocks = self.pending_blocks.remove(&seq).unwrap_or_default();
+        self.fetching.on_written(cx.now.mono, seq, outcome.is_ok());
         if let Some((_, request)) = self.correcting.take_if(|(write, _)| *write == seq) {
             self.facts.push(Fact::Secured { request, outcome: outcome.clone() });
         }
 
         if let Err(why) = outcome {
-            return self.on_failed(cx, block, why);
+            return self.on_failed(cx, &blocks, why);
         }
 
         while let Some(write) = self.storing.in_flight.pop_front_if(|write| write.seq <= seq) {
@@ -176,13 +175,12 @@ impl History {
         }
 
         self.trouble = None;
-        if let Some(block) = block {
-            self.on_block_stored(cx, &block);
-        }
+        self.on_blocks_stored(cx, &blocks);
+        self.fetch_next(cx);
         self.answer_writers(cx);
     }
 
-    fn on_failed(&mut self, cx: &Cx<'_>, block: Option<Arc<Block>>, why: String) {
+    fn on_failed(&mut self, cx: &Cx<'_>, blocks: &[Arc<Block>], why: String) {
         self.refuse_writers(&why);
         self.trouble = Some(why);
 
@@ -194,8 +192,8 @@ impl History {
         }
         self.schedule_watermarks(self.storing.due);
 
-        if let Some(block) = block {
-            self.pending_blocks.retain(|_, other| other.chain() != block.chain());
+        if let Some(block) = blocks.last() {
+            self.pending_blocks.retain(|_, others| others.last().is_some_and(|other| other.chain() != block.chain()));
             if block.chain() == self.me {
                 self.sealing = None;
                 self.is_rollup_running = false;
@@ -204,26 +202,35 @@ impl History {
         }
     }
 
-    fn on_block_stored(&mut self, cx: &mut Cx<'_>, block: &Block) {
-        let chain = block.chain();
-        let head = block.head();
-        self.fetching.on_kept(&chain, head.number);
-        if self.number_of(&chain) >= head.number {
+    fn on_blocks_stored(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>]) {
+        let Some(last) = blocks.last() else { return };
+        let chain = last.chain();
+        self.fetching.on_kept(&chain, last.header.number);
+        if self.number_of(&chain) >= last.header.number {
             // A damaged block has been repaired.
-            return self.fetch_next(cx);
+            return;
         }
 
-        self.heads.insert(chain.clone(), head);
+        // The blocks may be of several incarnations, and each says where its own ends.
+        for block in blocks {
+            self.advance_head(cx, &chain, block);
+        }
         if chain == self.me {
+            self.continue_chain(cx);
+        }
+        self.facts.push(Fact::Grown);
+    }
+
+    fn advance_head(&mut self, cx: &mut Cx<'_>, chain: &Voter, block: &Block) {
+        let head = block.head();
+        self.heads.insert(chain.clone(), head);
+        if *chain == self.me {
             self.storing.durable = self.storing.durable.max(head.covers);
             self.drop_covered(head.covers);
             self.is_rollup_running &= block.header.kind == Kind::Raw;
             self.inventory.insert_up_to((chain.store, head.covers));
-            self.continue_chain(cx);
         } else {
-            self.on_covered(cx, &chain, head.covers);
+            self.on_covered(cx, chain, head.covers);
         }
-        self.facts.push(Fact::Grown);
-        self.fetch_next(cx);
     }
 }

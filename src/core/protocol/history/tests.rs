@@ -1,11 +1,13 @@
 //! The history of one gateway, driven by hand.
 
+mod batches;
 mod tails;
 
 use super::*;
 use crate::id::{Hash, StoreId};
 use crate::interface::cx::with_test_cx;
 use crate::interface::effect::Effect;
+use crate::interface::keeping::Keep;
 use crate::interface::message::history::HistoryBlock;
 use crate::series::{Header, Kind};
 use crate::time::Now;
@@ -42,6 +44,46 @@ impl Gateway {
 
     fn receive(&mut self, from: &str, message: HistoryMessage) {
         self.act(|history, cx| history.on_message(cx, &name(from), message));
+    }
+
+    /// Another gateway announces that it holds these blocks.
+    fn announce(&mut self, by: &str, blocks: &[Block]) {
+        let Header { node, store, number, .. } = blocks.last().unwrap().header.clone();
+        let chains = Chains { chains: vec![Chain { node, store, number, id: Hash::of(b"") }] };
+        self.act(|history, cx| history.on_chains(cx, &name(by), &chains));
+    }
+
+    /// Answers the request for a chunk of these blocks, as a holder does. Returns false if there is none.
+    fn serve_chunk(&mut self, blocks: &[Block]) -> bool {
+        let mut requests = self.take_requests();
+        assert!(requests.len() <= 1, "one chunk is asked for at a time: {requests:?}");
+        let Some((to, HistoryFetch { chain, part: Part::Block(number, offset) })) = requests.pop() else {
+            return false;
+        };
+
+        let block = blocks.get(number as usize - 1);
+        self.receive(to.as_str(), fetch::chunk(&chain, number, offset, block, false));
+        true
+    }
+
+    /// Answers requests until there are no more. Returns the write that follows: its number, and those of its blocks.
+    fn serve(&mut self, blocks: &[Block]) -> (u64, Vec<u64>) {
+        while self.serve_chunk(blocks) {}
+        self.take_write()
+    }
+
+    fn take_write(&mut self) -> (u64, Vec<u64>) {
+        let effects = std::mem::take(&mut self.effects);
+        let [Effect::Keep { seq, items }] = &effects[..] else { panic!("one write is expected: {effects:?}") };
+        let numbers = items.iter().map(|item| match item {
+            Keep::Block(block) => block.header.number,
+            other => panic!("a block is expected: {other:?}"),
+        });
+        (*seq, numbers.collect())
+    }
+
+    fn confirm(&mut self, seq: u64) {
+        self.act(|history, cx| history.on_kept(cx, seq, Ok(())));
     }
 
     /// The requests that were sent since the last call, each with its receiver.
