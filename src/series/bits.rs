@@ -60,6 +60,9 @@ pub(super) struct Reader<'a> {
     at: usize,
 }
 
+/// The bits of a word that remain if its first byte is read but for one bit.
+pub(super) const PEEKED_BITS: u32 = 57;
+
 impl<'a> Reader<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, at: 0 }
@@ -108,8 +111,12 @@ impl<'a> Reader<'a> {
         self.bytes.get(self.at.div_ceil(8)..).ok_or(SeriesError::Cut)
     }
 
-    /// At least the next 57 bits, left-aligned.
-    fn peek(&self) -> u64 {
+    pub(super) fn skip(&mut self, width: u32) {
+        self.at += width as usize;
+    }
+
+    /// At least the next [`PEEKED_BITS`], left-aligned.
+    pub(super) fn peek(&self) -> u64 {
         let rest = self.bytes.get(self.at / 8..).unwrap_or_default();
         let word = rest.first_chunk().copied().unwrap_or_else(|| {
             let mut last = [0; 8];

@@ -8,7 +8,8 @@
 //! All arithmetic wraps: any numbers round-trip, and corrupt bytes give wrong numbers, never a panic.
 
 use super::SeriesError;
-use super::bits::{Reader, Writer, number_width};
+use super::bits::{PEEKED_BITS, Reader, Writer, number_width};
+use super::window::{Runs, Window};
 
 /// Numbers that share one parameter.
 const CHUNK: usize = 64;
@@ -121,39 +122,83 @@ pub(super) fn put(numbers: &[i64], bits: &mut Writer) {
 /// # Errors
 /// [`SeriesError`] if there are fewer, or if the bytes are not a valid column.
 pub(super) fn take(bits: &mut Reader, count: usize) -> Result<Vec<i64>, SeriesError> {
-    if count == 0 {
+    take_window(bits, &Window::all(count))
+}
+
+/// Like [`take`], but returns only the wanted numbers.
+pub(super) fn take_window(bits: &mut Reader, window: &Window) -> Result<Vec<i64>, SeriesError> {
+    if window.count == 0 {
         return Ok(Vec::new());
     }
-    let first = unzigzag(bits.take_number());
-    let step = bits.take_number() as i64;
+    let (first, step) = take_start(bits)?;
     if step == 0 {
-        bits.check()?;
-        return Ok(vec![first; count]);
+        return Ok(vec![first; window.wanted.len()]);
+    }
+    take_varying(bits, first, step, window)
+}
+
+/// Like [`take_window`], for a column whose other numbers are needed too, and rarely change.
+pub(super) fn take_runs(bits: &mut Reader, window: Window) -> Result<Runs<i64>, SeriesError> {
+    if window.count == 0 {
+        return Ok(Runs { runs: Vec::new(), window });
+    }
+    let (first, step) = take_start(bits)?;
+    if step == 0 {
+        return Ok(Runs { runs: vec![(first, window.count)], window });
     }
 
+    let numbers = take_varying(bits, first, step, &Window::all(window.count))?;
+    let runs = numbers.chunk_by(|a, b| a == b).map(|run| (run[0], run.len())).collect();
+    Ok(Runs { runs, window })
+}
+
+/// Reads the first number of a column, and its step.
+fn take_start(bits: &mut Reader) -> Result<(i64, i64), SeriesError> {
+    let first = unzigzag(bits.take_number());
+    let step = bits.take_number() as i64;
+    bits.check()?;
+    Ok((first, step))
+}
+
+/// Reads the rest of a column that is not constant.
+fn take_varying(bits: &mut Reader, first: i64, step: i64, window: &Window) -> Result<Vec<i64>, SeriesError> {
     let predictor = match bits.take(2) {
         0 => Predictor::Trend,
         1 => Predictor::Step(unzigzag(bits.take_number())),
         2 => Predictor::Level(unzigzag(bits.take_number())),
         _ => return Err(SeriesError::Malformed("a guess")),
     };
+    let Window { count, wanted } = window;
+    let depends_on_earlier = !matches!(predictor, Predictor::Level(_));
 
-    let mut numbers = Vec::with_capacity(count);
-    numbers.push(first);
+    let mut numbers = Vec::with_capacity(wanted.len());
+    if wanted.contains(&0) {
+        numbers.push(first);
+    }
+
     let mut multiple = 0i64;
     let mut last_step = 0i64;
-    while numbers.len() < count {
+    for start in (1..*count).step_by(CHUNK) {
+        let end = (start + CHUNK).min(*count);
         let parameter = bits.take(6) as u32;
-        for _ in 0..CHUNK.min(count - numbers.len()) {
-            let residual = if parameter == ALL_ZERO { 0 } else { unzigzag(take_residual(bits, parameter)) };
-            let next = match predictor {
-                Predictor::Step(typical) => multiple.wrapping_add(typical).wrapping_add(residual),
-                Predictor::Trend => multiple.wrapping_add(last_step).wrapping_add(residual),
-                Predictor::Level(level) => level.wrapping_add(residual),
-            };
-            last_step = next.wrapping_sub(multiple);
-            multiple = next;
-            numbers.push(first.wrapping_add(multiple.wrapping_mul(step)));
+
+        let is_needed = start < wanted.end && (depends_on_earlier || wanted.start < end);
+        if is_needed {
+            for position in start..end {
+                let residual = if parameter == ALL_ZERO { 0 } else { unzigzag(take_residual(bits, parameter)) };
+                let next = match predictor {
+                    Predictor::Step(typical) => multiple.wrapping_add(typical).wrapping_add(residual),
+                    Predictor::Trend => multiple.wrapping_add(last_step).wrapping_add(residual),
+                    Predictor::Level(level) => level.wrapping_add(residual),
+                };
+                last_step = next.wrapping_sub(multiple);
+                multiple = next;
+                if wanted.start <= position && position < wanted.end {
+                    numbers.push(first.wrapping_add(multiple.wrapping_mul(step)));
+                }
+            }
+        } else if parameter != ALL_ZERO {
+            skip_residuals(bits, end - start, parameter);
         }
         bits.check()?;
     }
@@ -234,6 +279,29 @@ fn take_residual(bits: &mut Reader, parameter: u32) -> u64 {
     }
 }
 
+fn skip_residuals(bits: &mut Reader, mut count: usize, parameter: u32) {
+    // Residuals take a few bits each, so many are found in one word.
+    while count > 0 {
+        let word = bits.peek();
+        let mut used = 0;
+        while count > 0 && used + ESCAPE <= PEEKED_BITS {
+            let ones = (word << used).leading_ones();
+            if ones >= ESCAPE {
+                break;
+            }
+            used += ones + 1 + parameter;
+            count -= 1;
+        }
+
+        bits.skip(used);
+        if used == 0 {
+            // An outlier.
+            take_residual(bits, parameter);
+            count -= 1;
+        }
+    }
+}
+
 /// The greatest common divisor of the differences from the first number; 0 if there are none.
 fn common_step(numbers: &[i64]) -> u64 {
     let mut common = 0;
@@ -305,6 +373,22 @@ mod tests {
             let bytes = bits.finish();
             prop_assert!((bytes.len() as u64) <= column.width().div_ceil(8));
             prop_assert_eq!(take(&mut Reader::new(&bytes), numbers.len()), Ok(numbers));
+        }
+
+        #[test]
+        fn a_window_has_its_numbers_and_ends_where_the_column_does(numbers in numbers(), a in 0usize..200, b in 0usize..200) {
+            let mut bits = Writer::default();
+            put(&numbers, &mut bits);
+            bits.put_number(12_345);
+            let bytes = bits.finish();
+            let count = numbers.len();
+            let wanted = a.min(b).min(count)..a.max(b).min(count);
+
+            let mut bits = Reader::new(&bytes);
+            let found = take_window(&mut bits, &Window { count, wanted: wanted.clone() });
+
+            prop_assert_eq!(found, Ok(numbers[wanted].to_vec()));
+            prop_assert_eq!(bits.take_number(), 12_345);
         }
     }
 

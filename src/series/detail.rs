@@ -13,7 +13,7 @@ use smol_str::SmolStr;
 
 use super::bits::{Reader, Writer};
 use super::directory::{Contents, Label};
-use super::payload::{self, Record};
+use super::payload::{self, Labels, Record};
 use super::{Dated, Declared, Profile, Row, SeriesError, Summary, Table, Tally, column, numbers};
 use sensorctl_values::reading::Quality;
 use sensorctl_values::time::Wall;
@@ -224,14 +224,14 @@ impl Record for (Wall, Detail) {
         }
     }
 
-    fn take_numbers(all: &mut [Self], bits: &mut Reader) -> Result<(), SeriesError> {
-        let count = all.len();
-        let first_ms = column::take(bits, count)?;
-        let length = column::take(bits, count)?;
-        let unheld = column::take(bits, count)?;
-        let [first] = numbers::take(bits, count)?;
-        let [resets] = numbers::take(bits, count)?;
-        let [resultant] = numbers::take(bits, count)?;
+    fn take_numbers(all: &mut [Self], labels: &Labels<'_>, bits: &mut Reader) -> Result<(), SeriesError> {
+        let window = &labels.window;
+        let first_ms = column::take_window(bits, window)?;
+        let length = column::take_window(bits, window)?;
+        let unheld = column::take_window(bits, window)?;
+        let [first] = numbers::take(bits, window)?;
+        let [resets] = numbers::take(bits, window)?;
+        let [resultant] = numbers::take(bits, window)?;
         for (at, (_, detail)) in all.iter_mut().enumerate() {
             detail.first_ms = first_ms[at] as u64;
             detail.last_ms = first_ms[at].wrapping_add(length[at]) as u64;
@@ -241,15 +241,14 @@ impl Record for (Wall, Detail) {
             detail.resultant = resultant[at];
         }
 
-        let tallies: Vec<_> = all.iter_mut().filter_map(|(_, detail)| detail.tally.as_mut()).collect();
-        if !tallies.is_empty() {
-            Tally::take(tallies, bits)?;
-        }
+        let tallies = all.iter_mut().filter_map(|(_, detail)| detail.tally.as_mut());
+        Tally::take(tallies, labels.window_of(|label| label.note.is_some()), bits)?;
 
-        let extended: Vec<_> = all.iter_mut().filter(|(_, detail)| detail.ttl_ms != 0).collect();
-        let mut field = || column::take(bits, extended.len());
+        let extended = all.iter_mut().filter(|(_, detail)| detail.ttl_ms != 0);
+        let with_extension = labels.window_of(|label| label.unit.is_some());
+        let mut field = || column::take_window(bits, &with_extension);
         let fields = [field()?, field()?, field()?, field()?, field()?];
-        for (at, (_, detail)) in extended.into_iter().enumerate() {
+        for (at, (_, detail)) in extended.enumerate() {
             detail.extend(fields.each_ref().map(|field| field[at] as u64));
         }
         Ok(())

@@ -5,7 +5,7 @@
 //!
 //! Order: labels, columns of times, channels, lengths of the texts, and the texts without anything between them.
 
-use std::hash::Hash;
+use std::hash::{Hash, Hasher};
 
 use smol_str::SmolStr;
 
@@ -149,6 +149,17 @@ impl Contents {
             return Err(SeriesError::Malformed("a name"));
         };
         Ok([node.clone(), device.clone(), sensor.clone()])
+    }
+
+    /// Feeds the names of all channels to a hasher.
+    ///
+    /// # Errors
+    /// [`SeriesError::Malformed`] if a word is not in the directory.
+    pub(super) fn hash_names(&self, hasher: &mut impl Hasher) -> Result<(), SeriesError> {
+        for word in self.channels.iter().flat_map(|entry| entry.name) {
+            self.words.get(word).ok_or(SeriesError::Malformed("a name"))?.hash(hasher);
+        }
+        Ok(())
     }
 
     /// The gateway and the name of a channel.

@@ -21,6 +21,7 @@ mod picker;
 mod directory;
 mod numbers;
 mod column;
+mod window;
 mod bits;
 #[cfg(test)]
 mod tests;
@@ -31,7 +32,7 @@ use std::ops::Range;
 pub use block::{Header, Kind, Sealed};
 pub use due::{Due, Mark, due};
 #[doc(hidden)]
-pub use payload::count;
+pub use payload::{count, has_channel, hash_names};
 pub use picker::Picker;
 pub use rows::{Row, Span, Summary, coarser, fuller, rows};
 pub use sample::Sample;

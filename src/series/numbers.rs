@@ -7,6 +7,7 @@
 use super::SeriesError;
 use super::bits::{Reader, Writer};
 use super::column::{self, Column};
+use super::window::Window;
 
 /// Powers of ten that are tried.
 const POWERS_OF_TEN: [f64; 13] = [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12];
@@ -40,13 +41,13 @@ pub(super) fn put<const N: usize>(columns: &[Vec<f64>; N], bits: &mut Writer) {
     }
 }
 
-/// Reads columns of `count` numbers. Allocates for them, so the caller must bound `count`.
+/// Reads the wanted numbers of columns. Allocates for all of them, so the caller must bound their count.
 ///
 /// # Errors
 /// [`SeriesError`] if there are fewer, or if the bytes are not valid numbers.
-pub(super) fn take<const N: usize>(bits: &mut Reader, count: usize) -> Result<[Vec<f64>; N], SeriesError> {
+pub(super) fn take<const N: usize>(bits: &mut Reader, window: &Window) -> Result<[Vec<f64>; N], SeriesError> {
     let mut columns = [const { Vec::new() }; N];
-    if count == 0 {
+    if window.count == 0 {
         return Ok(columns);
     }
 
@@ -60,9 +61,9 @@ pub(super) fn take<const N: usize>(bits: &mut Reader, count: usize) -> Result<[V
         None => f64::from_bits(ordered(integer) as u64),
     };
 
-    let first = take_integers(bits, count)?;
+    let first = take_integers(bits, window)?;
     for column in &mut columns[1..] {
-        let distances = take_integers(bits, count)?;
+        let distances = take_integers(bits, window)?;
         *column = distances.iter().zip(&first).map(|(distance, first)| number(distance.wrapping_add(*first))).collect();
     }
     columns[0] = first.into_iter().map(number).collect();
@@ -85,14 +86,14 @@ fn put_integers(integers: &[i64], bits: &mut Writer) {
     }
 }
 
-fn take_integers(bits: &mut Reader, count: usize) -> Result<Vec<i64>, SeriesError> {
+fn take_integers(bits: &mut Reader, window: &Window) -> Result<Vec<i64>, SeriesError> {
     if bits.take(1) == 0 {
-        return column::take(bits, count);
+        return column::take_window(bits, window);
     }
-    let different = usize::try_from(bits.take_number()).ok().filter(|different| *different <= count);
+    let different = usize::try_from(bits.take_number()).ok().filter(|different| *different <= window.count);
     let different = column::take(bits, different.ok_or(SeriesError::Malformed("a number of ranks"))?)?;
 
-    let ranks = column::take(bits, count)?.into_iter();
+    let ranks = column::take_window(bits, window)?.into_iter();
     let integers = ranks.map(|rank| different.get(usize::try_from(rank).ok()?).copied());
     integers.collect::<Option<_>>().ok_or(SeriesError::Malformed("a rank"))
 }
@@ -171,7 +172,7 @@ mod tests {
 
     fn check(numbers: &[f64]) {
         let bytes = packed(numbers);
-        let [back] = take(&mut Reader::new(&bytes), numbers.len()).unwrap();
+        let [back] = take(&mut Reader::new(&bytes), &Window::all(numbers.len())).unwrap();
         let bits = |numbers: &[f64]| numbers.iter().map(|n| n.to_bits()).collect::<Vec<_>>();
         assert_eq!(bits(&back), bits(numbers), "{numbers:?}");
     }

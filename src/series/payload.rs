@@ -11,6 +11,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::hash::Hasher;
 use std::ops::Range;
 
 use smol_str::SmolStr;
@@ -18,12 +19,16 @@ use smol_str::SmolStr;
 use super::bits::{Reader, Writer};
 use super::declared::{Declared, Trailer};
 use super::directory::{Contents, Directory, Entry, Label, split};
+use super::window::{Runs, Window};
 use super::{Dated, SeriesError, Source, arrange, column};
 use sensorctl_values::id::{Channel, NodeId};
 use sensorctl_values::time::Wall;
 
 /// The only format there is so far.
 const FORMAT: u8 = 1;
+
+/// The labels of all records of a channel, and which of the records are wanted.
+pub(super) type Labels<'a> = Runs<&'a Label<SmolStr>>;
 
 /// A record type that a payload can store.
 pub(super) trait Record: Dated + Clone {
@@ -47,8 +52,8 @@ pub(super) trait Record: Dated + Clone {
     /// Writes the numbers of all records.
     fn put_numbers(records: &[Self], bits: &mut Writer);
 
-    /// Reads the numbers into blank records.
-    fn take_numbers(records: &mut [Self], bits: &mut Reader) -> Result<(), SeriesError>;
+    /// Reads the numbers into the wanted records, which are blank.
+    fn take_numbers(records: &mut [Self], labels: &Labels<'_>, bits: &mut Reader) -> Result<(), SeriesError>;
 }
 
 /// Maximum number of records in a payload of this size, so that a small input cannot exhaust memory. Payloads of nearly
@@ -111,6 +116,37 @@ pub fn count(bytes: &[u8]) -> usize {
     let Some(Ok(contents)) = bytes.get(2..).map(|mut rest| Contents::take(&mut rest)) else { return 0 };
     let columns = contents.channels.iter().filter_map(|entry| contents.times.get(entry.times));
     columns.fold(0usize, |sum, [records, _]| sum.saturating_add(*records)).min(records_max(bytes.len()))
+}
+
+/// Whether one of the channels is wanted, from the directory alone.
+///
+/// # Errors
+/// If the directory cannot be read.
+pub fn has_channel(bytes: &[u8], wanted: impl Fn(&NodeId, &Channel) -> bool) -> Result<bool, SeriesError> {
+    let contents = directory_of(bytes)?;
+    for entry in &contents.channels {
+        let (node, channel) = contents.source(entry)?;
+        if wanted(&node, &channel) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Feeds the names of all channels to a hasher. Payloads with the same channels feed it the same.
+///
+/// # Errors
+/// If the directory cannot be read.
+pub fn hash_names(bytes: &[u8], hasher: &mut impl Hasher) -> Result<(), SeriesError> {
+    directory_of(bytes)?.hash_names(hasher)
+}
+
+fn directory_of(bytes: &[u8]) -> Result<Contents, SeriesError> {
+    let [format, _, rest @ ..] = bytes else { return Err(SeriesError::Cut) };
+    if *format != FORMAT {
+        return Err(SeriesError::Format(*format));
+    }
+    Contents::take(&mut &*rest)
 }
 
 /// Selects channels by name.
@@ -178,31 +214,34 @@ pub(super) fn channels<R: Record>(
             return Ok(None);
         }
 
-        let mut found: Vec<R> = take_records(packed, times, &contents.labels)?;
-        for (record, declared) in found.iter_mut().zip(trailer.of_channel(index)) {
+        let mut found: Vec<R> = take_records(packed, times, part.clone(), &contents.labels)?;
+        for (record, declared) in found.iter_mut().zip(trailer.of_channel(index).skip(part.start)) {
             record.declare(declared);
-        }
-        if part.len() < found.len() {
-            found = found.drain(part).collect();
         }
         Ok(Some((source, found)))
     };
     Ok(all.filter_map(move |index| read(index).transpose()))
 }
 
-/// Reads one channel's records at these times.
-fn take_records<R: Record>(bytes: &[u8], times: &[i64], labels: &[Label<SmolStr>]) -> Result<Vec<R>, SeriesError> {
+/// Reads the `wanted` ones of a channel's records, which have these times.
+fn take_records<R: Record>(
+    bytes: &[u8],
+    times: &[i64],
+    wanted: Range<usize>,
+    labels: &[Label<SmolStr>],
+) -> Result<Vec<R>, SeriesError> {
     let mut bits = Reader::new(bytes);
-    let numbers = column::take(&mut bits, times.len())?;
+    let Runs { runs, window } = column::take_runs(&mut bits, Window { count: times.len(), wanted: wanted.clone() })?;
+    let runs = runs.into_iter().map(|(number, length)| Some((labels.get(usize::try_from(number).ok()?)?, length)));
+    let runs = runs.collect::<Option<_>>().ok_or(SeriesError::Malformed("a label's number"))?;
+    let labels = Runs { runs, window };
 
-    let mut records = Vec::with_capacity(times.len());
-    for (time, number) in times.iter().zip(numbers) {
-        let label = usize::try_from(number).ok().and_then(|number| labels.get(number));
-        let label = label.ok_or(SeriesError::Malformed("a label's number"))?;
+    let mut records = Vec::with_capacity(wanted.len());
+    for (time, label) in times[wanted].iter().zip(labels.wanted()) {
         records.push(R::blank(Wall::from_millis(*time as u64), label));
     }
 
-    R::take_numbers(&mut records, &mut bits)?;
+    R::take_numbers(&mut records, &labels, &mut bits)?;
     bits.check()?;
     Ok(records)
 }

@@ -9,7 +9,7 @@ use sensorctl_fusion::kind::Kind;
 
 use super::detail::Detail;
 use super::directory::Label;
-use super::payload::Record;
+use super::payload::{Labels, Record};
 use super::summarizer::Summarizer;
 use super::{Dated, Profile, Sample, SeriesError, Table, arrange, column, numbers};
 use sensorctl_values::reading::Quality;
@@ -147,6 +147,12 @@ pub fn coarser_by(rows: &[Row], span: Span, profile: Profile) -> Vec<Row> {
 pub fn fuller(into: &mut Table, other: Table) {
     for (source, rows) in other {
         let all = into.entry(source).or_default();
+        // Mostly one chain alone has the channel, and rows are too large to be copied for nothing.
+        if all.is_empty() && rows.is_sorted_by(|a, b| a.from < b.from) {
+            *all = rows;
+            continue;
+        }
+
         all.extend(rows);
         all.sort_by_key(|row| (row.from, row.samples()));
         arrange(all);
@@ -252,16 +258,17 @@ impl Record for Row {
         numbers::put(&[all.iter().filter_map(|values| values.sigma).collect()], bits);
     }
 
-    fn take_numbers(rows: &mut [Self], bits: &mut Reader) -> Result<(), SeriesError> {
-        let missing = column::take(bits, rows.len())?;
+    fn take_numbers(rows: &mut [Self], labels: &Labels<'_>, bits: &mut Reader) -> Result<(), SeriesError> {
+        let missing = column::take_window(bits, &labels.window)?;
         for (row, missing) in rows.iter_mut().zip(missing) {
             row.missing = missing as u64;
         }
 
         let mut all: Vec<&mut Summary> = rows.iter_mut().filter_map(|row| row.values.as_mut()).collect();
 
-        let counts = column::take(bits, all.len())?;
-        let [min, max, mean, last] = numbers::take(bits, all.len())?;
+        let with_values = labels.window_of(|label| label.has_value);
+        let counts = column::take_window(bits, &with_values)?;
+        let [min, max, mean, last] = numbers::take(bits, &with_values)?;
         for (i, values) in all.iter_mut().enumerate() {
             values.count = counts[i] as u64;
             values.min = min[i];
@@ -270,9 +277,9 @@ impl Record for Row {
             values.last = last[i];
         }
 
-        let slots: Vec<&mut f64> = all.into_iter().filter_map(|values| values.sigma.as_mut()).collect();
-        let [sigmas] = numbers::take(bits, slots.len())?;
-        for (slot, sigma) in slots.into_iter().zip(sigmas) {
+        let slots = all.into_iter().filter_map(|values| values.sigma.as_mut());
+        let [sigmas] = numbers::take(bits, &labels.window_of(|label| label.has_value && label.has_sigma))?;
+        for (slot, sigma) in slots.zip(sigmas) {
             *slot = sigma;
         }
         Ok(())

@@ -4,7 +4,7 @@ use smol_str::SmolStr;
 
 use super::bits::{Reader, Writer};
 use super::directory::Label;
-use super::payload::Record;
+use super::payload::{Labels, Record};
 use super::{Dated, Declared, SeriesError, numbers};
 use sensorctl_values::reading::{Quality, Reading};
 use sensorctl_values::time::Wall;
@@ -122,9 +122,9 @@ impl Record for Sample {
         numbers::put(&[samples.iter().filter_map(|sample| sample.sigma).collect()], bits);
     }
 
-    fn take_numbers(samples: &mut [Self], bits: &mut Reader) -> Result<(), SeriesError> {
-        let [values] = numbers::take(bits, samples.iter().filter(|sample| sample.value.is_some()).count())?;
-        let [sigmas] = numbers::take(bits, samples.iter().filter(|sample| sample.sigma.is_some()).count())?;
+    fn take_numbers(samples: &mut [Self], labels: &Labels<'_>, bits: &mut Reader) -> Result<(), SeriesError> {
+        let [values] = numbers::take(bits, &labels.window_of(|label| label.has_value))?;
+        let [sigmas] = numbers::take(bits, &labels.window_of(|label| label.has_sigma))?;
 
         for (slot, value) in samples.iter_mut().filter_map(|sample| sample.value.as_mut()).zip(values) {
             *slot = value;

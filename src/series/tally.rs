@@ -1,6 +1,7 @@
 //! What a row counts besides its values: marks, corrections, and the falls of a counter.
 
 use super::bits::{Reader, Writer};
+use super::window::Window;
 use super::{Sample, SeriesError, column, numbers};
 use sensorctl_values::reading::Quality;
 use sensorctl_values::reading::fault::Fault;
@@ -93,21 +94,27 @@ impl Tally {
         }
     }
 
-    pub(super) fn take(all: Vec<&mut Self>, bits: &mut Reader) -> Result<(), SeriesError> {
-        let flags = column::take(bits, all.len())?;
-        let mut all: Vec<_> = all.into_iter().zip(flags).filter(|(_, flags)| *flags != 0).collect();
-        if all.is_empty() {
+    /// Reads into the `wanted` tallies, which are those of the window.
+    pub(super) fn take<'a>(
+        wanted: impl Iterator<Item = &'a mut Self>,
+        window: Window,
+        bits: &mut Reader,
+    ) -> Result<(), SeriesError> {
+        let flags = column::take_runs(bits, window)?;
+        let filled = flags.window_of(|flags| *flags != 0);
+        if filled.count == 0 {
             return Ok(());
         }
+        let mut all: Vec<_> = wanted.zip(flags.wanted().copied()).filter(|(_, flags)| *flags != 0).collect();
 
         for count in 0..5 {
-            for (number, (tally, _)) in column::take(bits, all.len())?.into_iter().zip(&mut all) {
+            for (number, (tally, _)) in column::take_window(bits, &filled)?.into_iter().zip(&mut all) {
                 *tally.counts()[count] = number as u64;
             }
         }
-        column::take(bits, all.len())?;
+        column::take_window(bits, &filled)?;
 
-        let mut value = || numbers::take::<1>(bits, all.len());
+        let mut value = || numbers::take::<1>(bits, &filled);
         let [[least], [greatest], _, [sum]] = [value()?, value()?, value()?, value()?];
         for (at, (tally, flags)) in all.into_iter().enumerate() {
             tally.doubted = (flags & 2 != 0).then_some((least[at], greatest[at]));

@@ -50,6 +50,14 @@ fn bits(series: &Series) -> Vec<Option<u64>> {
     series.values().flatten().map(|sample| sample.value.map(f64::to_bits)).collect()
 }
 
+fn within<T: Dated>(mut all: BTreeMap<Source, Vec<T>>, period: &Range<Wall>) -> BTreeMap<Source, Vec<T>> {
+    for records in all.values_mut() {
+        records.retain(|record| period.contains(&record.time()));
+    }
+    all.retain(|_, records| !records.is_empty());
+    all
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
@@ -91,6 +99,31 @@ proptest! {
         for span in [Span::Minute, Span::Hour] {
             let table: Table = series.iter().map(|(source, samples)| (source.clone(), rows(samples, span))).collect();
             prop_assert_eq!(unpack_rows(&pack_rows(&table), |_, _| true), Ok(table));
+        }
+    }
+
+    #[test]
+    fn a_period_has_the_same_records_as_that_part_of_the_whole(
+        mut series in series(),
+        start in 0..20_000u64,
+        length in 0..9_000u64,
+    ) {
+        for (at, sample) in series.values_mut().flatten().enumerate() {
+            sample.declared.interval_s = (at / 7 % 2 == 1).then_some(900);
+            sample.declared.quantity = if at / 5 % 2 == 1 { Quantity::new("temperature") } else { None };
+        }
+        let period = Wall::from_millis(HOUR + start * 1000)..Wall::from_millis(HOUR + (start + length) * 1000);
+
+        let mut found = Series::new();
+        each_samples(&pack(&series), |_, _| true, period.clone(), |source, all| drop(found.insert(source, all))).unwrap();
+        prop_assert_eq!(found, within(series.clone(), &period));
+
+        for span in [Span::Minute, Span::Hour] {
+            let table: Table = series.iter().map(|(source, samples)| (source.clone(), rows(samples, span))).collect();
+            let mut found = Table::new();
+            let take = |source, rows| drop(found.insert(source, rows));
+            each_rows(&pack_rows(&table), |_, _| true, Some(period.clone()), take).unwrap();
+            prop_assert_eq!(found, within(table, &period));
         }
     }
 

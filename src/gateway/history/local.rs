@@ -17,7 +17,7 @@ use sensorctl_core::pattern::Pattern;
 use sensorctl_core::series::{self, Due, Kind, Profile, Row, Sample, Series, Source, Span, Table};
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecMap;
-use sensorctl_runtime::history::{History, SeriesFilter, SummaryQuery, Unsealed};
+use sensorctl_runtime::history::{ChannelSearch, History, SeriesFilter, SummaryQuery, Unsealed};
 
 const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;
@@ -194,11 +194,16 @@ impl Reader<'_> {
     /// The first time from `from` on, and before `until`, for which data may be stored.
     fn next(&self, from: Wall, until: Wall, kind: Kind) -> Option<Wall> {
         let next = self.store.next_time(from, self.unsealed).filter(|next| *next < until)?;
-        Some(if kind == Kind::Raw && self.store.first_thinned(next, later(next, 1)).is_none() {
+        Some(self.start_of_part(from, next, kind))
+    }
+
+    /// Where to read from, if the first data from `from` on is at `next`. Rollups begin with the hour.
+    fn start_of_part(&self, from: Wall, next: Wall, kind: Kind) -> Wall {
+        if kind == Kind::Raw && self.store.first_thinned(next, later(next, 1)).is_none() {
             next
         } else {
             Span::Hour.start(next).max(from)
-        })
+        }
     }
 }
 
@@ -215,7 +220,9 @@ fn later(time: Wall, millis: u64) -> Wall {
 fn readings(request: &HistoryRequest, region: &dyn Fn(&NodeId) -> String, reader: Reader<'_>) -> (Rows, Option<Wall>) {
     let mut rows = Rows::new();
     let mut at = request.since;
-    while let Some(from) = reader.next(at, request.until, Kind::Raw) {
+    let mut search = ChannelSearch::new(reader.store, reader.wanted);
+    while let Some(next) = search.next_time(at, request.until, reader.unsealed) {
+        let from = reader.start_of_part(at, next, Kind::Raw);
         let Some(lacking) = request.limit.checked_sub(rows.len()) else { return (rows, Some(from)) };
         let part;
         (part, at) = reader.finest(from, request.until, lacking.min(PART_RECORDS));

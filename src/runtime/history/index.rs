@@ -1,6 +1,7 @@
 //! In-memory index of blocks and their locations, so that a lookup by time needs no disk read.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::time::Duration;
 
 use crate::history::damage::Damage;
@@ -23,6 +24,8 @@ pub(super) struct Entry {
     pub payload: Option<(u32, Extent)>,
     /// Payload checksum, set once the hash is verified. Hashing would dominate the time of a short query.
     pub sum: Option<u64>,
+    /// A hash of the names of its channels, set once a search has read them.
+    pub names: Option<u64>,
     pub from: Wall,
     pub to: Wall,
     pub kind: Kind,
@@ -61,6 +64,7 @@ impl Entry {
             line: extent,
             payload,
             sum: None,
+            names: None,
             from,
             to,
             kind,
@@ -411,6 +415,13 @@ impl Index {
         }
     }
 
+    /// Records the hash of a block's channel names.
+    pub(super) fn set_names(&mut self, read: &Entry, names: u64) {
+        if let Some(entry) = self.blocks.get_mut(&read.key).filter(|entry| entry.id == read.id) {
+            entry.names = Some(names);
+        }
+    }
+
     /// Marks a block that could not be read at this entry. Returns false if it is already marked or the entry is
     /// outdated.
     pub(crate) fn mark_damaged(&mut self, read: &Entry) -> bool {
@@ -451,11 +462,21 @@ impl Index {
         to: Wall,
         is_selected: impl Fn(u32) -> bool,
     ) -> impl Iterator<Item = &Entry> {
+        self.in_order_after(length, from, to, None).filter(move |entry| is_selected(entry.key.0))
+    }
+
+    /// The blocks of one set of `by_time` that overlap `from..to` and follow `after`, in order.
+    pub(super) fn in_order_after(
+        &self,
+        length: usize,
+        from: Wall,
+        to: Wall,
+        after: Option<&Entry>,
+    ) -> impl Iterator<Item = &Entry> + use<'_> {
         let first = Wall::from_millis(from.as_millis().saturating_sub(self.longest[length]));
-        let keys = self.by_time[length].range((first, (0, 0))..).take_while(move |(begin, _)| *begin < to);
-        keys.filter(move |(_, (chain, _))| is_selected(*chain))
-            .map(|(_, key)| &self.blocks[key])
-            .filter(move |entry| entry.to >= from)
+        let start = after.map_or(Bound::Included((first, (0, 0))), |entry| Bound::Excluded((entry.from, entry.key)));
+        let keys = self.by_time[length].range((start, Bound::Unbounded)).take_while(move |(begin, _)| *begin < to);
+        keys.map(|(_, key)| &self.blocks[key]).filter(move |entry| entry.to >= from)
     }
 
     /// The first time at or after `from` that a block covers.

@@ -35,6 +35,7 @@ mod overlap;
 mod read;
 mod retention;
 mod sealed;
+mod search;
 mod simulated;
 mod sums;
 mod tail;
@@ -62,6 +63,8 @@ use folder::Folder;
 #[doc(hidden)]
 pub use index::HEADERS_DIVISOR;
 use index::Index;
+#[doc(hidden)]
+pub use search::ChannelSearch;
 #[doc(hidden)]
 pub use simulated::SimulatedFolder;
 pub use sums::SummaryQuery;

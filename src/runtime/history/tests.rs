@@ -3,6 +3,7 @@
 mod batches;
 mod full;
 mod pruning;
+mod search;
 
 use std::fs;
 use std::path::PathBuf;

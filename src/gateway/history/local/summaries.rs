@@ -3,7 +3,8 @@
 //! Invariant: a channel has a row for each span in which it has samples, or in which an earlier value still holds. The
 //! rows do not depend on where a page begins.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::Range;
 
 use super::{DAY, HOUR, HistoryRequest, MINUTE, PART_RECORDS, Part, Reader, Rows, later, unit_of};
@@ -249,21 +250,35 @@ impl Page<'_> {
         let table: Table = part.into_rows().collect();
         self.prepare(&table);
 
-        let mut rows: Vec<_> =
-            table.iter().flat_map(|(source, rows)| rows.iter().map(move |row| (source, row))).collect();
-        rows.sort_by_key(|(_, row)| row.from);
-        for (source, row) in rows {
-            self.advance(row.from)?;
-            let progress = self.all.get_mut(source).expect("all channels of the part are prepared");
-            if !progress.is_open {
-                progress.is_open = true;
-                progress.restart(self.span.start.max(self.request.since));
-                self.open.push(source.clone());
-            }
-            progress.add(row);
-            progress.pruned_ms = progress.pruned_ms.max(pruned_ms.get(source).copied().unwrap_or(0));
+        // Channels take turns by the time of their next row, and each adds all that it has for the span.
+        let mut remaining: Vec<(&Source, &[Row])> = table.iter().map(|(source, rows)| (source, &rows[..])).collect();
+        let firsts = remaining.iter().enumerate().filter_map(|(index, (_, rows))| Some((rows.first()?.from, index)));
+        let mut turns: BinaryHeap<_> = firsts.map(Reverse).collect();
+        while let Some(Reverse((time, index))) = turns.pop() {
+            self.advance(time)?;
+            let (source, rows) = remaining[index];
+            let in_span = 1 + rows[1..].iter().take_while(|row| row.from < self.span.end).count();
+            let (current, rest) = rows.split_at(in_span);
+            self.add_to_span(source, current, pruned_ms.get(source).copied().unwrap_or(0));
+
+            remaining[index].1 = rest;
+            turns.extend(rest.first().map(|row| Reverse((row.from, index))));
         }
         Ok(table.len())
+    }
+
+    fn add_to_span(&mut self, source: &Source, rows: &[Row], pruned_ms: u64) {
+        let progress = self.all.get_mut(source).expect("all channels of the part are prepared");
+        if !progress.is_open {
+            progress.is_open = true;
+            progress.restart(self.span.start.max(self.request.since));
+            self.open.push(source.clone());
+        }
+
+        for row in rows {
+            progress.add(row);
+        }
+        progress.pruned_ms = progress.pruned_ms.max(pruned_ms);
     }
 
     /// Gives each channel an entry. For a new counter or switch, searches further back for its last value.
