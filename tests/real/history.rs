@@ -223,3 +223,48 @@ fn a_lone_gateway_reports_lost_blocks_and_its_backup_keeps_them() {
         }
     }
 }
+
+#[test]
+#[ignore = "long"]
+fn a_new_disk_is_unhealthy_and_shows_its_share_until_it_has_the_history() {
+    let c = Cluster::start();
+    let file = c.dir("gw-1").with_extension("csv");
+    let rows: String = (1..=20).map(|day| format!("2020-01-{day:02}T12:00:00Z,{day}\n")).collect();
+    fs::write(&file, format!("time,old/temp\n{rows}")).unwrap();
+    c.ok(&["import", file.to_str().unwrap(), "--node", "gw-1"]);
+    // A correction has the tail sealed at once.
+    let last_day = ["--since", "2020-01-20", "--until", "2020-01-21", "--reason", "test", "--node", "gw-1"];
+    c.ok(&[&["history", "strike", "gw-1:old/temp"], &last_day[..]].concat());
+    c.until("the readings are sealed", || c.status_of("gw-1")?["history"]["since"].as_str().map(drop));
+
+    // A folder in the place of the first file of payloads stops the copy.
+    c.ok(&["cluster", "kill", "gw-2"]);
+    fs::remove_dir_all(c.dir("gw-2").join("data")).unwrap();
+    let obstacle = c.dir("gw-2").join("data/history/payloads-000001");
+    fs::create_dir_all(&obstacle).unwrap();
+    for _ in 0..2 {
+        c.run(&["cluster", "restart", "gw-2"]);
+        for node in ["gw-1", "gw-2"] {
+            let reasons = || Some(c.status_of(node)?["reasons"].to_string());
+            c.until("status gives the share", || reasons()?.contains("its new history is 0% copied").then_some(()));
+        }
+    }
+
+    let output = |args: &[&str]| {
+        let output = c.run(&[args, &["--node", "gw-2"]].concat());
+        (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    };
+    let (code, status) = output(&["status"]);
+    assert!(code == 3 && status.contains("history 0% copied") && !status.contains("complete since"), "{status}");
+    let (code, doctor) = output(&["doctor", "-o", "json"]);
+    assert!(code == 3 && doctor.contains("only other gateways have the rest"), "{doctor}");
+    let (code, waited) = output(&["wait", "healthy", "--timeout", "3"]);
+    assert!(code == 4 && waited.contains("the history of gw-2 is 0% copied"), "{waited}");
+
+    fs::remove_dir(&obstacle).unwrap();
+    c.ok(&["wait", "healthy", "--node", "gw-2"]);
+    let path = "/v1/history?since=2019-01-01T00:00:00Z&pattern=old/temp&here=true";
+    let page = crate::single_gateway::ask(&c.apis[1], "GET", path, HOST, "").unwrap().1;
+    assert_eq!(values(&serde_json::from_str(&page).unwrap()).len(), 19);
+    assert!(output(&["status"]).1.contains("history complete since"));
+}

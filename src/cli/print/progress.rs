@@ -14,6 +14,10 @@ impl Progress {
         Self { on_terminal: std::io::stderr().is_terminal() && !plain }
     }
 
+    pub(crate) fn is_visible(&self) -> bool {
+        self.on_terminal
+    }
+
     /// Replaces the line. What does not fit the terminal is cut off there.
     pub fn show(&self, text: &str) {
         // Wrapping is off while the line is written: a second row would not be cleared.

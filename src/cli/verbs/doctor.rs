@@ -314,6 +314,10 @@ fn disk(found: &DiskUse) -> Finding {
 /// Checks how far back the history goes and how full it is.
 fn history(found: &HistoryUse) -> Finding {
     let HistoryUse { bytes, size_max, written_bytes, since, minutes_since, hours_since, full_in_days, .. } = found;
+    if let Some(copy) = &found.copy {
+        return Finding::warning("history", format!("{copy}; only other gateways have the rest"));
+    }
+
     // A tenth of the history's size is for hour summaries, and another for readings without a `keep` rule.
     if let Some(needed) = found.retention_bytes.filter(|needed| *needed > size_max / 10 * 8) {
         let what = format!(

@@ -134,6 +134,9 @@ pub struct Condition {
     /// Readings of local sensors for which the history had no room lately.
     #[doc(hidden)]
     pub history_dropped: u64,
+    /// How far its blocks are behind those of other gateways.
+    #[doc(hidden)]
+    pub history_lag: Option<crate::data::system::HistoryLag>,
 }
 
 /// How many things of each kind a node has in memory, for everything that could grow.

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use serde::Serialize;
+
 use crate::data::fusion::params::Rules;
 use crate::data::state::entry::{Key, Value};
-use crate::data::system;
+use crate::data::system::{self, Chains, HistoryLag, LagReport};
 use crate::id::{Channel, LinkId, NodeId, RequestId};
 use crate::interface::cx::Cx;
 use crate::interface::event::{Ack, RefusedCommand, Reply};
@@ -24,6 +26,15 @@ use crate::series::Sample;
 
 /// Batches of at least this many readings are grouped by channel first, which saves a search for each.
 const GROUPED_MIN: usize = 4096;
+
+/// The value of `@history`.
+#[derive(Serialize)]
+struct Announcement {
+    #[serde(flatten)]
+    chains: Chains,
+    #[serde(flatten)]
+    report: LagReport,
+}
 
 impl Node {
     /// Stores valid readings of our own sensors, including out-of-order ones.
@@ -146,9 +157,25 @@ impl Node {
     /// Publishes which chains this node stores. A node that does not publish this has no history.
     pub(super) fn publish_chains(&mut self, cx: &mut Cx<'_>) {
         if let Some(history) = &self.history {
-            self.replication.publish(cx, system::channel(system::HISTORY), Value::of(&history.chains()));
+            let announcement = Announcement { chains: history.chains(), report: LagReport { lag: history.lag() } };
+            self.replication.publish(cx, system::channel(system::HISTORY), Value::of(&announcement));
             uplink::send_chains_to_host(cx, &self.me.node, &self.sessions, self.replication.gossip_mut(), history);
         }
+    }
+
+    /// How far the history of a gateway is behind, if that is worth reporting. Of another gateway, that is its last report.
+    #[doc(hidden)]
+    pub fn history_lag_of(&self, node: &NodeId) -> Option<HistoryLag> {
+        if *node != self.me.node {
+            return self.replica().system::<LagReport>(node)?.lag;
+        }
+
+        let history = self.history.as_ref()?;
+        let has_peers = || self.replication.confirming().iter().any(|other| other != node);
+        if history.lag().is_none() && history.may_lack_blocks(self.replication.is_filled()) && has_peers() {
+            return Some(HistoryLag { is_filling: true, blocks: 0, blocks_total: 0 });
+        }
+        history.lag()
     }
 
     /// Whether there is a direct link to that gateway. Its tail comes by no other route.
@@ -228,6 +255,9 @@ pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: 
     history.on_starts(cx.now.mono, |node| Some(replication.info_of(node)?.start));
     history.drop_removed_guests(topology.access.roster());
     history.on_members(cx, alive, steady, |chain| !stores.contains(chain));
+    if replication.is_filled() && topology.region.group().is_some() {
+        history.finish_filling(cx);
+    }
 }
 
 /// The copies in the history that an acknowledgement promises. `None` if it promises none.

@@ -66,6 +66,7 @@ impl Node {
             stalling: self.sessions.stalling(now.mono),
             forks: groups.filter_map(|group| Some((group.id().clone(), *group.fork()?))).collect(),
             history_refuses: self.history.as_ref().is_some_and(crate::protocol::history::History::refuses_writes),
+            history_lag: self.history_lag_of(&self.me.node),
             history_dropped: self.history.as_ref().map_or(0, |history| history.dropped(now.mono)),
             history: self.history.as_ref().and_then(|history| history.trouble().map(str::to_owned)),
         }

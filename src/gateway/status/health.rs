@@ -8,8 +8,8 @@ use std::time::Duration;
 use crate::api::model::SourceStatus;
 use crate::intake::Intake;
 use crate::preflight::FREE_BYTES_MIN;
-use crate::status::lost_store;
 use crate::status::problems::Problems;
+use crate::status::{history_lag, lost_store};
 use crate::text::duration;
 use sensorctl_core::id::GroupId;
 use sensorctl_core::system::Problem;
@@ -103,7 +103,9 @@ impl Health {
 
     /// What is wrong with this gateway.
     pub fn reasons(&self, condition: &Condition, now: Now) -> Vec<String> {
-        self.problems(condition, now).into_iter().map(|problem| problem.text).collect()
+        let problems = self.problems(condition, now).into_iter().map(|problem| problem.text);
+        // A history that is filling is not among the published problems, since those ring the `unhealthy` alarm.
+        problems.chain(history_lag::reason(condition.history_lag)).collect()
     }
 
     fn problems(&self, condition: &Condition, now: Now) -> Vec<Problem> {

@@ -1,5 +1,6 @@
 //! The gateways that `status` shows: those of the roster, however long they have been silent.
 
+use crate::status::history_lag;
 use sensorctl_core::id::{NodeId, RegionId, StoreId};
 use sensorctl_core::node::Node;
 use sensorctl_core::params::Params;
@@ -13,6 +14,10 @@ pub(crate) fn view(node: &Node, now: Now) -> View {
     let params = node.params();
     let removed = node.roster().removed_names();
     view.members.retain(|member| member.node == params.node || !removed.contains(&member.node));
+
+    for member in view.members.iter_mut().filter(|member| is_alive(member)) {
+        member.ails.extend(history_lag::reason(node.history_lag_of(&member.node)));
+    }
 
     let mut unseen = node.roster().members();
     unseen.remove(&params.node);

@@ -1,6 +1,7 @@
 //! The state of a gateway and its cluster, as HTTP, MQTT, events and systemd all report it.
 
 pub mod health;
+pub(crate) mod history_lag;
 pub(crate) mod lost_store;
 pub(crate) mod members;
 pub mod readings;

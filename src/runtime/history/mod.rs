@@ -5,6 +5,7 @@
 //! copies-0, copies-1  replicas of the tails of other gateways
 //! inventory           the segments in the own blocks, so that none is sealed twice
 //! watermarks          how far the copies reach
+//! filling             exists from an empty start until the blocks of the other gateways have arrived
 //! thinned             the numbers of the files of payloads that were deleted to make room
 //! retained-deleted    when readings were last deleted that a rule retained
 //! headers             a line for each block, for ever: see `headers`
@@ -47,6 +48,7 @@ mod tests;
 
 use std::io;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
 
 use crate::clock::Clock;
@@ -75,6 +77,7 @@ pub use unsealed::Unsealed;
 /// Default size limit of a history.
 pub const SIZE_MAX: u64 = 1 << 30;
 const INVENTORY: &str = "inventory";
+const FILLING: &str = "filling";
 const WATERMARKS: &str = "watermarks";
 
 /// Selects the requested series.
@@ -94,6 +97,8 @@ struct Inner {
     index: Mutex<Index>,
     /// Locked during a write.
     tails: Mutex<Tails>,
+    /// True from an empty start until the first write.
+    is_empty: AtomicBool,
     /// The rollups known to be due, the next one last. Finding them takes a pass over all blocks.
     due: Mutex<Vec<Due>>,
     /// `None` for a history in memory.
@@ -136,6 +141,12 @@ impl History {
     }
 
     fn persist(&self, tails: &mut Tails, items: &[Keep]) -> io::Result<()> {
+        if self.0.is_empty.load(Ordering::Relaxed) {
+            // The first block or segment makes a file, and that flushes the folder.
+            self.0.folder.write_unflushed(FILLING, &[])?;
+            self.0.is_empty.store(false, Ordering::Relaxed);
+        }
+
         let blocks = items.iter().filter_map(|item| if let Keep::Block(block) = item { Some(&**block) } else { None });
         let blocks: Vec<&Block> = blocks.collect();
         self.write_blocks(&blocks)?;
@@ -168,6 +179,10 @@ impl History {
                     let _ = self.0.folder.replace(INVENTORY, &serde_json::to_vec(inventory)?, None);
                 }
                 Keep::Watermarks(newest) => watermarks = Some(newest),
+                Keep::Filled => {
+                    // If the file stays, the next start compares the history with the others once more.
+                    let _ = self.0.folder.remove(FILLING);
+                }
                 Keep::Release { chain, places } => {
                     for position in places {
                         has_released |= tails.copies.remove(chain, *position);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, RwLock};
 
 use tracing::warn;
@@ -11,7 +12,7 @@ use crate::history::folder::Folder;
 use crate::history::headers::Extent;
 use crate::history::index::{Entry, Index};
 use crate::history::tail::Tail;
-use crate::history::{History, INVENTORY, Inner, Tails, WATERMARKS, append, damage, deleted, headers};
+use crate::history::{FILLING, History, INVENTORY, Inner, Tails, WATERMARKS, append, damage, deleted, headers};
 use crate::storage::Depth;
 use sensorctl_core::id::{NodeId, StoreId, Voter};
 use sensorctl_core::keeping::{Block, RecoveredHistory};
@@ -62,6 +63,8 @@ impl History {
             tails.own.cover(block.covers);
         }
 
+        let is_empty = newest.is_empty() && tails.own.pieces().next().is_none();
+
         let heads = newest.into_iter().map(|(chain, block)| (chain, block.head())).collect();
         let tail = tails.own.pieces().map(|((), segment)| Arc::clone(segment)).collect();
         let inventory = folder.read(INVENTORY).ok().and_then(|json| serde_json::from_slice(&json).ok());
@@ -72,6 +75,7 @@ impl History {
             copies: BTreeMap::new(),
             inventory: inventory.unwrap_or_default(),
             watermarks: watermarks.unwrap_or_default(),
+            is_filling: is_empty || folder.read(FILLING).is_ok(),
         };
         for (chain, segment) in tails.copies.pieces() {
             found.copies.entry(chain.clone()).or_default().push(Arc::clone(segment));
@@ -86,6 +90,7 @@ impl History {
             size_max,
             index,
             tails,
+            is_empty: AtomicBool::new(is_empty),
             due: Mutex::default(),
             gaps: Mutex::default(),
             profiles: RwLock::default(),

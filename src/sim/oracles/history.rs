@@ -186,7 +186,7 @@ impl History {
                 Keep::Tail(pieces) | Keep::Copy { pieces, .. } => {
                     pieces.iter().try_for_each(|segment| self.invented(&segment.samples))?;
                 }
-                Keep::Release { .. } | Keep::Inventory(_) | Keep::Watermarks(_) => {}
+                Keep::Release { .. } | Keep::Inventory(_) | Keep::Watermarks(_) | Keep::Filled => {}
                 Keep::Block(block) => {
                     let before = previous.replace(block.header.id());
                     let is_new = !self.sealed.contains_key(&(block.chain(), block.header.number));

@@ -53,6 +53,16 @@ pub(super) struct Proof {
     pub broken: Vec<BrokenBlock>,
 }
 
+/// Consecutive blocks that are missing, under the number of the last.
+fn missing_blocks(chain: &Voter, first: u64, last: u64) -> BrokenBlock {
+    let why = if first == last {
+        "it is missing".to_owned()
+    } else {
+        format!("it is missing, as are all from block {first} on")
+    };
+    BrokenBlock::missing(chain, last, why)
+}
+
 /// Walks a chain from its newest block down. `referenced` are the ids that checkpoints have for its blocks, oldest checkpoint
 /// first.
 pub(super) fn prove(
@@ -71,7 +81,7 @@ pub(super) fn prove(
     let mut since: Option<CheckpointId> = None;
     for number in numbers.into_iter().rev() {
         if let Some((gap, _)) = above.filter(|(above, _)| *above - 1 > number) {
-            proof.broken.push(BrokenBlock::missing(chain, gap - 1, "it is missing".to_owned()));
+            proof.broken.push(missing_blocks(chain, number + 1, gap - 1));
             above = None;
             since = None;
         }
@@ -164,6 +174,17 @@ mod tests {
         let all = headers(5);
         let proved = proved(all.clone(), &references_to(&all, &[2, 4]));
         assert_eq!(proved, (vec![(5, None), (4, Some(4)), (3, Some(4)), (2, Some(2)), (1, Some(2))], vec![]));
+    }
+
+    #[test]
+    fn the_blocks_that_no_copy_has_reached_are_named() {
+        let all = headers(9);
+        let broken = prove(&chain(), all[..2].to_vec(), &references_to(&all, &[9])).broken;
+        let named: Vec<_> = broken.iter().map(|broken| (broken.block, broken.why.as_str())).collect();
+        assert_eq!(
+            named,
+            [(9, "it is missing, and checkpoint 9 names it"), (8, "it is missing, as are all from block 3 on")]
+        );
     }
 
     #[test]

@@ -240,9 +240,10 @@ fn summary(status: &Status, wide: bool) -> String {
         let _ = write!(text, "\n{}", second_line.join(", "));
     }
 
-    if let Some(history) = &status.history
-        && let Some(since) = &history.since
-    {
+    let Some(history) = &status.history else { return text };
+    if let Some(copy) = &history.copy {
+        let _ = write!(text, "\nhistory {copy}, {}", size(history.bytes));
+    } else if let Some(since) = &history.since {
         let full = history.full_in_days.map(|days| format!(", full {}", until_full(days))).unwrap_or_default();
         let _ = write!(text, "\nhistory complete since {}, {}{full}", time::date_time(since), size(history.bytes));
     }

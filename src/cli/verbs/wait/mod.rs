@@ -1,5 +1,6 @@
 //! `sensorctl wait`: blocks a script until the cluster reaches a state.
 
+mod copy_progress;
 mod coverage;
 
 use std::time::Duration;
@@ -14,6 +15,7 @@ use crate::poll::until;
 use crate::print::output;
 use crate::values::seconds;
 use crate::verbs::status;
+use copy_progress::CopyProgress;
 use coverage::Coverage;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::{NodeStatus, Status};
@@ -81,6 +83,7 @@ pub async fn run(cx: &Context, args: WaitArgs) -> Result<(), CliError> {
     let missing = match args.what {
         Condition::Ready => until_ready(&client, limit).await,
         Condition::Converged => until_converged(&client, limit, &mut silent).await,
+        Condition::Healthy => until_healthy(&client, limit).await,
         what => until_complete(limit, async || Ok(missing(what, args.index, &status::ask(&client).await?))).await,
     };
 
@@ -99,6 +102,17 @@ pub async fn run(cx: &Context, args: WaitArgs) -> Result<(), CliError> {
 /// Waits up to `limit` until the queried gateway accepts readings. Returns what is still missing, if anything.
 pub(crate) async fn until_ready(client: &Client, limit: Duration) -> Option<String> {
     until_complete(limit, async || client.get_bytes(&endpoints::READYZ, RESPONSE_TIMEOUT).await.map(|_| None)).await
+}
+
+/// Like [`until_ready`], until the cluster is healthy. Shows how far new histories are copied.
+async fn until_healthy(client: &Client, limit: Duration) -> Option<String> {
+    let mut progress = CopyProgress::new();
+    let poll = async || {
+        let status = status::ask(client).await?;
+        progress.show(&status);
+        Ok(missing(Condition::Healthy, 0, &status))
+    };
+    until_complete(limit, poll).await
 }
 
 /// Like [`until_ready`], until the readings have converged. Names the gateways that were not compared, and puts the

@@ -330,6 +330,25 @@ pub struct Chains {
     pub chains: Vec<Chain>,
 }
 
+/// How far a gateway's blocks are behind those of the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct HistoryLag {
+    /// True if its history has begun empty, and has not caught up since.
+    pub is_filling: bool,
+    /// How many it has of the blocks that it is to hold.
+    pub blocks: u64,
+    /// 0 while that is not known.
+    pub blocks_total: u64,
+}
+
+/// The part of `@history` that follows the [`Chains`]. It is not in `@health`, which rings the `unhealthy` alarm.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct LagReport {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lag: Option<HistoryLag>,
+}
+
 /// `@turn`: the restart lease, by which a region's gateways restart one at a time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Turn {

@@ -5,7 +5,9 @@ use serde::de::DeserializeOwned;
 
 use crate::data::alarm::notification::{AlarmConfig, Delegations, Receipts, ReceiverStates};
 use crate::data::ledger::rules_report::{self, RulesReport};
-use crate::data::system::{self, BorderClaim, Chains, CheckpointRef, Health, LeaderClaim, Turn, UplinkReport};
+use crate::data::system::{
+    self, BorderClaim, Chains, CheckpointRef, Health, LagReport, LeaderClaim, Turn, UplinkReport,
+};
 
 /// A value that gateways publish on one fixed system channel. `Replica::system` reads it.
 pub trait SystemChannel: Serialize + DeserializeOwned {
@@ -26,6 +28,7 @@ system_channels! {
     Chains => system::HISTORY,
     CheckpointRef => system::CHECKPOINT,
     Health => system::HEALTH,
+    LagReport => system::HISTORY,
     LeaderClaim => system::LEADER,
     Delegations => system::TELL,
     Receipts => system::TOLD,

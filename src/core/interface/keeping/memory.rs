@@ -19,6 +19,8 @@ pub struct MemoryHistory {
     pub inventory: Inventory,
     #[doc(hidden)]
     pub watermarks: Watermarks,
+    #[doc(hidden)]
+    pub is_filled: bool,
 }
 
 impl MemoryHistory {
@@ -42,6 +44,7 @@ impl MemoryHistory {
                 }
                 Keep::Inventory(inventory) => self.inventory = inventory,
                 Keep::Watermarks(watermarks) => self.watermarks = watermarks,
+                Keep::Filled => self.is_filled = true,
                 Keep::Release { chain, places } => {
                     for position in places {
                         self.copies.remove(&(chain.clone(), position));
@@ -97,7 +100,8 @@ impl MemoryHistory {
             copies.entry(chain.clone()).or_default().push(Arc::clone(segment));
         }
         let inventory = self.inventory.clone();
-        RecoveredHistory { heads, tail: self.tail.clone(), copies, inventory, watermarks: self.watermarks.clone() }
+        let watermarks = self.watermarks.clone();
+        RecoveredHistory { heads, tail: self.tail.clone(), copies, inventory, watermarks, is_filling: !self.is_filled }
     }
 }
 

@@ -102,6 +102,9 @@ pub enum Keep {
     /// How far the copies reach. Replaces the one before, once the copies of the same write are durable.
     #[doc(hidden)]
     Watermarks(Watermarks),
+    /// The history has caught up with the other gateways: see [`RecoveredHistory::is_filling`].
+    #[doc(hidden)]
+    Filled,
 }
 
 /// The history recovered when a node starts.
@@ -117,4 +120,7 @@ pub struct RecoveredHistory {
     pub inventory: Inventory,
     #[doc(hidden)]
     pub watermarks: Watermarks,
+    /// True if the history has begun empty, and has not caught up with the other gateways since.
+    #[doc(hidden)]
+    pub is_filling: bool,
 }

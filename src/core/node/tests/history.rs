@@ -521,3 +521,55 @@ fn a_gateway_that_died_while_its_replicas_were_stalled_is_missing_from_answers()
         assert_eq!(matches!(coverage_at(&world, "gw-2", "gw-1"), Coverage::MissingSince(_)), is_missing);
     }
 }
+
+/// What `gw-1` and `gw-2` know of the lag of `gw-2`: whether it is filling.
+fn is_filling(world: &World) -> [Option<bool>; 2] {
+    ["gw-1", "gw-2"].map(|node| world.nodes[node].history_lag_of(&name("gw-2")).map(|lag| lag.is_filling))
+}
+
+fn withholding_blocks() -> Box<world::Tamper> {
+    Box::new(|_, to, message| match message {
+        Message::History(HistoryMessage::HistoryBlock(_)) if to == "gw-2" => None,
+        other => Some(other),
+    })
+}
+
+#[test]
+fn a_new_disk_is_filling_across_restarts_without_a_problem_that_rings_an_alarm() {
+    let mut world = began();
+    sense(&mut world, "gw-1", "temp", START, None);
+    world.seal("gw-1");
+    world.run_until(SECONDS(30), |w| THREE.iter().all(|node| !chains(w, node).is_empty()));
+
+    world.tamper = withholding_blocks();
+    world.kill("gw-2");
+    world.disks.remove("gw-2");
+    world.pasts.insert("gw-2".into(), MemoryHistory::default());
+    world.start("gw-2", &THREE, 9);
+    world.run_until(SECONDS(10), |w| is_filling(w) == [Some(true); 2]);
+
+    restart(&mut world, "gw-2");
+    world.pass(SECONDS(10));
+    assert_eq!(is_filling(&world), [Some(true); 2]);
+    assert_eq!(world.nodes["gw-1"].replica().health_of(&name("gw-2")).reasons, [""; 0]);
+
+    world.tamper = Box::new(|_, _, message| Some(message));
+    world.run_until(SECONDS(30), |w| is_filling(w) == [None; 2] && w.pasts["gw-2"].is_filled);
+    assert_eq!(chains(&world, "gw-2"), chains(&world, "gw-1"));
+}
+
+#[test]
+fn a_gateway_that_misses_blocks_during_a_reboot_is_not_filling() {
+    let mut world = began();
+    world.run_until(SECONDS(5), |w| w.pasts.values().all(|past| past.is_filled));
+    world.tamper = withholding_blocks();
+    world.kill("gw-2");
+    sense(&mut world, "gw-1", "temp", START, None);
+    world.seal("gw-1");
+    world.run_until(SECONDS(30), |w| !chains(w, "gw-1").is_empty());
+
+    restart(&mut world, "gw-2");
+    world.run_until(SECONDS(90), |w| is_filling(w) != [None; 2]);
+
+    assert_eq!(is_filling(&world), [Some(false); 2]);
+}

@@ -110,6 +110,17 @@ impl Fetching {
         self.holders.get(chain)?.values().max().copied()
     }
 
+    /// The greatest length of a chain at the holders that `counts` accepts; 0 if there is none.
+    pub(super) fn newest_among(&self, chain: &Voter, counts: impl Fn(&NodeId) -> bool) -> u64 {
+        let holders = self.holders.get(chain).into_iter().flatten();
+        holders.filter(|(holder, _)| counts(holder)).map(|(_, number)| *number).max().unwrap_or(0)
+    }
+
+    /// The chains that other gateways hold.
+    pub(super) fn chains(&self) -> impl Iterator<Item = &Voter> {
+        self.holders.keys()
+    }
+
     /// A gateway's chains, each with its greatest length at any holder.
     pub(crate) fn chains_of(&self, node: &NodeId) -> impl Iterator<Item = (&Voter, u64)> {
         let chains = self.holders.iter().filter(move |(chain, _)| chain.node == *node);
@@ -191,7 +202,7 @@ impl History {
         }
     }
 
-    fn is_reachable(&self, holder: &NodeId) -> bool {
+    pub(super) fn is_reachable(&self, holder: &NodeId) -> bool {
         self.ring.has(holder) || self.is_guest(holder) || self.host() == Some(holder)
     }
 

@@ -18,6 +18,7 @@ mod fetch;
 mod gone;
 mod hosting;
 mod keepers;
+mod lag;
 mod returns;
 mod seal;
 mod storing;
@@ -51,6 +52,7 @@ use crate::vec_map::{VecMap, VecSet};
 use copies::TailCopy;
 use fetch::Fetching;
 use keepers::{COPIES, Ring};
+use lag::Lagging;
 use returns::Returns;
 use seal::until_next_hour;
 use storing::Storing;
@@ -87,7 +89,7 @@ const MESSAGE_BYTES: usize = 256 << 10;
 pub enum Fact {
     /// Send this message to that node.
     Send { to: NodeId, message: HistoryMessage },
-    /// The chains held here have grown.
+    /// The chains held here have grown, or their lag has changed.
     Grown,
     /// A write's readings have reached the requested durability in the history, or the reason why not.
     Secured { request: RequestId, outcome: Result<(), String> },
@@ -166,6 +168,7 @@ pub struct History {
     /// When each other replica was last asked for the tail of a dead gateway's chain.
     catch_up_asked: VecMap<(Voter, NodeId), Mono>,
     fetching: Fetching,
+    lagging: Lagging,
     /// Peers to which nothing is sent a second time, since the first copy or its answer is still on its way.
     congested: CongestedPeers,
     /// When to recompute the replicas, after a new gateway has announced a history.
@@ -243,6 +246,7 @@ impl History {
             catch_up_due: Mono::ZERO,
             catch_up_asked: VecMap::new(),
             fetching: Fetching::default(),
+            lagging: Lagging::new(found.is_filling),
             congested: CongestedPeers::default(),
             members_due: Mono::NEVER,
             trouble: None,
@@ -564,6 +568,7 @@ impl History {
         self.adopt_lost_copies(cx, |chain| !guests.contains(chain) && is_lost(chain));
         self.catch_up(cx.now.mono);
         self.query_former_origins(cx.now.mono);
+        self.update_lag(cx.now.mono);
         self.fetch_next(cx);
     }
 

@@ -100,6 +100,11 @@ impl History {
         }
     }
 
+    /// Records that the history is no longer filling.
+    pub(super) fn store_filled(&mut self, cx: &mut Cx<'_>) {
+        self.write(cx, vec![Keep::Filled], None);
+    }
+
     /// Something is not on disk yet, and is written within the interval.
     pub(super) fn schedule_store(&mut self, cx: &Cx<'_>) {
         self.storing.due = self.storing.due.min(cx.now.mono + self.params.keep_interval);
@@ -217,6 +222,9 @@ impl History {
         }
         if chain == self.me {
             self.continue_chain(cx);
+        }
+        if self.lag().is_some() {
+            self.update_lag(cx.now.mono);
         }
         self.facts.push(Fact::Grown);
     }

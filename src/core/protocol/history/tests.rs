@@ -1,6 +1,7 @@
 //! The history of one gateway, driven by hand.
 
 mod batches;
+mod lag;
 mod tails;
 
 use super::*;

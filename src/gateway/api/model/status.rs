@@ -108,6 +108,33 @@ pub struct HistoryUse {
     /// In `/v1/disk`: the gateways of sites whose copies here lack their oldest part, since the history is full.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pruned_copies: Vec<String>,
+    /// Present while the history lacks blocks that other gateways have. While it is filling, the times are absent.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy: Option<HistoryCopy>,
+}
+
+/// How much a gateway has of the history that it is to hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[doc(hidden)]
+pub struct HistoryCopy {
+    /// True if it has started with an empty history and has not caught up since, which makes it unhealthy. False for any
+    /// other lag of over a minute.
+    pub filling: bool,
+    /// The blocks that it has.
+    pub blocks: u64,
+    /// The blocks that it is to hold; 0 while that is not known.
+    pub blocks_total: u64,
+}
+
+impl std::fmt::Display for HistoryCopy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { blocks, blocks_total, .. } = self;
+        match blocks.saturating_mul(100).checked_div(*blocks_total) {
+            Some(percent) => write!(f, "{percent}% copied ({blocks} of {blocks_total} blocks)"),
+            None => f.write_str("not yet compared with the other gateways"),
+        }
+    }
 }
 
 /// Name and id of a cluster.
@@ -196,6 +223,10 @@ pub struct OwnStatus {
     /// What is wrong with it, one sentence each: failing sources, slow disk, clock.
     #[serde(default)]
     pub reasons: Vec<String>,
+    /// Present while its history lacks blocks that other gateways have. Peers may know this too.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history_copy: Option<HistoryCopy>,
     /// Its own sensors that are faulty. Their readings are marked; the node itself is healthy.
     #[serde(default)]
     pub faults: Vec<FaultRow>,

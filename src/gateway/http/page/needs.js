@@ -16,6 +16,8 @@ export function needs(overview, { alarms }, before) {
   const ringing = alarms.filter(isRinging);
   const rings = what => ringing.some(alarm => Object.entries(what).every(([name, value]) => alarm[name] === value));
   const lost = gateways.filter(gateway => gateway.liveness === 'dead' && !isGone(gateway.region) && !rings({ gateway: gateway.id }));
+  // The numbers in a reason change while it lasts, as the share of a history that is being copied does.
+  const isLasting = text => !before || before.some(earlier => withoutNumbers(earlier) === withoutNumbers(text));
   return [
     ...ringing.map(alarm => ring(alarm, overview)),
     ...(silent.length > SILENT_IN_FULL ? [silentRegions(silent)] : silent.map(region => silentRegion(region, gateways))),
@@ -23,9 +25,12 @@ export function needs(overview, { alarms }, before) {
     ...rooms.filter(row => row.status === 'inconsistent' && !isAutomatic(row) && !isGone(row.region)
       && !rings({ group: row.group, quantity: row.quantity })).map(contradiction),
     // Dead gateways and unreachable regions have their entries above, and a suspect gateway is dead or back within seconds.
-    ...problems.filter(({ text, region, offline }) => !offline && !isGone(region) && (!before || before.includes(text))).map(other),
+    ...problems.filter(({ text, region, offline }) => !offline && !isGone(region) && isLasting(text)).map(other),
   ];
 }
+
+/** Digits that are part of a name, as in `gw-2`, stay. */
+const withoutNumbers = text => text.replace(/[ (]\d+/g, ' ');
 
 function silentRegion(region, gateways) {
   const own = gateways.filter(gateway => gateway.region === region.id && gateway.liveness !== 'left');

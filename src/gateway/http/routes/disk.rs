@@ -9,6 +9,7 @@ use crate::api::model::{DiskUse, HistoryUse};
 use crate::api::rfc3339;
 use crate::http::error::Failure;
 use crate::http::state::Api;
+use crate::status::history_lag;
 use sensorctl_core::hard_state::Position;
 use sensorctl_core::id::{GroupId, Index};
 use sensorctl_core::node::Node;
@@ -65,10 +66,15 @@ const DAY_MS: u64 = 24 * 3_600_000;
 
 /// Disk usage of this gateway's history, if it stores one.
 pub(super) async fn history(api: &Api) -> Result<Option<HistoryUse>, Failure> {
-    let now = api.node.inspect(|node: &Node, now: Now| node.history().is_some().then_some(now.wall)).await?;
-    let Some(now) = now else { return Ok(None) };
+    let inspect = |node: &Node, now: Now| node.history().map(|_| (now.wall, node.history_lag_of(&node.params().node)));
+    let Some((now, lag)) = api.node.inspect(inspect).await? else { return Ok(None) };
 
-    let Usage { bytes, size_max, earliest, summed_up, written } = api.node.history().usage();
+    let Usage { bytes, size_max, mut earliest, mut summed_up, written } = api.node.history().usage();
+    // Clients take these times to mean that all is here since then. A copy begins with the oldest blocks.
+    if lag.is_some_and(|lag| lag.is_filling) {
+        earliest = None;
+        summed_up = [None; 2];
+    }
     let [minutes_since, hours_since] = summed_up.map(|since| since.map(rfc3339));
     let excess_header_bytes = api.node.history().header_bytes().checked_sub(size_max / HEADERS_DIVISOR);
     let days = earliest.map_or(0, |since| now.millis_after(since).max(0) as u64 / DAY_MS);
@@ -86,6 +92,7 @@ pub(super) async fn history(api: &Api) -> Result<Option<HistoryUse>, Failure> {
         retention_bytes: None,
         excess_header_bytes,
         pruned_copies: Vec::new(),
+        copy: lag.map(history_lag::copy),
     }))
 }
 

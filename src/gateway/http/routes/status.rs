@@ -23,12 +23,13 @@ use crate::http::routes::effective_rules::alarm_configs;
 use crate::http::routes::fuse::labelled;
 use crate::http::routes::{calibrations, disk};
 use crate::http::state::Api;
-use crate::status::{members, reasons};
+use crate::status::{history_lag, members, reasons};
 use crate::text::first_few;
 use sensorctl_core::alarm::notification::AlarmConfig;
 use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::ledger::rules_report::RulesReport;
+use sensorctl_core::node::Node;
 use sensorctl_core::roster::Roster;
 use sensorctl_core::state::entry::Scope;
 use sensorctl_core::system::UplinkReport;
@@ -52,12 +53,20 @@ pub(super) struct StatusQuery {
 
 pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQuery>) -> Result<Json<Status>, Failure> {
     api.intake.drop_gone().await;
-    let (view, now, configs) =
-        api.node.inspect(|node, now| (members::view(node, now), now, alarm_configs(node))).await?;
+    let inspect = |node: &Node, now| {
+        let view = members::view(node, now);
+        let lags: Vec<_> = view.members.iter().map(|member| node.history_lag_of(&member.node)).collect();
+        (view, lags, now, alarm_configs(node))
+    };
+    let (view, lags, now, configs) = api.node.inspect(inspect).await?;
     let roster = api.keyring.roster();
     let problems = reasons::all(&api.node, &roster, &api.health, &view, now);
 
-    let nodes: Vec<NodeStatus> = view.members.iter().map(|member| member_status(&api, &view, member, now)).collect();
+    let mut nodes: Vec<_> = view.members.iter().map(|member| member_status(&api, &view, member, now)).collect();
+    for (node, lag) in nodes.iter_mut().zip(lags).filter(|(node, _)| node.is_alive()) {
+        node.own.history_copy = lag.map(history_lag::copy);
+    }
+
     let scope = api.node.params().scope;
     let mut regions: Vec<_> =
         view.regions.iter().map(|region| region_status(&view, &roster, region, scope, now)).collect();
@@ -72,7 +81,11 @@ pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQue
         schema: Status::SCHEMA.into(),
         healthy: problems.is_empty(),
         reasons: problems.into_iter().map(|problem| problem.text).collect(),
-        notes: notes(&api, &view).into_iter().chain(single_senders(&view, &configs)).collect(),
+        notes: notes(&api, &view)
+            .into_iter()
+            .chain(single_senders(&view, &configs))
+            .chain(history_lag::note(&nodes))
+            .collect(),
         ringing,
         silenced,
         rejected: if query.rejected { rejected(&api).await? } else { Vec::new() },
@@ -360,6 +373,7 @@ fn own_status(api: &Api, view: &View, now: Now) -> OwnStatus {
         neighbours: Some(neighbours(api, view)),
         border_links: view.border_links.iter().map(ToString::to_string).collect(),
         reasons: api.health.reasons(&view.condition, now),
+        history_copy: view.condition.history_lag.map(history_lag::copy),
         faults: faults(api),
     }
 }

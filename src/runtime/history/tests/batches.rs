@@ -94,3 +94,24 @@ fn damage_within_a_confirmed_batch_is_reported_and_costs_no_later_block() {
     assert_eq!(found.heads[&store("gw-2")].number, 10);
     assert_eq!(Vec::from_iter(history.damage().iter().map(|damage| damage.number)), [3]);
 }
+
+#[test]
+fn a_history_that_began_empty_is_filling_after_restarts_until_it_has_caught_up() {
+    let dir = TempDir::new().unwrap();
+    let (history, found) = open(&dir, LARGE);
+    assert!(found.is_filling);
+    history.keep(&chain_of(2)).unwrap();
+
+    let (history, found) = open(&dir, LARGE);
+    assert!(found.is_filling);
+    history.keep(&[Keep::Filled]).unwrap();
+
+    assert!(!open(&dir, LARGE).1.is_filling);
+}
+
+#[test]
+fn a_history_with_only_a_tail_is_not_empty() {
+    let dir = TempDir::new().unwrap();
+    open(&dir, LARGE).0.keep(&[Keep::Tail(vec![piece(1)]), Keep::Filled]).unwrap();
+    assert!(!open(&dir, LARGE).1.is_filling);
+}
