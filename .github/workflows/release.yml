@@ -13,7 +13,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - run: git config --global --add safe.directory "$PWD"
-      - run: apt-get update && apt-get install -y buildah debootstrap gh valgrind
+      - run: apt-get update && apt-get install -y buildah debootstrap gh qemu-user valgrind
       - run: TAG="$GITHUB_REF_NAME" tools/package/release target/dist
       - run: gh release create "$GITHUB_REF_NAME" --draft --notes-file target/dist/NOTES.md target/dist/*
         env:
