@@ -35,9 +35,13 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        parts: [lint library, protocol, mutants, world]
+        # Of `opt_in`, the tests that need recordings or a mounted disk are skipped here.
+        parts: [lint library, protocol, mutants, world, opt_in, release]
     steps:
       - uses: actions/checkout@v6
+        with:
+          # The checks of upgrades build a released commit.
+          fetch-depth: 0
       - run: git config --global --add safe.directory "$PWD"
       - run: apt-get update && apt-get install -y python3-venv
       - run: rustup component add clippy rustfmt
