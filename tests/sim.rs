@@ -73,42 +73,87 @@ fn assert_seeds_pass(name: &str, seeds: &[u64]) {
 
 #[test]
 #[ignore = "long"]
-fn seeds_that_have_found_faults_pass() {
-    let runs: &[(&str, &[u64])] = &[
-        // A new leader waits for an observer that restarts in turn.
-        ("turns", &[339_511_652, 339_511_657]),
-        // Alarms survive a re-election and a sender that is cut off from the quorum.
-        ("alarms-regions", &[70_261, 80_022]),
-        // A sender that restarts at once leaves the request to its substitute.
-        ("alarms-regions", &[110_070]),
-        // An excursion is notified although its leader dies before a slow checkpoint.
-        ("alarms-regions", &[120_482]),
-        // A cluster converges although a lost gateway did not spread its roster changes.
-        ("closed", &[150_107, 150_601, 160_449]),
-        // A replacement is not refused for late frames of its predecessor.
-        ("queries", &[120_072, 120_926]),
-        // An excursion is notified although its leader steps down before the rule is committed.
-        ("alarms", &[150_550]),
-        ("alarms-regions", &[160_681]),
-        // The top elects a leader although a candidate's fetch has failed.
-        ("metered", &[180_611]),
-        // A replacement announces its new store.
-        ("recovery", &[120_170]),
-        // The filter of an uplink hides no suspicion or refutation.
-        ("uplink-metered", &[120_285, 120_857]),
-        // An outpost drops an entry whose signature was replaced.
-        ("closed", &[130_402]),
-        // A region that loses all disks while cut off recovers without its last writes.
-        ("recovery", &[130_040]),
-        // A stand-in replica does not deliver past blocks that it lacks.
-        ("history-clocks", &[782_170_409]),
-        // A late reading gets the stamp of its channel's newest one.
-        ("history-clocks", &[782_170_710]),
-    ];
+fn a_new_leader_waits_for_an_observer_that_restarts_in_turn() {
+    assert_seeds_pass("turns", &[339_511_652, 339_511_657]);
+}
 
-    for (scenario, seeds) in runs {
-        assert_seeds_pass(scenario, seeds);
-    }
+#[test]
+#[ignore = "long"]
+fn alarms_survive_a_re_election_and_a_sender_that_is_cut_off_from_the_quorum() {
+    assert_seeds_pass("alarms-regions", &[70_261, 80_022]);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_sender_that_restarts_at_once_leaves_the_request_to_its_substitute() {
+    assert_seeds_pass("alarms-regions", &[110_070]);
+}
+
+#[test]
+#[ignore = "long"]
+fn an_excursion_is_notified_although_its_leader_dies_before_a_slow_checkpoint() {
+    assert_seeds_pass("alarms-regions", &[120_482]);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_cluster_converges_although_a_lost_gateway_did_not_spread_its_roster_changes() {
+    assert_seeds_pass("closed", &[150_107, 150_601, 160_449]);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_replacement_is_not_refused_for_late_frames_of_its_predecessor() {
+    assert_seeds_pass("queries", &[120_072, 120_926]);
+}
+
+#[test]
+#[ignore = "long"]
+fn an_excursion_is_notified_although_its_leader_steps_down_before_the_rule_is_committed() {
+    assert_seeds_pass("alarms", &[150_550]);
+    assert_seeds_pass("alarms-regions", &[160_681]);
+}
+
+#[test]
+#[ignore = "long"]
+fn the_top_elects_a_leader_although_a_candidates_fetch_has_failed() {
+    assert_seeds_pass("metered", &[180_611]);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_replacement_announces_its_new_store() {
+    assert_seeds_pass("recovery", &[120_170]);
+}
+
+#[test]
+#[ignore = "long"]
+fn the_filter_of_an_uplink_hides_no_suspicion_or_refutation() {
+    assert_seeds_pass("uplink-metered", &[120_285, 120_857]);
+}
+
+#[test]
+#[ignore = "long"]
+fn an_outpost_drops_an_entry_whose_signature_was_replaced() {
+    assert_seeds_pass("closed", &[130_402]);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_region_that_loses_all_disks_while_cut_off_recovers_without_its_last_writes() {
+    assert_seeds_pass("recovery", &[130_040]);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_stand_in_replica_does_not_deliver_past_blocks_that_it_lacks() {
+    assert_seeds_pass("history-clocks", &[782_170_409]);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_late_reading_gets_the_stamp_of_its_channels_newest_one() {
+    assert_seeds_pass("history-clocks", &[782_170_710]);
 }
 
 #[test]
