@@ -180,6 +180,8 @@ pub struct ScaleSim {
     places: Places,
     /// Number of regions that found the cluster. The others join later.
     first_regions: usize,
+    /// The setting `node.direct_links` of all gateways.
+    direct_links: Option<bool>,
     /// True if regions make checkpoints as often as while a client waits for one.
     has_frequent_checkpoints: bool,
     /// What was sent since the last [`ScaleSim::take_crossings`].
@@ -253,6 +255,7 @@ impl ScaleSim {
             crossings: Crossings::default(),
             partition: None,
             first_regions: plan.regions,
+            direct_links: None,
             plan,
         }
     }
@@ -460,6 +463,7 @@ impl ScaleSim {
         let identity = StoreIdentity { id: store, fresh: true };
         let seed = self.rng.bits();
         let mut params = self.plan.params(node, self.first_regions);
+        params.uplink.direct_links = self.direct_links;
         if self.has_frequent_checkpoints {
             params.consensus.checkpoint_interval = params.consensus.checkpoint_wait;
         }

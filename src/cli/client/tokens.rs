@@ -31,6 +31,7 @@ pub fn wanted(may: &str, name: Option<String>) -> WantedToken {
         outpost: false,
         metered: false,
         filtered: false,
+        direct_links: None,
     }
 }
 

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand};
 
 use crate::client::Client;
@@ -74,6 +75,11 @@ pub struct GatewayArgs {
     /// For a site that does not need the readings of other regions: it sends its own at once, and queries fetch the rest
     #[arg(long, requires = "region", conflicts_with = "metered")]
     filtered: bool,
+    /// Whether the site exchanges readings directly with other sites that want to, and uploads a copy for each
+    /// [default: yes, among at most four sites that are neither filtered nor metered]
+    #[arg(long, value_name = "yes|no", requires = "region", conflicts_with_all = ["metered", "filtered"])]
+    #[arg(value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    direct_links: Option<bool>,
     /// Lifetime [default: 1h]
     #[arg(long = "for", value_name = "DURATION")]
     valid: Option<Span>,
@@ -171,6 +177,7 @@ pub(crate) async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(
         outpost: args.outpost,
         metered: args.metered,
         filtered: args.filtered,
+        direct_links: args.direct_links,
     };
 
     if let Some(path) = &args.file {

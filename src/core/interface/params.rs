@@ -131,6 +131,8 @@ pub struct UplinkParams {
     pub metered: bool,
     /// True if the region is to have such a link, but to send at once (M8).
     pub filtered: bool,
+    /// Whether a joined region wants border links to other joined ones. `None` leaves it to their number (B7).
+    pub direct_links: Option<bool>,
 }
 
 /// What a region's link to other regions carries, and when.
@@ -183,6 +185,7 @@ impl Default for UplinkParams {
             follows_readings: false,
             metered: false,
             filtered: false,
+            direct_links: None,
         }
     }
 }

@@ -303,13 +303,7 @@ impl Node {
                 queries::on_link_down(cx, topology!(self), &mut self.queries, link);
                 self.replication.gossip.on_disconnected(cx.now.mono, link);
             }
-            Event::DialFailed { addr, refused } => {
-                if let Some(node) = self.replication.on_dial_failed(cx, &addr, refused)
-                    && refused
-                {
-                    self.on_dial_refused(cx, &node);
-                }
-            }
+            Event::DialFailed { addr, refused } => self.on_dial_failed(cx, &addr, refused),
             Event::LinkReady { link } => {
                 self.replication.on_link_ready(cx, link);
                 self.queries.on_link_ready(cx, link);
@@ -460,7 +454,7 @@ impl Node {
         self.tick_top(cx);
         self.tick_uplink(cx);
         self.queries.drop_expired(cx.now.mono);
-        self.borders.drop_expired(&self.replication);
+        self.borders.tick(topology!(self));
         self.update_borders(cx);
         self.pin_voters(cx.now.wall);
         self.tick_alarms(cx);

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use crate::data::hlc::Hlc;
 use crate::data::state::entry::{Entry, Key, KeyedEntry};
 use crate::data::system;
-use crate::data::system::{NodeInfo, SystemValue};
-use crate::id::{NodeId, Voter};
+use crate::data::system::{Addr, NodeInfo, SystemValue};
+use crate::id::{NodeId, RegionId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::hard_state::Record;
@@ -30,6 +30,12 @@ impl Node {
     #[doc(hidden)]
     pub fn preload_members(&mut self, members: &[KeyedEntry], now: Now) {
         self.replication.preload_members(members, now);
+    }
+
+    /// What the gateways of a region have set as `node.direct_links` (B7).
+    #[doc(hidden)]
+    pub fn direct_links_setting(&self, region: &RegionId) -> Option<bool> {
+        self.borders.direct_links_setting(self.topology(), region)
     }
 
     pub(super) fn on_peer_up(&mut self, cx: &mut Cx<'_>, peer: Peer) {
@@ -76,6 +82,35 @@ impl Node {
         if self.replication.is_metered() {
             self.tick_uplink(cx);
         }
+    }
+
+    /// A dial failed; `refused` if the connection was refused.
+    pub(super) fn on_dial_failed(&mut self, cx: &mut Cx<'_>, addr: &Addr, refused: bool) {
+        let Some((node, since)) = self.replication.gossip_mut().on_dial_failed(cx, addr) else { return };
+
+        // While a gateway of the hub hangs, a site behind NAT could not refute the suspicion in time (L12).
+        if !refused && self.is_watched_at_its_site(&node) {
+            return;
+        }
+
+        self.replication.on_dial_failed(cx, &node, since, refused);
+        if refused {
+            self.on_dial_refused(cx, &node);
+        }
+    }
+
+    /// True for a gateway of another, joined region whose death is left to others to notice: its region has a running
+    /// leader, to which a running top-level leader keeps a link (H15).
+    fn is_watched_at_its_site(&self, node: &NodeId) -> bool {
+        let topology = self.topology();
+        let Some(region) = self.replication.info_of(node).map(|info| &info.region) else { return false };
+        let is_at_site = *region != self.params.region && !self.params.initial_voters.contains_key(region);
+        if !is_at_site || self.replication.gossip().requires_link_to(node) {
+            return false;
+        }
+
+        let has_top_leader = topology.top_leader().is_some_and(|leader| !topology.is_down(&leader));
+        has_top_leader && topology.has_live_leader(region)
     }
 
     /// Handles an event from the failure detector.
@@ -256,7 +291,7 @@ impl Node {
     }
 
     /// Keeps direct links among the voters of our region, between leaders of regions, and between border gateways (O6,
-    /// H15, B2).
+    /// H15, B2, B8).
     pub(super) fn pin_voters(&mut self, now: Wall) {
         let Some(group) = self.region.group() else { return };
         let voters = group.voters();

@@ -25,6 +25,7 @@ mod disk_rollback;
 mod pace;
 mod shared_tree;
 mod signed;
+mod site_links;
 mod site_delivery;
 mod succession;
 mod top;

@@ -106,6 +106,7 @@ pub(super) fn node(
     raw.hierarchy.apply(&mut params);
     params.uplink.metered = raw.node.uplink == RawUplink::Metered;
     params.uplink.filtered = raw.node.uplink == RawUplink::Filtered;
+    params.uplink.direct_links = raw.node.direct_links;
     let offset = raw.node.clock_offset.0.as_millis();
     Ok(NodeConfig {
         params,

@@ -60,7 +60,8 @@ pub(super) fn fill(raw: &mut RawNode, configured: &ExplicitSettings, dir: &Path)
     let node = &mut raw.node;
     let cluster = &mut raw.cluster;
     let RawCluster { name, bootstrap, voters } = assigned.cluster;
-    let RawIdentity { id, region, uplink, .. } = assigned.node;
+    let RawIdentity { id, region, uplink, direct_links, .. } = assigned.node;
+    node.direct_links = node.direct_links.or(direct_links);
     if !configured.has("node.uplink") {
         node.uplink = uplink;
     }
@@ -84,12 +85,12 @@ pub(super) fn fill(raw: &mut RawNode, configured: &ExplicitSettings, dir: &Path)
 
 /// Persists the settings that a gateway received on joining.
 pub fn write(dir: &Path, welcome: &Welcome) -> io::Result<()> {
-    write_with(dir, welcome, UplinkKind::Unmetered)
+    write_with(dir, welcome, UplinkKind::Unmetered, None)
 }
 
-/// Like `write`, and also records the `uplink` that the gateway's token names.
+/// Like `write`, and also records the `uplink` and the `direct_links` that the gateway's token names.
 #[doc(hidden)]
-pub fn write_with(dir: &Path, welcome: &Welcome, uplink: UplinkKind) -> io::Result<()> {
+pub fn write_with(dir: &Path, welcome: &Welcome, uplink: UplinkKind, direct_links: Option<bool>) -> io::Result<()> {
     let voters = welcome.voters.iter();
     let voters = voters.map(|(region, nodes)| (region.to_string(), nodes.iter().map(ToString::to_string).collect()));
     let voters: BTreeMap<String, Vec<String>> = voters.collect();
@@ -100,6 +101,10 @@ pub fn write_with(dir: &Path, welcome: &Welcome, uplink: UplinkKind) -> io::Resu
     if uplink != UplinkKind::Unmetered {
         node.insert("uplink".to_owned(), uplink.as_str().into());
     }
+    if let Some(direct_links) = direct_links {
+        node.insert("direct_links".to_owned(), direct_links.into());
+    }
+
     let cluster = RawCluster { name: welcome.cluster.clone(), bootstrap: welcome.peers.clone(), voters };
     let cluster = Value::try_from(cluster).expect("the value serializes to TOML");
     let all = Table::from_iter([("node".to_owned(), node.into()), ("cluster".to_owned(), cluster)]);
@@ -136,7 +141,9 @@ mod tests {
             ("gw-4", "eu", "greenhouse")
         );
         assert_eq!((params.bootstrap.len(), params.initial_voters.len(), params.uplink.metered), (1, 1, false));
-        write_with(&dir.path().join("data"), &welcome(), UplinkKind::Metered).unwrap();
+        write_with(&dir.path().join("data"), &welcome(), UplinkKind::Metered, Some(true)).unwrap();
+        assert_eq!((params.uplink.direct_links, load("").unwrap().params.uplink.direct_links), (None, Some(true)));
+        assert_eq!(load("[node]\ndirect_links = false\n").unwrap().params.uplink.direct_links, Some(false));
         assert!(load("").unwrap().params.uplink.metered);
         assert!(!load("[node]\nuplink = \"unmetered\"\n").unwrap().params.uplink.metered);
         let params = load("[node]\nid = \"attic\"\n[cluster]\nbootstrap = [\"gw-9:1\", \"gw-8:1\"]\n").unwrap().params;

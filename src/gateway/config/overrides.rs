@@ -144,9 +144,10 @@ fn value(text: &str) -> Value {
 ///
 /// The names are read from serialized settings, so that there is no second list to keep up to date.
 fn setting_names() -> Vec<(String, Vec<String>)> {
-    // These three settings are not serialized while they have their defaults. Any value makes their names appear.
+    // These settings are not serialized while they have their defaults. Any value makes their names appear.
     let mut all = RawNode::default();
     all.node.public_url.push('/');
+    all.node.direct_links = Some(true);
     all.hierarchy.set_checkpoint_interval = Some(all.hierarchy.checkpoint_interval);
     all.fusion.set_walk = Some(all.fusion.walk);
 

@@ -101,6 +101,9 @@ settings! {
         #[serde(skip_serializing_if = "String::is_empty")]
         pub public_url: String = String::new(),
         pub uplink: RawUplink = RawUplink::Unmetered,
+        #[doc(hidden)]
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub direct_links: Option<bool> = None,
         pub data_dir: String = "data".into(),
         pub clock_offset: SignedSpan = SignedSpan::default(),
         pub protocol: [u32; 2] = [PROTOCOL_VERSION; 2],

@@ -50,6 +50,7 @@ const BUILT_IN: &[(&str, &str)] = &[
     ("regions-10x5", include_str!("../scenarios/regions-10x5.toml")),
     ("regions-9x22", include_str!("../scenarios/regions-9x22.toml")),
     ("uplink-idle", include_str!("../scenarios/uplink-idle.toml")),
+    ("uplink-joined-100", include_str!("../scenarios/uplink-joined-100.toml")),
     ("uplink-metered", include_str!("../scenarios/uplink-metered.toml")),
     ("uplink-metered-100", include_str!("../scenarios/uplink-metered-100.toml")),
     ("week", include_str!("../scenarios/week.toml")),

@@ -56,6 +56,9 @@ pub struct Token {
     /// The uplink of the gateway that it is for.
     #[doc(hidden)]
     pub uplink: UplinkKind,
+    /// That gateway's setting `node.direct_links`. Only a token for an unmetered uplink carries it.
+    #[doc(hidden)]
+    pub direct_links: Option<bool>,
     secret: Secret,
     key: [u8; 16],
     addrs: Vec<Addr>,
@@ -105,6 +108,7 @@ impl Token {
         Self {
             kind,
             uplink: UplinkKind::Unmetered,
+            direct_links: None,
             secret: Secret(entropy::bits().to_le_bytes()),
             key: half(key),
             addrs,
@@ -132,18 +136,20 @@ impl Token {
     }
 
     fn read(mut bytes: &[u8]) -> Option<Self> {
-        let (kind, uplink) = match take(&mut bytes)? {
-            [1] => (Kind::Gateway, UplinkKind::Unmetered),
-            [2] => (Kind::Client, UplinkKind::Unmetered),
-            [3] => (Kind::Gateway, UplinkKind::Metered),
-            [4] => (Kind::Gateway, UplinkKind::Filtered),
+        let (kind, uplink, direct_links) = match take(&mut bytes)? {
+            [1] => (Kind::Gateway, UplinkKind::Unmetered, None),
+            [2] => (Kind::Client, UplinkKind::Unmetered, None),
+            [3] => (Kind::Gateway, UplinkKind::Metered, None),
+            [4] => (Kind::Gateway, UplinkKind::Filtered, None),
+            [5] => (Kind::Gateway, UplinkKind::Unmetered, Some(true)),
+            [6] => (Kind::Gateway, UplinkKind::Unmetered, Some(false)),
             _ => return None,
         };
         let secret = take(&mut bytes)?;
         let key = take(&mut bytes)?;
         let [count] = take(&mut bytes)?;
         let addrs = (0..count).map(|_| read_addr(&mut bytes)).collect::<Option<_>>()?;
-        bytes.is_empty().then_some(Self { kind, uplink, secret: Secret(secret), key, addrs })
+        bytes.is_empty().then_some(Self { kind, uplink, direct_links, secret: Secret(secret), key, addrs })
     }
 }
 
@@ -152,6 +158,8 @@ impl fmt::Display for Token {
         let kind = match self.kind {
             Kind::Gateway if self.uplink == UplinkKind::Metered => 3,
             Kind::Gateway if self.uplink == UplinkKind::Filtered => 4,
+            Kind::Gateway if self.direct_links == Some(true) => 5,
+            Kind::Gateway if self.direct_links == Some(false) => 6,
             Kind::Gateway => 1,
             Kind::Client => 2,
         };
@@ -270,6 +278,15 @@ mod tests {
         }
         assert!(created.is_of(&Hash::of(b"key")) && !created.is_of(&Hash::of(b"another")));
         assert_eq!(token(&["10.0.0.7:7401"]).to_string().len(), 77);
+    }
+
+    #[test]
+    fn a_token_carries_the_choice_of_direct_links_and_without_one_is_of_the_released_kind() {
+        for (direct_links, kind) in [(None, 1), (Some(true), 5), (Some(false), 6)] {
+            let text = Token { direct_links, ..token(&["gw-1:7401"]) }.to_string();
+            assert_eq!(text.parse::<Token>().unwrap().direct_links, direct_links);
+            assert_eq!(BASE32_NOPAD_NOCASE.decode(&text.as_bytes()[PREFIX.len()..]).unwrap()[0], kind);
+        }
     }
 
     #[test]

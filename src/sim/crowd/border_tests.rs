@@ -1,4 +1,4 @@
-//! Readings across the borders of regions (B1 to B6).
+//! Readings across the borders of regions (B1 to B8).
 
 use std::collections::BTreeSet;
 
@@ -96,6 +96,17 @@ fn sites_behind_nat_exchange_readings_soon_after_a_border_gateway_is_killed_or_h
 
         fleet.sim.kill(border);
         assert_eq!(fleet.border_links().len(), 2, "another gateway has taken over");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn readings_of_twelve_sites_behind_nat_wait_at_most_eight_seconds_for_a_hub_gateway_that_hangs() {
+    for seed in 1..=3 {
+        let mut fleet = Fleet::around_hub(39, 13, seed, true);
+        let (longest_us, _) = fleet.fail(0, true);
+        println!("seed {seed}: the longest delay is {longest_us} µs");
+        assert!(longest_us <= 8 * SECOND, "seed {seed}: {longest_us} µs");
     }
 }
 

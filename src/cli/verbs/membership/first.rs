@@ -51,7 +51,7 @@ pub async fn join(config: &NodeConfig) -> Result<bool, CliError> {
 
     // Writing the roster completes the join: all other files exist by then.
     lost::on_joined(dir, &welcome)
-        .and_then(|()| joined::write_with(dir, &welcome, token.uplink))
+        .and_then(|()| joined::write_with(dir, &welcome, token.uplink, token.direct_links))
         .map_err(|error| CliError::because(format!("cannot write {}", dir.display()), &error))?;
     keys::write(dir, &welcome.roster.into_iter().collect())?;
     info!(id = %welcome.node, cluster = welcome.cluster, "joined");

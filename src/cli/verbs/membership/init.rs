@@ -77,7 +77,8 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
         ],
     };
 
-    let node = Gateway { welcome, host, port: args.port, data, uplink: UplinkKind::Unmetered }.install(cx)?;
+    let node = Gateway { welcome, host, port: args.port, data, uplink: UplinkKind::Unmetered, direct_links: None }
+        .install(cx)?;
     process::run_node(&node, &[]).await?;
     let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(args.cluster.clone()) });
     until(&client, LEADER_TIMEOUT, |status| status.leader.is_some()).await?;

@@ -76,7 +76,9 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     let former_names: Vec<String> =
         cx.home.cluster(&name).into_iter().flat_map(|cluster| cluster.nodes).map(|node| node.id).collect();
     let roster: Roster = welcome.roster.iter().cloned().collect();
-    let own = install(cx, Gateway { welcome, host, port: args.port, data, uplink: token.uplink }, &args).await?;
+    let gateway =
+        Gateway { welcome, host, port: args.port, data, uplink: token.uplink, direct_links: token.direct_links };
+    let own = install(cx, gateway, &args).await?;
     process::run_node(&own, &[]).await?;
 
     let client = Client::new(Target { addrs: vec![own.api.clone()], cluster: Some(name.clone()) });

@@ -48,12 +48,13 @@ struct Gateway {
     /// The data directory with its key.
     data: PathBuf,
     uplink: UplinkKind,
+    direct_links: Option<bool>,
 }
 
 impl Gateway {
     /// Writes the files of a gateway that is new on this machine.
     fn install(self, cx: &Context) -> Result<LocalNode, CliError> {
-        let Self { welcome, host, port, data, uplink } = self;
+        let Self { welcome, host, port, data, uplink, direct_links } = self;
         let name = &welcome.cluster;
         // A second gateway on one machine belongs to the same local cluster.
         let known = cx.home.clusters().contains(name).then(|| cx.home.cluster(name)).transpose()?;
@@ -68,7 +69,7 @@ impl Gateway {
             }
         };
         let index = config.nodes.len();
-        config.nodes.push(gateway_of(&welcome, &host, (listen, api), uplink));
+        config.nodes.push(gateway_of(&welcome, &host, (listen, api), uplink, direct_links));
         let text = config.to_toml();
         // Validate the received settings like user input.
         ClusterConfig::parse(&text, "the new configuration")
@@ -129,7 +130,7 @@ pub(super) fn install_from(cx: &Context, backup: &RosterBackup, region: RegionId
         voters,
         roster: backup.lines.clone().into_iter().collect(),
     };
-    Gateway { welcome, host, port, data, uplink: UplinkKind::Unmetered }.install(cx).map(drop)
+    Gateway { welcome, host, port, data, uplink: UplinkKind::Unmetered, direct_links: None }.install(cx).map(drop)
 }
 
 /// Prints the port to open, and where to configure sensors.
@@ -216,12 +217,21 @@ fn cluster_of(welcome: &Welcome, first_port: u16) -> ClusterConfig {
 /// How often a gateway reads its own load. At the source's default, that would be most of an idle fleet's traffic.
 const SYSTEM_INTERVAL: Span = Span::secs(60);
 
-fn gateway_of(welcome: &Welcome, host: &Host, (listen, api): (u16, u16), uplink: UplinkKind) -> ClusterNode {
+fn gateway_of(
+    welcome: &Welcome,
+    host: &Host,
+    (listen, api): (u16, u16),
+    uplink: UplinkKind,
+    direct_links: Option<bool>,
+) -> ClusterNode {
     let reached = host.with_port(listen);
     let listen = host.listen(listen);
     let mut node = Table::from_iter((listen != reached).then(|| ("advertise".to_owned(), Value::from(reached))));
     if uplink != UplinkKind::Unmetered {
         node.insert("uplink".to_owned(), uplink.as_str().into());
+    }
+    if let Some(direct_links) = direct_links {
+        node.insert("direct_links".to_owned(), direct_links.into());
     }
     let settings = Table::from_iter((!node.is_empty()).then(|| ("node".to_owned(), Value::Table(node))));
 

@@ -136,6 +136,9 @@ fn new_settings(node: &LocalNode, gateway: &Gateway, host: Option<&Host>) -> Res
     if uplink != params.uplink.kind() {
         changes.push(("node", "uplink", Value::from(uplink.as_str())));
     }
+    if let Some(direct_links) = gateway.direct_links {
+        changes.push(("node", "direct_links", Value::from(direct_links)));
+    }
 
     let mut peers: Vec<&str> = params.bootstrap.iter().map(|addr| &**addr).collect();
     if let Some(issuer) = welcome.peers.first()

@@ -94,7 +94,8 @@ impl DataDir {
                     (identity.key(), line),
                 ],
             };
-            persist_membership(&self.path, welcome, UplinkKind::Unmetered).map_err(|error| failed(&self.path, &error))
+            persist_membership(&self.path, welcome, UplinkKind::Unmetered, None)
+                .map_err(|error| failed(&self.path, &error))
         })
     }
 
@@ -112,7 +113,8 @@ impl DataDir {
 
         self.write(|| lost::on_joined(&staging_dir, &welcome).map_err(|error| failed(&staging_dir, &error)))?;
         self.write(|| {
-            persist_membership(&staging_dir, welcome, token.uplink).map_err(|error| failed(&staging_dir, &error))
+            persist_membership(&staging_dir, welcome, token.uplink, token.direct_links)
+                .map_err(|error| failed(&staging_dir, &error))
         })?;
         Ok(from.ip())
     }
@@ -125,12 +127,14 @@ impl DataDir {
         let answer = rejoin::ask(token, params, &new, &old).await.map_err(|error| admission_error(&error))?;
 
         let uplink = params.uplink_after_rejoin(&answer.welcome.region, token.uplink);
+        let direct_links = token.direct_links.or(params.uplink.direct_links);
         self.write(|| {
             if answer.keeps_key {
                 fs::copy(self.path.join(KEY), staging_dir.join(KEY))?;
             }
             write_json(&staging_dir.join(READMISSION), &answer.welcome)?;
-            joined::write_with(&staging_dir, &answer.welcome, uplink).map_err(|error| failed(&staging_dir, &error))
+            joined::write_with(&staging_dir, &answer.welcome, uplink, direct_links)
+                .map_err(|error| failed(&staging_dir, &error))
         })?;
         Ok(answer.ip)
     }
@@ -202,10 +206,15 @@ fn open_identity(dir: &Path) -> Result<Identity, CliError> {
 }
 
 /// Persists a gateway's cluster membership. It takes effect with the last file.
-fn persist_membership(dir: &Path, mut welcome: Welcome, uplink: UplinkKind) -> io::Result<()> {
+fn persist_membership(
+    dir: &Path,
+    mut welcome: Welcome,
+    uplink: UplinkKind,
+    direct_links: Option<bool>,
+) -> io::Result<()> {
     let roster = std::mem::take(&mut welcome.roster);
     seed::write(dir, &roster.into_iter().collect())?;
-    joined::write_with(dir, &welcome, uplink)
+    joined::write_with(dir, &welcome, uplink, direct_links)
 }
 
 /// Moves the key of a gateway that joins again, so that [`switch_cluster`] archives nothing.

@@ -261,13 +261,16 @@ pub struct SharedTree {
 /// `@border`: the writer is the border gateway of its region, unless another one has a higher term (B1).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BorderClaim {
-    /// One more than the highest that the writer knew in its region; 0 if it has withdrawn.
+    /// One more than the highest that the writer knew in its region; 0 if it has withdrawn, or only announces `direct`.
     pub term: u64,
     /// The border gateways of other regions to which it has a link.
     pub links: Arc<[NodeId]>,
     /// True if its region is not among the first regions. Not every gateway's settings list those.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub joined: bool,
+    /// The writer's setting: whether its region wants border links to other joined regions (B7).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub direct: Option<bool>,
 }
 
 /// `@forget/<node>`: all nodes drop the entries of that node up to a stamp, and refuse them from then on.

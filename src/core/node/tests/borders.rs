@@ -1,11 +1,11 @@
-//! Which regions have border links, and what that means for the others (B1 to B6). The simulator's tests have the delays.
+//! Which regions have border links, and what that means for the others (B1 to B8). The simulator's tests have the delays.
 
 use super::quiet::regions_with;
 use super::*;
 use crate::data::system::NodeInfo;
 use crate::interface::message::GossipMessage;
 
-fn border_links(world: &World) -> usize {
+pub(super) fn border_links(world: &World) -> usize {
     world.nodes.values().map(|node| node.view(world.now).border_links.len()).sum::<usize>() / 2
 }
 
@@ -15,7 +15,7 @@ fn remote_peers(world: &World, node: &str) -> Vec<NodeId> {
 }
 
 /// Writes a reading, and asserts that all gateways have it without any time for a repair.
-fn put_and_assert_pushed(world: &mut World, node: &str, ack: Ack) {
+pub(super) fn put_and_assert_pushed(world: &mut World, node: &str, ack: Ack) {
     let channel = Channel::new(&format!("t{}", world.asked)).unwrap();
     world.said.clear();
     world.ask(node, Command::Put { readings: vec![(channel.clone(), Reading::new(4.0, world.now.wall))], ack });
@@ -25,7 +25,7 @@ fn put_and_assert_pushed(world: &mut World, node: &str, ack: Ack) {
 }
 
 /// The number of messages with entries that a gateway has pushed since the last reading was written.
-fn pushes_of(world: &World, node: &str) -> usize {
+pub(super) fn pushes_of(world: &World, node: &str) -> usize {
     let is_push = |message: &Message| matches!(message, Message::Gossip(GossipMessage::SensorUpdate(_)));
     world.said.iter().filter(|(from, message)| from == node && is_push(message)).count()
 }

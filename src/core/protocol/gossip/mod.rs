@@ -226,6 +226,11 @@ impl Gossip {
         self.overlay.pin_if_reachable(nodes);
     }
 
+    /// True if a direct link to this node is required, and not only kept if it can be made.
+    pub(crate) fn requires_link_to(&self, node: &NodeId) -> bool {
+        self.overlay.requires_link_to(node)
+    }
+
     /// Something is to be sent to a node without a link: makes a temporary one (O7).
     pub fn want(&mut self, now: Mono, node: &NodeId) {
         self.overlay.want(now, node);

@@ -235,15 +235,13 @@ impl Replication {
         self.params.initial_voters.len() > 1 || self.members().any(|(node, _)| self.is_remote(node))
     }
 
-    /// A dial failed; `refused` if the connection was refused. Returns the member that was dialed.
-    pub(crate) fn on_dial_failed(&mut self, cx: &mut Cx<'_>, addr: &Addr, refused: bool) -> Option<NodeId> {
-        let (node, since) = self.gossip.on_dial_failed(cx, addr)?;
-        if self.has_many_regions && self.is_remote(&node) {
-            self.liveness.on_remote_dial_failed(cx.now.mono, &node, since)
+    /// A dial to a member, begun at `since`, failed; `refused` if the connection was refused.
+    pub(crate) fn on_dial_failed(&mut self, cx: &mut Cx<'_>, node: &NodeId, since: Mono, refused: bool) {
+        if self.has_many_regions && self.is_remote(node) {
+            self.liveness.on_remote_dial_failed(cx.now.mono, node, since);
         } else {
-            self.liveness.on_dial_failed(cx, &self.me.node, &node, since, refused)
+            self.liveness.on_dial_failed(cx, &self.me.node, node, since, refused);
         }
-        Some(node)
     }
 
     /// There is room for more on a link.

@@ -66,6 +66,11 @@ pub struct WantedToken {
     /// With `join` and a `region`, whether the gateway's uplink is filtered. `metered` takes precedence.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filtered: bool,
+    /// With `join` and a `region` that is neither metered nor filtered, the gateway's setting `node.direct_links`.
+    /// Default: that of the region's other gateways.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub direct_links: Option<bool>,
 }
 
 /// The response to `POST /v1/tokens`.

@@ -17,7 +17,7 @@ use crate::http::routes::regions;
 use crate::http::state::Api;
 use crate::membership::new_regions::is_removed;
 use sensorctl_core::event::{Command, RefusedCommand};
-use sensorctl_core::id::{Hash, NodeId};
+use sensorctl_core::id::{Hash, NodeId, RegionId};
 use sensorctl_core::params::UplinkKind;
 use sensorctl_core::roster::{Action, Grant, Line, Role, Roster, Setting};
 use sensorctl_core::time::Wall;
@@ -63,6 +63,11 @@ pub(super) async fn make(
                     "a filtered or metered uplink applies to a whole region: name one with `region`",
                 ));
             }
+            if wanted.direct_links.is_some() && (wanted.region.is_none() || wanted.metered || wanted.filtered) {
+                return Err(Failure::bad_request(
+                    "`direct_links` applies to a whole region that is neither filtered nor metered: name one with `region`",
+                ));
+            }
 
             let until = now + Duration::from_millis(valid);
             let grant = Grant::Newcomers {
@@ -74,7 +79,10 @@ pub(super) async fn make(
                 outpost: wanted.outpost,
             };
             let mut token = Token::new(Kind::Gateway, &key, [params.addr.clone()]);
-            token.uplink = check_region(&api, &wanted).await?;
+            if let Some(region) = region_of(&api, &wanted)? {
+                token.uplink = check_region(&api, &wanted, region.clone()).await?;
+                token.direct_links = direct_links(&api, &wanted, region, token.uplink).await?;
+            }
             (token, grant, Some(until))
         }
         Some(role) => {
@@ -111,15 +119,35 @@ pub(super) async fn make(
     }))
 }
 
-/// Refuses a token for a removed region. Returns the new gateway's uplink, which is that of its site unless the token
-/// names one.
-async fn check_region(api: &Api, wanted: &WantedToken) -> Result<UplinkKind, Failure> {
+/// The region that a join token is for: the one that it names, or else that of the gateway that it replaces.
+fn region_of(api: &Api, wanted: &WantedToken) -> Result<Option<RegionId>, Failure> {
     let name = wanted.name.as_deref().map(parse).transpose()?;
     let former = name.and_then(|name| api.keyring.roster().last_region_of(&name).cloned());
-    let Some(region) = wanted.region.as_deref().map(parse_region).transpose()?.or(former) else {
-        return Ok(UplinkKind::Unmetered);
-    };
+    Ok(wanted.region.as_deref().map(parse_region).transpose()?.or(former))
+}
 
+/// The new gateway's choice of direct links, which is that of its site unless the token names one.
+async fn direct_links(
+    api: &Api,
+    wanted: &WantedToken,
+    region: RegionId,
+    uplink: UplinkKind,
+) -> Result<Option<bool>, Failure> {
+    let is_first_region = api.node.params().initial_voters.contains_key(&region);
+    let why = match wanted.direct_links {
+        None => return Ok(api.node.inspect(move |node, _| node.direct_links_setting(&region)).await?),
+        Some(_) if is_first_region => format!("{region} is a first region, which is linked to all others"),
+        Some(_) if uplink != UplinkKind::Unmetered => {
+            format!("{region} is {}, and so is linked only to its hub", uplink.as_str())
+        }
+        choice => return Ok(choice),
+    };
+    Err(Failure::bad_request(why).hint("leave out --direct-links"))
+}
+
+/// Refuses a token for a removed region. Returns the new gateway's uplink, which is that of its site unless the token
+/// names one.
+async fn check_region(api: &Api, wanted: &WantedToken, region: RegionId) -> Result<UplinkKind, Failure> {
     let id = region.clone();
     if api.node.inspect(move |node, _| is_removed(node, &id)).await? {
         return Err(Failure::from(RefusedCommand::KnownRegion(region)).hint("name another one with --region"));

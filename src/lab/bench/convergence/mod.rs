@@ -130,10 +130,11 @@ pub(super) struct ConvergenceArgs {
     /// a row and a column for each place. Further regions share a place, a few ms apart
     #[arg(long, value_name = "world|FILE", conflicts_with = "far_ms")]
     places: Option<PathBuf>,
-    /// Simulate a fleet as `init` and `join` make it, whose regions can all dial each other
+    /// Simulate a fleet as `init` and `join` make it, whose regions can all dial each other, and have set
+    /// node.direct_links = true
     #[arg(long, conflicts_with_all = ["compare", "partition", "sweep"])]
     joined: bool,
-    /// Like --joined, but all regions except the first, the hub, are behind NAT
+    /// Like --joined, but all regions except the first, the hub, are behind NAT, and lack that setting
     #[arg(long, conflicts_with_all = ["compare", "partition", "sweep", "joined"])]
     hub: bool,
     /// Number of neighbours that a gateway keeps in its region

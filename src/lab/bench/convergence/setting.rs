@@ -57,7 +57,7 @@ pub(super) struct Setting {
     /// With `sim`: true if all regions but the first have joined later, and only connect outwards.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hub: bool,
-    /// With `sim`: true if all regions but the first have joined later, and all can dial each other.
+    /// With `sim`: true if all regions but the first have joined later, can dial each other, and want direct links.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub joined: bool,
     /// With `sim`: number of places over which a flat cluster is spread, or of those of `--places` that are in use.

@@ -122,7 +122,7 @@ impl<'a> Cluster<'a> {
             let on_prepared = |prepared| starting.reach(prepared as f64 / setting.nodes as f64);
             ScaleSim::with_known_members(plan.clone(), START_INTERVAL_US, places.clone(), on_prepared)
         } else if setting.has_joined_regions() {
-            ScaleSim::around_hub(plan.clone(), START_INTERVAL_US, places.clone())
+            ScaleSim::around_hub(plan.clone(), START_INTERVAL_US, places.clone(), setting.joined.then_some(true))
                 .ok_or_else(|| CliError::unreachable("a region did not join the hub in five virtual minutes"))?
         } else {
             ScaleSim::at_places(plan.clone(), START_INTERVAL_US, places.clone())

@@ -68,6 +68,10 @@ impl Overlay {
         self.pinned.contains(node) || self.optional.contains_key(node)
     }
 
+    pub(crate) fn requires_link_to(&self, node: &NodeId) -> bool {
+        self.pinned.contains(node)
+    }
+
     pub(super) fn is_small(&self) -> bool {
         self.members.near().len() <= self.params.gossip.overlay_degree
     }

@@ -1,4 +1,5 @@
-//! Nodes to which a link is kept if one can be made: the border gateways of joined regions, which may be behind NAT (B2).
+//! Nodes to which a link is kept if one can be made: the border gateways of joined regions, which may be behind NAT (B2),
+//! and a site's second gateway of the hub (B8).
 //!
 //! Nobody knows whether a site can be dialed, and that may differ from caller to caller. So each is tried at once, and
 //! one that does not answer is tried less and less often. If only one of two can be dialed, the other makes the link.
