@@ -47,9 +47,23 @@ impl Node {
     /// The alarm rules that count in this region: the agreed ones, and those of files.
     #[doc(hidden)]
     pub fn alarm_rules(&self) -> Vec<Checked> {
-        let announced = self.alarms().map(|alarms| alarms.said.clone()).unwrap_or_default();
+        self.with_rules_of_files(self.rule_state.applied.alarms.clone())
+    }
+
+    /// The alarm rules that count in another region. `None` if they are those of this one, as most often.
+    #[doc(hidden)]
+    pub fn differing_alarm_rules(&self, region: &RegionId) -> Option<Vec<Checked>> {
+        let set = self.rules_in_use();
+        if set.tables.iter().all(|table| table.applies_in(region) == table.applies_in(&self.params.region)) {
+            return None;
+        }
+        Some(self.with_rules_of_files(set.checked_alarms(region, |_| true).ok()?))
+    }
+
+    fn with_rules_of_files(&self, agreed: Arc<[Checked]>) -> Vec<Checked> {
+        let said = self.alarms().map(|alarms| alarms.said.clone()).unwrap_or_default();
         let units = self.alarms().map(|alarms| alarms.units.clone()).unwrap_or_default();
-        Alarms { said: announced, units, agreed: self.rule_state.applied.alarms.clone(), ..Alarms::default() }.rules()
+        Alarms { said, units, agreed, ..Alarms::default() }.rules()
     }
 
     /// Whether the heartbeat is sent: the region has a leader and a recent checkpoint, and every firing alarm reaches
@@ -335,6 +349,11 @@ impl Cluster for ClusterState<'_> {
             .or_else(|| roster.keys_of(node).find_map(|key| roster.gateway(&key)?.region.as_ref()))
             .cloned()
             .or_else(|| self.topology.restored_region_of(node))
+    }
+
+    fn is_hub_of(&self, hub: &RegionId, site: &RegionId) -> bool {
+        let has_no_vote = self.topology.top().is_some_and(|top| !top.voters().regions().contains_key(site));
+        has_no_vote && self.topology.preferred_regions().contains(hub)
     }
 
     fn is_restored_here(&self, node: &NodeId) -> bool {

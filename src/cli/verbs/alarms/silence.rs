@@ -32,7 +32,7 @@ pub(super) struct SilenceArgs {
     /// Only alarms about this group, sensor or gateway; `*` stands for any text
     #[arg(long, value_name = "PATTERN")]
     about: Option<String>,
-    /// Only alarms of this region, and about it or its gateways
+    /// Only alarms about this region, its gateways and its sensors
     #[arg(long, value_name = "REGION")]
     region: Option<String>,
     /// The reason, shown in the list
@@ -108,10 +108,16 @@ async fn for_number(client: &Client, wanted: NewSilence) -> Result<NewSilence, C
     let Some(alarm) = list.alarms.into_iter().find(|alarm| alarm.id.as_deref().is_some_and(is_wanted)) else {
         return Err(CliError::failed(format!("no alarm {} is listed", wanted.alarm)).hint("see `sensorctl alarms`"));
     };
+
     let about = alarm.about;
+    let is_about_member = about.gateway.is_some() || about.other_region.is_some();
     let subject = about.group.or(about.sensor).or(about.gateway).or(about.other_region);
-    let about = wanted.about.or(subject.map(|subject| written(&subject).into_owned()));
-    Ok(NewSilence { alarm: alarm.name, about, region: wanted.region.or(Some(alarm.region)), ..wanted })
+    let subject = subject.map(|subject| written(&subject).into_owned());
+
+    // Beside a pattern, the reporter's region would not cover a gateway or region that is elsewhere.
+    let has_pattern = wanted.about.is_some() && wanted.about != subject;
+    let reporter = if is_about_member && has_pattern { None } else { Some(alarm.region) };
+    Ok(NewSilence { alarm: alarm.name, about: wanted.about.or(subject), region: wanted.region.or(reporter), ..wanted })
 }
 
 pub(super) async fn end(cx: &Context, args: UnsilenceArgs) -> Result<(), CliError> {

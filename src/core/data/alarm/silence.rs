@@ -25,7 +25,7 @@ pub struct Silence {
     /// Restricts the silence to this group, sensor, gateway or lost region, as a glob.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub about: Option<String>,
-    /// Restricts the silence to the alarms of this region, and those of others about it and its gateways.
+    /// Restricts the silence to the alarms about this region, its gateways and its sensors, whoever reports them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<RegionId>,
     pub from: Wall,
@@ -39,6 +39,8 @@ pub struct Silence {
 /// What the name of a subject does not say.
 pub(crate) trait Subjects {
     fn region_of(&self, gateway: &NodeId) -> Option<RegionId>;
+    /// Whether `site` is a region without a vote, and `hub` one of the regions to which it connects.
+    fn is_hub_of(&self, hub: &RegionId, site: &RegionId) -> bool;
     /// The latest reading of a channel, which names its device if several gateways may read that.
     fn reading_of(&self, sensor: &Key) -> Option<Reading>;
 }
@@ -48,6 +50,10 @@ pub(crate) trait Subjects {
 impl Subjects for () {
     fn region_of(&self, _: &NodeId) -> Option<RegionId> {
         None
+    }
+
+    fn is_hub_of(&self, _: &RegionId, _: &RegionId) -> bool {
+        false
     }
 
     fn reading_of(&self, _: &Key) -> Option<Reading> {
@@ -87,12 +93,29 @@ impl Silence {
             && self.covers_subject(&alarm.about, subjects)
     }
 
-    /// A region that is switched off is reported by another one, so the subject's region counts too.
+    /// A region that is switched off is reported by another one, so the subject's region counts, and not the reporter's.
     fn covers_region(&self, about: &About, reporter: &RegionId, subjects: &impl Subjects) -> bool {
         let Some(wanted) = &self.region else { return true };
-        wanted == reporter
-            || about.other_region.as_deref() == Some(wanted.as_str())
-            || about.gateway_id().and_then(|gateway| subjects.region_of(&gateway)).as_ref() == Some(wanted)
+        let home = match &about.other_region {
+            Some(region) => RegionId::new(region).ok(),
+            None => about.gateway_id().and_then(|gateway| subjects.region_of(&gateway)),
+        };
+
+        // Groups and sensors are in the reporter's region. For a gateway whose region is unknown, there is no other.
+        let Some(home) = home else { return wanted == reporter };
+        if home == *wanted {
+            return true;
+        }
+
+        // A silence by an alarm's number has the reporter's region. And a site under maintenance loses its hub when its
+        // router is switched off.
+        wanted == reporter && (self.names_exactly(about) || subjects.is_hub_of(&home, reporter))
+    }
+
+    /// Whether it is restricted to this gateway or region by name, and not by a glob.
+    fn names_exactly(&self, about: &About) -> bool {
+        let subject = about.other_region.as_deref().or(about.gateway.as_deref());
+        subject.zip(self.about.as_deref()).is_some_and(|(subject, wanted)| written(subject) == wanted)
     }
 
     fn covers_subject(&self, about: &About, subjects: &impl Subjects) -> bool {
@@ -130,5 +153,20 @@ impl Alarms {
         for alarm in self.alarms.iter_mut().filter(|alarm| alarm.is_on()) {
             alarm.silenced = silences.iter().any(|silence| silence.applies(alarm, region, subjects, now));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gateway_whose_region_is_unknown_counts_as_one_of_the_reporter() {
+        let [hub, shop] = ["hub", "shop"].map(|name| RegionId::new(name).unwrap());
+        let silence = Silence { region: Some(hub.clone()), ..Silence::default() };
+        let about = About { gateway: Some("gw-9".into()), ..About::default() };
+
+        assert!(silence.covers_region(&about, &hub, &()));
+        assert!(!silence.covers_region(&about, &shop, &()));
     }
 }

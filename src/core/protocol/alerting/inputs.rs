@@ -67,6 +67,8 @@ pub(crate) trait Cluster {
     fn is_remote(&self, node: &NodeId) -> bool;
     /// The region of a gateway, also after its entries have expired.
     fn region_of(&self, node: &NodeId) -> Option<RegionId>;
+    /// Whether `site` is a region without a vote, and `hub` one of the regions to which it connects.
+    fn is_hub_of(&self, hub: &RegionId, site: &RegionId) -> bool;
     /// Whether a gateway is known only by its readings in the backup from which this region was restored.
     fn is_restored_here(&self, node: &NodeId) -> bool;
     /// The epoch of a region by the newest global document.
@@ -218,6 +220,10 @@ impl Inputs<'_> {
 impl Subjects for Inputs<'_> {
     fn region_of(&self, gateway: &NodeId) -> Option<RegionId> {
         self.cluster.region_of(gateway)
+    }
+
+    fn is_hub_of(&self, hub: &RegionId, site: &RegionId) -> bool {
+        self.cluster.is_hub_of(hub, site)
     }
 
     fn reading_of(&self, sensor: &Key) -> Option<Reading> {

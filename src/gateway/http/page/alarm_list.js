@@ -59,7 +59,8 @@ function watched({ watches }) {
 function alarmRule(rule, { alarms }) {
   const { name, regions = [], severity } = rule.keys;
   const isRinging = alarms.some(alarm => alarm.name === name && alarm.state === 'ringing' && (!regions.length || regions.includes(alarm.region)));
-  const silences = (regions.length ? regions : [undefined]).flatMap(region => Object.entries(SILENCE_HOURS).map(([length, hours]) =>
+  // A silence names the region of its subject, and a rule about lost gateways or regions also reports those elsewhere.
+  const silences = (regions.length && rule.keys.when !== 'lost' ? regions : [undefined]).flatMap(region => Object.entries(SILENCE_HOURS).map(([length, hours]) =>
     button(region ? `${length} in ${region}` : length, { method: 'POST', path: 'v1/silences', done: `Silenced “${name}” for ${length}.`, failed: 'Not silenced',
       body: { alarm: name.replace(/[[*?]/g, '[$&]'), region, for_ms: hours * 3600e3 } })));
   return entry([name, ...regions].join(), name, isRinging ? ['ringing', 'bad'] : [severity, 'soft'], [describe(rule.keys), watched(rule), origin(rule)],

@@ -4,6 +4,8 @@ use super::readers::{READERS, led_by_first, of_probe, report};
 use super::*;
 use crate::data::alarm::silence::Silence;
 use crate::data::ledger::rules::RuleSet;
+use crate::data::roster::Setting;
+use crate::node::tests::site_links::Chain;
 
 impl Fleet {
     /// Silences all rules from now on.
@@ -18,7 +20,8 @@ impl Fleet {
             until: from + SECONDS(seconds),
             ..Silence::default()
         });
-        self.world.insist("gw-1", &Command::ApplyRules { set: set.into() });
+        let hub = if self.world.nodes.contains_key("gw-1") { "gw-1" } else { "hub1" };
+        self.world.insist(hub, &Command::ApplyRules { set: set.into() });
         self.world.pass(SECONDS(5));
     }
 
@@ -63,12 +66,51 @@ fn the_silence_of_a_site_hides_nothing_that_the_hub_reports_about_itself() {
 }
 
 #[test]
-fn the_silence_of_the_hub_covers_its_reports_about_sites() {
-    let mut fleet = watched(&SITES[..2]);
-    fleet.silence(Some("hub"), None, 50);
-    fleet.world.kill("shop-1");
-    assert_eq!(fleet.subjects(35), [""; 0]);
-    assert_eq!(fleet.subjects(20), ["shop Ringing", "shop-1 Ringing"]);
+fn the_silence_of_the_hub_hides_no_dead_site_but_its_own_gateways() {
+    for about in [None, Some("*"), Some("shop*")] {
+        let mut fleet = watched(&[("hub", &THREE), ("shop", &["shop-1"])]);
+        fleet.silence(Some("hub"), about, 600);
+        fleet.world.kill("shop-1");
+        if about != Some("shop*") {
+            fleet.world.kill("gw-3");
+        }
+        assert_eq!(fleet.subjects(35), ["shop Ringing", "shop-1 Ringing"], "{about:?}");
+    }
+}
+
+#[test]
+fn a_silence_with_the_reporters_region_covers_the_subject_that_it_names_exactly() {
+    for (about, expected) in [("shop", "shop-1 Ringing"), ("shop-1", "shop Ringing")] {
+        let mut fleet = watched(&SITES[..2]);
+        fleet.silence(Some("hub"), Some(about), 600);
+        fleet.world.kill("shop-1");
+        assert_eq!(fleet.subjects(35), [expected]);
+    }
+}
+
+#[test]
+fn a_silenced_site_stays_quiet_about_its_lost_hub_unless_it_has_a_vote() {
+    let lost = &["hub Ringing", "hub1 Ringing"][..];
+    for (silenced, votes, expected) in [("a", false, &[][..]), ("b", false, lost), ("a", true, lost)] {
+        let mut chain = Chain::new(1, |params| {
+            if params.node.as_str() == "a1" {
+                let [gateways, regions] = lost_rules();
+                let rules =
+                    vec![Rule { gateway: Some("hub1".into()), ..gateways }, Rule { name: "region".into(), ..regions }];
+                params.alarms = AlarmParams { rules, sends: ["duty".to_owned()].into() };
+            }
+        });
+        chain.join(&["a", "b"], 1);
+        let mut fleet = Fleet { world: chain.world, voters: BTreeMap::new() };
+        let (token, grant) = fleet.world.nodes["hub1"].roster().setting_note(Setting::Votes(&region("a")), votes);
+        fleet.world.insist("hub1", &Command::Grant { token, grant });
+        fleet.world.pass(SECONDS(20));
+
+        fleet.silence(Some(silenced), None, 600);
+        fleet.world.kill("hub1");
+        fleet.world.kill("b1");
+        assert_eq!(fleet.subjects(60), expected, "{silenced} is silenced, and a votes: {votes}");
+    }
 }
 
 #[test]
