@@ -65,7 +65,7 @@ const GATEWAY: Layers = &[
 ];
 
 const HTTP: Layers = &[
-    &["chart_cache", "compress", "error", "region_cache", "shutdown"],
+    &["chart_cache", "compress", "error", "region_cache", "ringing_groups", "shutdown"],
     &["budget", "extract"],
     &["auth", "body", "signature"],
     &["openapi", "stream_limit", "tls"],

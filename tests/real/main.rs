@@ -50,6 +50,7 @@ mod rooms;
 mod service;
 #[cfg(target_os = "linux")]
 mod setup;
+mod shops;
 mod skipped;
 #[cfg(target_os = "linux")]
 mod slow_disks;

@@ -69,6 +69,8 @@ def main(bed: Fleet, hub_size: int, count: int, flags: list[str], page: str | No
     # Both ends count what passes between two gateways of the hub.
     within_hub = (at_hub - at_sites - at_office) / 2
     print(f"MB a day: {at_sites / count:.1f} for each uplink, {at_sites:.0f} for all, {within_hub:.0f} within the hub")
+    if offices:
+        print(f"MB a day: {at_office:.1f} for the site with the open page")
 
 
 parser = argparse.ArgumentParser(description=__doc__)

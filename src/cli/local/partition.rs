@@ -14,7 +14,7 @@ use sensorctl_runtime::transport::partition::{Partition, TAKES_EFFECT_WITHIN};
 /// The first words of the sentence on a partition.
 const SENTENCE_START: &str = "a partition cuts ";
 /// Maximum names in that sentence.
-const NAMES_LISTED: usize = 12;
+const NAMES_LISTED: usize = 10;
 
 /// Cuts these gateways off, in place of any earlier partition. Returns when that is in force.
 ///

@@ -1,6 +1,6 @@
 //! `sensorctl doctor`: what is wrong with this machine or cluster, and what to do.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
@@ -20,7 +20,7 @@ use sensorctl_gateway::api::devices::DeviceConflict;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::{DiskUse, Estimates, HistoryUse, NodeStatus, RegionStatus, Status};
 use sensorctl_gateway::api::warning::Warning;
-use sensorctl_gateway::text::first_few;
+use sensorctl_gateway::text::{counted, first_few};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const HOUR_MS: u64 = 3_600_000;
@@ -118,9 +118,30 @@ fn health(status: &Status) -> Finding {
     let what = match reasons {
         [] if status.healthy => "healthy".to_owned(),
         [] => "the gateways have not noticed the partition yet".to_owned(),
-        _ => reasons.join("; "),
+        _ => first_reasons(reasons, &status.nodes.iter().map(|node| node.id.as_str()).collect()),
     };
     Finding::new("cluster", status.healthy, what)
+}
+
+/// As many reasons as name at most [`NAMED_MAX`] of these gateways together, and the number of the others.
+fn first_reasons(reasons: &[String], gateways: &BTreeSet<&str>) -> String {
+    let mut named = BTreeSet::new();
+    let mut shown = Vec::new();
+    for reason in reasons.iter().take(NAMED_MAX) {
+        let words = reason.split(|c: char| c.is_whitespace() || ",;:()`|".contains(c));
+        named.extend(words.map(|word| word.trim_end_matches('.')).filter(|word| gateways.contains(word)));
+        if named.len() > NAMED_MAX {
+            break;
+        }
+        shown.push(reason.clone());
+    }
+
+    let omitted = (reasons.len() - shown.len()) as u64;
+    if omitted > 0 {
+        let noun = if shown.is_empty() { "problem" } else { "more problem" };
+        shown.push(format!("`sensorctl status` lists {}", counted(omitted, noun)));
+    }
+    shown.join("; ")
 }
 
 fn clocks(status: &Status) -> Finding {
@@ -136,10 +157,13 @@ fn versions(status: &Status) -> Finding {
     }
 
     let ok = gateways.len() <= 1;
+    let each_max = NAMED_MAX / gateways.len().max(1);
     let mut listed: Vec<String> = Vec::new();
     for (version, ids) in gateways {
-        listed.push(if ok { version.to_owned() } else { format!("{version} ({})", first_few(ids, LISTED_MAX)) });
+        let is_named = !ok && each_max > 0;
+        listed.push(if is_named { format!("{version} ({})", first_few(ids, each_max)) } else { version.to_owned() });
     }
+
     let remedy = if ok {
         ""
     } else {
@@ -199,14 +223,14 @@ async fn access(client: &Client, status: &Status) -> Vec<Finding> {
     let warnings = [
         warning_about(
             "admin",
-            &abridged(open),
+            &Vec::from_iter(open),
             "any local user, proxy or forwarded port has admin access on",
             "run `sensorctl secure admin`",
         ),
-        warning_about("files", &abridged(files), "every user can read", "run `chmod o-rwx` on each"),
+        warning_about("files", &Vec::from_iter(files), "every user can read", "run `chmod o-rwx` on each"),
         warning_about(
             "tokens",
-            &abridged(tokens),
+            &Vec::from_iter(tokens),
             "tokens of removed gateways are still valid:",
             "`sensorctl token rm NAME` revokes one",
         ),
@@ -214,19 +238,9 @@ async fn access(client: &Client, status: &Status) -> Vec<Finding> {
     warnings.into_iter().flatten().collect()
 }
 
-/// The first names, and the number of the others.
-fn abridged(names: impl Iterator<Item = String>) -> Vec<String> {
-    let mut names: Vec<String> = names.collect();
-    if names.len() > LISTED_MAX {
-        let more = names.split_off(LISTED_MAX).len();
-        names.push(format!("{more} more"));
-    }
-    names
-}
-
 /// A warning about these names, if there are any.
 fn warning_about(check: &'static str, names: &[String], what: &str, remedy: &str) -> Option<Finding> {
-    let what = format!("{what} {}; {remedy}", names.join(", "));
+    let what = format!("{what} {}; {remedy}", first_few(names, LISTED_MAX));
     (!names.is_empty()).then_some(Finding::warning(check, what))
 }
 
@@ -242,7 +256,8 @@ fn traffic(regions: &[RegionStatus], pushed_bytes: u64, uptime_ms: u64) -> Optio
     (sites.len() >= SITES_MIN && bytes_a_day > BYTES_A_DAY_MAX).then(|| {
         let what = format!(
             "this gateway sends {} of readings a day, and each of {} gets those of all sites; to end that, set \
-             node.uplink = \"filtered\" on their gateways",
+             node.uplink = \"filtered\" on their gateways. A site also uploads a copy for each site that it is linked \
+             to; node.direct_links = false there leaves that to the hub",
             size(bytes_a_day),
             first_few(sites, LISTED_MAX)
         );
@@ -275,13 +290,17 @@ fn copies(status: &Status, history: &HistoryUse) -> Vec<Finding> {
 
 /// Maximum names listed in a finding; `sensors` and `fuse --explain` list all sensors.
 const LISTED_MAX: usize = 8;
+/// Maximum gateways named in a finding that has several lists or sentences.
+const NAMED_MAX: usize = 10;
 
 /// Which sensors are faulty, or contradict those that measure the same thing.
 fn sensors(status: &Status, fused: &Estimates) -> Finding {
     let faulty = status.nodes.iter().flat_map(|node| {
         node.own.faults.iter().map(|fault| (format!("{}:{}", node.id, fault.channel), fault.fault.clone()))
     });
-    let rejected = fused.estimates.iter().flat_map(|estimate| &estimate.rejected);
+    // An estimate over all regions would judge a sensor by those of other sites.
+    let of_regions = fused.estimates.iter().filter(|estimate| estimate.region.is_some());
+    let rejected = of_regions.flat_map(|estimate| &estimate.rejected);
     let rejected = rejected.map(|row| (format!("{}:{}", row.node, row.channel), row.reason.clone()));
     let suspects: VecMap<String, String> = rejected.chain(faulty).collect();
 
@@ -382,27 +401,60 @@ mod tests {
         let is_advised = |site: &RegionStatus, count, mb: u64| {
             traffic(&vec![site.clone(); count], mb * 1_000_000, 24 * HOUR_MS).is_some()
         };
-        assert!(is_advised(&site, 12, 3000));
+        let advice = traffic(&vec![site.clone(); 12], 3_000_000_000, 24 * HOUR_MS).unwrap().what;
+        assert!(advice.contains("node.uplink") && advice.contains("node.direct_links"), "{advice}");
         assert!(!is_advised(&site, 12, 100) && !is_advised(&site, 1, 3000) && !is_advised(&filtered, 12, 3000));
     }
 
     #[test]
-    fn a_sensor_that_contradicts_the_others_is_reported() {
-        let fused = |rejected: &str| -> Estimates {
+    fn a_sensor_that_contradicts_those_of_its_region_is_reported() {
+        let fused = |region: &str, rejected: &str| -> Estimates {
             let text = format!(
-                r#"{{"schema":"","time":"","estimates":[{{"quantity":"temp","group":"hall","region":null,"value":20,"unit":"°C",
+                r#"{{"schema":"","time":"","estimates":[{{"quantity":"temp","group":"hall","region":{region},"value":20,"unit":"°C",
                     "sigma":0.1,"interval":null,"n":4,"used":3,"rejected":[{rejected}],"stale":0,"tolerates":1,
                     "status":"ok","inflation":1,"oldest_age_ms":0,"newest_age_ms":0}}]}}"#
             );
             serde_json::from_str(&text).unwrap()
         };
-        let status: Status = serde_json::from_str(
-            r#"{"schema":"","healthy":true,"reasons":[],"cluster":{"name":"lab","id":null},"mode":"flat","leader":null,
-                "term":0,"checkpoint":null,"nodes":[],"regions":[],"converged":null,"answered_by":"gw-1"}"#,
-        )
-        .unwrap();
-        let outlier = sensors(&status, &fused(r#"{"node":"gw-2","channel":"hall/temp","reason":"outlier"}"#));
+        let status = status_of(&[]);
+        let rejected = r#"{"node":"gw-2","channel":"hall/temp","reason":"outlier"}"#;
+        let outlier = sensors(&status, &fused(r#""eu""#, rejected));
         assert_eq!((outlier.ok, outlier.what.as_str()), (false, "gw-2:hall/temp (outlier)"));
-        assert!(sensors(&status, &fused("")).ok);
+        assert!(sensors(&status, &fused(r#""eu""#, "")).ok);
+        assert!(sensors(&status, &fused("null", rejected)).ok, "the sensors of other regions are no measure");
+    }
+
+    #[test]
+    fn a_finding_names_at_most_ten_gateways_and_all_of_a_few() {
+        let named = |finding: &Finding| finding.what.matches("gw-").count();
+        let fleet = |count: usize| {
+            let names: Vec<String> = (0..count).map(|number| format!("gw-{number}")).collect();
+            let reasons = names.iter().map(|name| format!("voter {name} is dead")).collect();
+            Status { reasons, healthy: false, ..status_of(&names) }
+        };
+
+        let many = fleet(299);
+        assert_eq!((named(&health(&many)), named(&versions(&many))), (10, 9));
+        assert!(health(&many).what.ends_with("gw-9 is dead; `sensorctl status` lists 289 more problems"));
+        let names: Vec<String> = many.nodes.iter().map(|node| node.id.clone()).collect();
+        assert_eq!(named(&warning_about("copies", &names, "alone:", "add one").unwrap()), LISTED_MAX);
+
+        let reasons = names.chunks(4).map(|some| format!("the files differ ({})", some.join(", "))).collect();
+        assert_eq!(named(&health(&Status { reasons, ..many })), 8);
+
+        assert_eq!(health(&fleet(2)).what, "voter gw-0 is dead; voter gw-1 is dead");
+        assert_eq!(named(&versions(&fleet(9))), 9);
+    }
+
+    /// A healthy cluster whose gateways run three versions in turn.
+    fn status_of(gateways: &[String]) -> Status {
+        let nodes = gateways.iter().enumerate().map(|(number, id)| NodeStatus {
+            id: id.clone(),
+            version: format!("0.1.{}", number % 3),
+            ..NodeStatus::default()
+        });
+        let empty = r#"{"schema":"","healthy":true,"reasons":[],"cluster":{"name":"lab","id":null},"mode":"flat","leader":null,
+            "term":0,"checkpoint":null,"nodes":[],"regions":[],"converged":null,"answered_by":"gw-1"}"#;
+        Status { nodes: nodes.collect(), ..serde_json::from_str(empty).unwrap() }
     }
 }

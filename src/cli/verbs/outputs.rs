@@ -20,6 +20,7 @@ use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::outputs::{
     CheckpointGap, OutputList, OutputState, OutputStatus, OutputTest, Resend, ResendRequest,
 };
+use sensorctl_gateway::text::first_few;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const TEST_TIMEOUT: Duration = Duration::from_secs(70);
@@ -131,6 +132,9 @@ fn list(cx: &Context, all: &Outputs) -> Result<(), CliError> {
     if is_unhealthy { Err(CliError::silent(Kind::Unhealthy)) } else { Ok(()) }
 }
 
+/// Maximum sites named in a note. The JSON of `outputs` has all.
+const SITES_LISTED_MAX: usize = 10;
+
 /// For each output, the sites that it leaves out and what to do. Its gateways all say the same.
 pub(super) fn missing_site_notes<'a>(rows: impl IntoIterator<Item = &'a OutputStatus>) -> Vec<String> {
     let mut missing: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
@@ -140,7 +144,7 @@ pub(super) fn missing_site_notes<'a>(rows: impl IntoIterator<Item = &'a OutputSt
 
     let mut notes = Vec::new();
     for (output, sites) in missing {
-        let sites = Vec::from_iter(sites).join(", ");
+        let sites = first_few(sites, SITES_LISTED_MAX);
         notes.push(format!("output {output} gets nothing from {sites}; configure an output on the gateways there"));
     }
     notes

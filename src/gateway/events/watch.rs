@@ -19,7 +19,7 @@ use crate::fusion::{EstimateView, Fuser};
 use crate::offload::offload;
 use crate::status::reasons::stale_after;
 use crate::status::regions::RegionState;
-use crate::status::rooms::{candidates, is_automatic, worthy};
+use crate::status::rooms::{by_region, candidates, is_automatic};
 use sensorctl_core::fusion::estimate::{Contribution, Status};
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::rejection::Rejection;
@@ -105,7 +105,7 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
         offload(async move { audit.note_rules(&rule_set) }).await;
 
         let fusing = fuser.clone();
-        let rooms = offload(async move { fusing.verdicts_of(candidates).await.map(|all| worthy(all, false)) });
+        let rooms = offload(async move { fusing.verdicts_of(candidates).await.map(by_region) });
         let Ok(rooms) = rooms.await else { return };
         let mut active = of_gateways(&view);
         active.extend(of_saving(&node, &view, now));

@@ -20,6 +20,7 @@ mod error;
 mod extract;
 mod openapi;
 mod region_cache;
+mod ringing_groups;
 mod leader_requests;
 mod relay;
 mod history;

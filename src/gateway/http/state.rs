@@ -23,6 +23,7 @@ use crate::http::body::discard;
 use crate::http::budget::Budget;
 use crate::http::chart_cache::ChartCache;
 use crate::http::region_cache::{ChartThrottle, RegionCache};
+use crate::http::ringing_groups::LastListed;
 use crate::http::shutdown::Shutdown;
 use crate::http::tls::Tls;
 use crate::intake::Intake;
@@ -67,6 +68,8 @@ pub struct Parts {
     pub(super) site_alarms: RegionCache<AlarmList>,
     /// The rooms that each site has last answered with.
     pub(super) site_rooms: RegionCache<Overview>,
+    /// The groups that rang when the alarms of all regions were last listed.
+    pub(super) ringing_groups: LastListed,
     /// When charts may next be computed across a metered uplink.
     pub(super) metered_charts: ChartThrottle,
     /// Permits for the history queries in flight. A query of a whole fleet takes one at each gateway that it asks.
@@ -134,6 +137,7 @@ impl Api {
             past: ChartCache::default(),
             site_alarms: RegionCache::default(),
             site_rooms: RegionCache::default(),
+            ringing_groups: LastListed::default(),
             metered_charts: ChartThrottle::default(),
             history_queries: Arc::new(Semaphore::new(HISTORY_QUERIES_MAX)),
             events,

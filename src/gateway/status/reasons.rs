@@ -354,7 +354,7 @@ fn top_is_down(me: &NodeId, removed: &BTreeSet<&NodeId>, view: &View) -> Option<
     }
 
     let count = lost.len();
-    let names = lost.iter().map(|region| region.id.as_str()).collect::<Vec<_>>().join(", ");
+    let names = first_few(lost.iter().map(|region| &region.id), 8);
     let advice = last_resort(view, format!("; if that is lost for good: {RECOVER}"));
     if lost.iter().any(|region| is_any_unreachable(view, &region.top_voters)) {
         return Some(format!(
@@ -449,7 +449,7 @@ fn fragile_top(view: &View, first: &BTreeMap<RegionId, Vec<NodeId>>) -> Option<S
         .filter(|region| !first.contains_key(&region.id))
         .max_by_key(|region| has_lost_majority(view, region));
     let advice = site.map(|site| format!("; a site needs no vote: `sensorctl regions vote {} off`", site.id));
-    Some(format!("{warning}: each of the regions {} must stay up{}", names.join(", "), advice.unwrap_or_default()))
+    Some(format!("{warning}: each of the regions {} must stay up{}", first_few(names, 8), advice.unwrap_or_default()))
 }
 
 fn age_of(checkpoint: &CheckpointView, now: Now) -> Duration {
@@ -469,7 +469,7 @@ fn not_metered(view: &View, region: &RegionView) -> Option<String> {
 
     let why = if !without.is_empty() {
         let names: Vec<&str> = without.iter().map(|member| member.node.as_str()).collect();
-        format!("set node.uplink = \"metered\" on {} as well", names.join(", "))
+        format!("set node.uplink = \"metered\" on {} as well", first_few(names, 8))
     } else if !view.quiet {
         "upgrade the gateways that run an older version".to_owned()
     } else {
@@ -492,7 +492,7 @@ fn not_filtered(view: &View, region: &RegionView) -> Option<String> {
 
     let why = if !without.is_empty() {
         let names: Vec<&str> = without.iter().map(|member| member.node.as_str()).collect();
-        format!("set node.uplink = \"filtered\" on {} as well", names.join(", "))
+        format!("set node.uplink = \"filtered\" on {} as well", first_few(names, 8))
     } else if !region.top_voters.is_empty() {
         format!("it has a vote; a site needs none: `sensorctl regions vote {id} off`")
     } else {

@@ -2,7 +2,7 @@
 //!
 //! | estimate | is shown |
 //! |---|---|
-//! | of a rule | for each region if one has several of its sensors, and otherwise for all regions together |
+//! | of a rule | for each region, as alarms see it. MQTT has one for all regions instead, if none has several of its sensors |
 //! | derived | always, without the values of its inputs |
 //! | of one channel on several gateways | unless all its sensors are in groups of rules |
 //! | of a single sensor | if its region has no rule's group, and it has a sigma or is no plain amount or direction |
@@ -21,12 +21,13 @@ use sensorctl_runtime::runner::AskError;
 /// Digits shown after an uncertainty's first significant digit.
 const DIGITS: i32 = 2;
 
-/// All estimates worth showing.
+/// The rooms of all regions.
 pub async fn all(fuser: &Fuser) -> Result<Vec<EstimateView>, AskError> {
-    Ok(worthy(fuser.estimates_of(candidates, true).await?, false))
+    Ok(by_region(fuser.estimates_of(candidates, true).await?))
 }
 
-/// All subjects except single sensors that would not be shown anyway, which are the majority in large clusters.
+/// The subjects of single regions, except single sensors that would not be shown anyway, which are the majority in large
+/// clusters.
 pub(crate) fn candidates(groups: &Groups) -> Vec<(GroupKey, Option<RegionId>)> {
     let mut covered_by_rule = BTreeSet::new();
     for (key, region) in groups.informative_subjects(|_| false) {
@@ -34,7 +35,17 @@ pub(crate) fn candidates(groups: &Groups) -> Vec<(GroupKey, Option<RegionId>)> {
             covered_by_rule.extend(region);
         }
     }
-    groups.informative_subjects(|region| !covered_by_rule.contains(region))
+
+    let mut subjects = groups.informative_subjects(|region| !covered_by_rule.contains(region));
+    subjects.retain(|(_, region)| region.is_some());
+    subjects
+}
+
+/// The rooms among these estimates. Each belongs to one region: sites that are built alike have rooms of the same name,
+/// and the freezer of one says nothing about that of another.
+pub(crate) fn by_region(mut fused: Vec<EstimateView>) -> Vec<EstimateView> {
+    fused.retain(is_regional);
+    worthy(fused, false)
 }
 
 /// The non-redundant estimates. Single-sensor estimates are included if `single` is true, or if they add information to

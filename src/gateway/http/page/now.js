@@ -77,8 +77,10 @@ const CARDS_MAX = 6;
 /** A region with more rooms folds away those that are fine. */
 const ROWS_MAX = 14;
 
+const isBeyondLimit = ({ value, limits = [] }) => value != null && limits.some(({ above, below }) => value > (above ?? Infinity) || value < (below ?? -Infinity));
+
 function rooms({ rooms, regions, gateways, events, history_missing: missing }, alarms) {
-  const urgency = row => (ringingIn(row, alarms).length ? 3 : { bad: 2, warn: 1 }[verdict(row, gateways)[1]] ?? 0);
+  const urgency = row => (ringingIn(row, alarms).length ? 4 : isBeyondLimit(row) ? 3 : { bad: 2, warn: 1 }[verdict(row, gateways)[1]] ?? 0);
   const sorted = rooms.toSorted((a, b) => urgency(b) - urgency(a) || byName(a, b));
   const sections = [...regions, null].map(region => ({ region, rows: sorted.filter(row => (regions.find(({ id }) => id === row.region) ?? null) === region) }));
   return sections.filter(({ rows }) => rows.length).sort((a, b) => urgency(b.rows[0]) - urgency(a.rows[0])).map(({ region, rows }) => {

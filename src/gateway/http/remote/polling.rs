@@ -126,13 +126,13 @@ pub(crate) fn hub_of(api: &Api, view: &View) -> Option<NodeId> {
     report.hub.as_ref().map(|(hub, _)| hub.clone())
 }
 
-/// For each site whose uplink works, a digest of what gossip says of its gateways.
+/// For each region behind a working uplink, its own or ours, a digest of what gossip says of its gateways.
 fn revisions(node: &Node, now: Now) -> BTreeMap<RegionId, u64> {
     let view = node.view(now);
     let params = node.params();
-    // A site knows only its own uplink.
+    // A site knows only its own uplink, which all its requests cross.
     let has_own_uplink = view.regions.iter().any(|region| region.id == params.region && region.uplink.is_some());
-    let linked = view.regions.iter().filter(|region| region.metered && (region.uplink.is_some() || has_own_uplink));
+    let linked = view.regions.iter().filter(|region| has_own_uplink || (region.metered && region.uplink.is_some()));
     let mut digests: BTreeMap<RegionId, DefaultHasher> =
         linked.map(|region| (region.id.clone(), DefaultHasher::new())).collect();
 

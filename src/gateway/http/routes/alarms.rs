@@ -68,6 +68,7 @@ pub(super) async fn list(
         list.omitted = list.omitted.saturating_add(others.omitted);
         list.rules = list.rules.max(others.rules);
         list.silent = others.silent;
+        api.ringing_groups.note(&list);
     }
 
     list.alarms.sort_by_key(|alarm| (alarm.state != Ring::Ringing, alarm.since.clone()));

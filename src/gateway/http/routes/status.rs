@@ -133,8 +133,15 @@ fn firing(view: &View, roster: &Roster) -> (BTreeMap<String, u64>, BTreeMap<Stri
     (ringing, silenced)
 }
 
+/// The sensors that an estimate of their own region rejects. Those of other regions measure other rooms.
 async fn rejected(api: &Api) -> Result<Vec<String>, Failure> {
-    let estimates = api.fuser.estimates_of(Groups::subjects_that_may_reject, false).await?;
+    let of_regions = |groups: &Groups| {
+        let mut subjects = groups.subjects_that_may_reject();
+        subjects.retain(|(_, region)| region.is_some());
+        subjects
+    };
+
+    let estimates = api.fuser.estimates_of(of_regions, false).await?;
     let now = api.node.clock().now().wall;
     let rows = estimates.into_iter().flat_map(|estimate| labelled(api, estimate, now).rejected);
     Ok(rows.map(|row| format!("{}:{}", row.node, row.channel)).collect::<VecSet<_>>().into_iter().collect())

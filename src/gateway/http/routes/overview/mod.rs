@@ -38,6 +38,7 @@ use crate::http::remote::regions;
 use crate::status;
 use crate::status::regions::{RegionState, region_state, voters_alive};
 use past::Window;
+use rooms::RulesByRegion;
 
 /// Default, minimum and maximum time span of the charts.
 const SPAN: Duration = Duration::from_secs(15 * 60);
@@ -106,8 +107,11 @@ pub(super) async fn overview(
     };
 
     // The rooms that fit into the response, and their charts.
-    let alarmed = api.node.inspect(|node, _| alarmed_groups(node)).await?;
-    let (rooms, more_rooms) = rooms::fitting(fused, &alarmed);
+    let shown = fused.iter().filter_map(|room| room.estimate.subject.region.clone()).collect();
+    let listed = api.ringing_groups.get();
+    let inspected = api.node.inspect(|node, _| (listed.with_own_region(node), RulesByRegion::of(node, shown)));
+    let (ringing, alarm_rules) = inspected.await?;
+    let (rooms, more_rooms) = rooms::fitting(fused, &ringing, &alarm_rules);
     let window = Window::new(span, until);
     if has_history && !rooms.is_empty() {
         let subjects: Vec<&Subject> = rooms.iter().map(|room| &room.estimate.subject).collect();
@@ -122,11 +126,10 @@ pub(super) async fn overview(
         missing.extend(api.past.missing(window));
     }
 
-    let alarms = api.node.inspect(|node, _| node.alarm_rules()).await?;
     let rooms = rooms.into_iter().map(|room: EstimateView| {
         let past = has_history.then(|| api.past.line(window, &room.estimate));
         let label = room.label(&api.node.rules().get());
-        let limits = rooms::limits(&alarms, &room.estimate);
+        let limits = alarm_rules.limits(&room.estimate);
         RoomRow { label, limits, ..rooms::row(room, past, until) }
     });
 
@@ -153,7 +156,8 @@ pub(super) async fn overview(
     };
 
     if !query.here {
-        other_regions::add(&api, &view, &mut overview, others, &alarmed, span, at).await;
+        other_regions::add(&api, &view, &mut overview, others, span, at).await;
+        overview.more_rooms += rooms::trim_rows(&mut overview.rooms, &ringing);
     }
     overview.reasons = overview.problems.iter().map(|problem| problem.text.clone()).collect();
     overview.regions.sort_by_key(|region| region.state == RegionState::Ok.as_str());
@@ -176,11 +180,6 @@ fn span(text: Option<&str>) -> Result<Duration, Failure> {
     let Some(text) = text else { return Ok(SPAN) };
     let span = text.parse::<Span>().ok().map(|span| span.0).filter(|span| SPANS.contains(span));
     span.ok_or_else(|| Failure::bad_request(format!("span={text:?}: write a time between 90s and 366d, as 15m or 7d")))
-}
-
-/// The groups of this region that have an alarm.
-fn alarmed_groups(node: &Node) -> BTreeSet<String> {
-    node.alarms().iter().flat_map(|all| &all.alarms).filter_map(|alarm| alarm.about.group.clone()).collect()
 }
 
 /// How many sensors each gateway has, by the readings that are held here.

@@ -1,4 +1,4 @@
-//! The rooms of regions whose readings this gateway does not hold, with few requests across metered uplinks.
+//! The rooms of regions whose readings this gateway does not hold, with few requests across the uplinks of sites.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,7 +8,6 @@ use crate::api::{endpoints, rfc3339};
 use crate::http::remote::RemoteError;
 use crate::http::remote::polling::{self, Poll};
 use crate::http::remote::regions::{self, Region, Survey};
-use crate::http::routes::overview::rooms;
 use crate::http::state::Api;
 use sensorctl_core::fusion::estimate::Subject;
 use sensorctl_core::id::RegionId;
@@ -19,6 +18,8 @@ use sensorctl_core::view::{RegionView, View};
 const TIMEOUT: Duration = Duration::from_millis(1500);
 /// For how long rooms that have crossed a metered uplink are reused.
 const METERED_ROOMS_LIFETIME: Duration = Duration::from_secs(300);
+/// For how long a filtered site reuses the rooms of other regions.
+const FILTERED_ROOMS_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Adds the rooms of these regions, or a reason for each region that could not be asked.
 pub(super) async fn add(
@@ -26,7 +27,6 @@ pub(super) async fn add(
     view: &View,
     overview: &mut Overview,
     others: Vec<Region>,
-    alarmed: &BTreeSet<String>,
     span: Duration,
     at: Option<Wall>,
 ) {
@@ -40,6 +40,7 @@ pub(super) async fn add(
         let hub = polling::hub_of(api, view);
         let (at_hub, direct): (Vec<Region>, Vec<Region>) =
             others.into_iter().partition(|region| hub.is_some() && !region.is_regional);
+        let lifetime = if view.metered { lifetime_at_site } else { lifetime_at_hub };
         let poll = Poll { call: call(), timeout: TIMEOUT, cache: &api.site_rooms, lifetime };
         let from_hub = async {
             let hub = hub.filter(|_| !at_hub.is_empty())?;
@@ -51,15 +52,6 @@ pub(super) async fn add(
             add_from_hub(api, overview, &at_hub, answer);
         }
         add_survey(overview, survey);
-    }
-
-    if overview.rooms.len() > rooms::ROOMS_MAX {
-        overview.rooms.sort_by_key(|room| {
-            // The alarms of other regions are not known here, but their limits are.
-            let is_alarmed = alarmed.contains(&room.group) || rooms::is_outside_limits(room);
-            (!is_alarmed, room.status != "inconsistent", room.rejected.is_empty() && room.stale == 0)
-        });
-        overview.more_rooms += overview.rooms.split_off(rooms::ROOMS_MAX).len() as u64;
     }
 }
 
@@ -76,7 +68,11 @@ pub(super) fn are_charts_metered(api: &Api, view: &View, rooms: &[&Subject]) -> 
     }
 }
 
-fn lifetime(pays_for_traffic: bool, _: &Overview) -> Duration {
+fn lifetime_at_site(pays_for_traffic: bool, _: &Overview) -> Duration {
+    if pays_for_traffic { METERED_ROOMS_LIFETIME } else { FILTERED_ROOMS_LIFETIME }
+}
+
+fn lifetime_at_hub(pays_for_traffic: bool, _: &Overview) -> Duration {
     if pays_for_traffic { METERED_ROOMS_LIFETIME } else { Duration::ZERO }
 }
 

@@ -8,43 +8,76 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::overview::{DoubtedRow, LimitRow, Line, PartRow, RoomRow};
 use crate::fusion::EstimateView;
+use crate::http::ringing_groups::RingingGroups;
 use crate::status::rooms::rounded;
 use sensorctl_core::alarm::rule::Checked;
 use sensorctl_core::fusion::estimate::{Contribution, Estimate, Status};
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::fusion::rejection::Rejection;
 use sensorctl_core::id::RegionId;
+use sensorctl_core::node::Node;
 use sensorctl_core::spelling::written;
 use sensorctl_core::time::Wall;
 
 /// Maximum estimates per response.
-pub(super) const ROOMS_MAX: usize = 200;
+const ROOMS_MAX: usize = 200;
 /// Maximum number of sensors listed per estimate.
 const SENSORS_MAX: usize = 12;
 
+/// Why a room is kept when there are too many. The order is that of the fields.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Urgency {
+    rings: bool,
+    is_outside_limits: bool,
+    is_inconsistent: bool,
+    lacks_sensors: bool,
+}
+
 /// The rooms that fit into a response, by region and group, and the number omitted. Rooms with problems are omitted
 /// last.
-pub(super) fn fitting(mut rooms: Vec<EstimateView>, alarmed: &BTreeSet<String>) -> (Vec<EstimateView>, u64) {
-    let more = rooms.len().saturating_sub(ROOMS_MAX) as u64;
-    if more > 0 {
-        let is_healthy = |EstimateView { estimate, .. }: &EstimateView| {
-            (
-                !alarmed.contains(&estimate.subject.group),
-                estimate.status != Status::Inconsistent,
-                estimate.rejected.is_empty() && estimate.stale == 0,
-            )
-        };
-        rooms.sort_by(|a, b| (is_healthy(a), order(a)).cmp(&(is_healthy(b), order(b))));
-        rooms.truncate(ROOMS_MAX);
-    }
+pub(super) fn fitting(
+    mut rooms: Vec<EstimateView>,
+    ringing: &RingingGroups,
+    rules: &RulesByRegion,
+) -> (Vec<EstimateView>, u64) {
+    rooms.sort_by(|a, b| order(a).cmp(&order(b)));
+    let more = keep_most_urgent(&mut rooms, |EstimateView { estimate, .. }| {
+        let subject = &estimate.subject;
+        Urgency {
+            rings: subject.region.as_ref().is_some_and(|region| ringing.contains(region.as_str(), &subject.group)),
+            is_outside_limits: is_outside_limits(estimate.value, &rules.limits(estimate)),
+            is_inconsistent: estimate.status == Status::Inconsistent,
+            lacks_sensors: !estimate.rejected.is_empty() || estimate.stale > 0,
+        }
+    });
+
     rooms.sort_by(|a, b| order(a).cmp(&order(b)));
     (rooms, more)
 }
 
-/// Sorts by region, with multi-region groups last, and then by name.
-fn order(view: &EstimateView) -> (bool, Option<&RegionId>, &str, &str) {
+/// Like [`fitting`], for the rows of several gateways' answers. Returns the number omitted.
+pub(super) fn trim_rows(rooms: &mut Vec<RoomRow>, ringing: &RingingGroups) -> u64 {
+    keep_most_urgent(rooms, |room| Urgency {
+        rings: room.region.as_ref().is_some_and(|region| ringing.contains(region, &room.group)),
+        is_outside_limits: is_outside_limits(room.value, &room.limits),
+        is_inconsistent: room.status == Status::Inconsistent.as_str(),
+        lacks_sensors: !room.rejected.is_empty() || room.stale > 0,
+    })
+}
+
+/// Drops the rooms beyond [`ROOMS_MAX`], and returns their number. Of equally urgent ones, the first stay.
+fn keep_most_urgent<T>(rooms: &mut Vec<T>, urgency: impl Fn(&T) -> Urgency) -> u64 {
+    if rooms.len() <= ROOMS_MAX {
+        return 0;
+    }
+
+    rooms.sort_by_cached_key(|room| Reverse(urgency(room)));
+    rooms.split_off(ROOMS_MAX).len() as u64
+}
+
+fn order(view: &EstimateView) -> (Option<&RegionId>, &str, &str) {
     let subject = &view.estimate.subject;
-    (subject.region.is_none(), subject.region.as_ref(), &subject.group, &subject.quantity)
+    (subject.region.as_ref(), &subject.group, &subject.quantity)
 }
 
 /// The overview row of an estimate.
@@ -105,23 +138,40 @@ pub(super) fn row(view: EstimateView, past: Option<Line>, now: Wall) -> RoomRow 
     }
 }
 
-/// The alarm limits of an estimate. Each region evaluates its own groups, so a multi-region estimate has none.
-pub(super) fn limits(alarms: &[Checked], estimate: &Estimate) -> Vec<LimitRow> {
-    let of = &estimate.subject;
-    let Some(region) = &of.region else { return Vec::new() };
-    let watching =
-        alarms.iter().filter(|alarm| alarm.watches_group(&of.group, of.group != region.as_str(), &of.quantity));
-    let rows = watching.filter_map(|alarm| {
-        let [above, below] = alarm.limits_in(of.unit.as_deref(), estimate.is_difference());
-        above.or(below).map(|_| LimitRow { name: alarm.rule().name.clone(), above, below })
-    });
-    rows.collect()
+/// The alarm rules that count in each region.
+#[derive(Default)]
+pub(super) struct RulesByRegion {
+    /// Those of this gateway's region, and of all that `differing` lacks.
+    own: Vec<Checked>,
+    differing: BTreeMap<RegionId, Vec<Checked>>,
+}
+
+impl RulesByRegion {
+    pub(super) fn of(node: &Node, regions: BTreeSet<RegionId>) -> Self {
+        let differing = regions.into_iter().filter_map(|id| node.differing_alarm_rules(&id).map(|rules| (id, rules)));
+        Self { own: node.alarm_rules(), differing: differing.collect() }
+    }
+
+    /// The limits of the alarms that watch an estimate in its region.
+    pub(super) fn limits(&self, estimate: &Estimate) -> Vec<LimitRow> {
+        let of = &estimate.subject;
+        let Some(region) = &of.region else { return Vec::new() };
+        let alarms = self.differing.get(region).unwrap_or(&self.own);
+
+        let watching =
+            alarms.iter().filter(|alarm| alarm.watches_group(&of.group, of.group != region.as_str(), &of.quantity));
+        let rows = watching.filter_map(|alarm| {
+            let [above, below] = alarm.limits_in(of.unit.as_deref(), estimate.is_difference());
+            above.or(below).map(|_| LimitRow { name: alarm.rule().name.clone(), above, below })
+        });
+        rows.collect()
+    }
 }
 
 /// Whether a room is beyond a limit of an alarm, or has a limit and no value.
-pub(super) fn is_outside_limits(room: &RoomRow) -> bool {
-    let Some(value) = room.value else { return !room.limits.is_empty() };
-    room.limits
+fn is_outside_limits(value: Option<f64>, limits: &[LimitRow]) -> bool {
+    let Some(value) = value else { return !limits.is_empty() };
+    limits
         .iter()
         .any(|limit| limit.above.is_some_and(|above| value > above) || limit.below.is_some_and(|below| value < below))
 }
@@ -129,7 +179,8 @@ pub(super) fn is_outside_limits(room: &RoomRow) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::status::rooms::{candidates, worthy};
+    use crate::status::rooms::{by_region, candidates};
+    use sensorctl_core::alarm::rule::Rule;
     use sensorctl_core::fusion::estimate::Subject;
     use sensorctl_core::fusion::groups::Groups;
     use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules};
@@ -140,6 +191,11 @@ mod tests {
 
     /// The rooms for these sensors, `(region, gateway, channel, value)`, with a group of these channels.
     fn room_rows(channels: &[&str], sensors: &[(&str, &str, &str, f64)]) -> Vec<RoomRow> {
+        let (rooms, _) = fitting(estimates(channels, sensors), &RingingGroups::default(), &RulesByRegion::default());
+        rooms.into_iter().map(|room| row(room, None, NOW)).collect()
+    }
+
+    fn estimates(channels: &[&str], sensors: &[(&str, &str, &str, f64)]) -> Vec<EstimateView> {
         let channels: Vec<String> = channels.iter().map(ToString::to_string).collect();
         let rule = GroupRule { name: "hall".into(), channels, ..GroupRule::default() };
         let rules = Some(rule).filter(|rule| !rule.channels.is_empty()).into_iter().collect();
@@ -153,11 +209,38 @@ mod tests {
             let (estimate, contributions) = groups.explain(&key, region.as_ref(), NOW);
             EstimateView { estimate, contributions, smoothed: None }
         };
-        let all = names_of(worthy(groups.subjects().into_iter().map(explain).collect(), false));
-        let worthy = worthy(candidates(&groups).into_iter().map(explain).collect(), false);
-        assert_eq!(names_of(worthy.clone()), all, "nothing is left out that is worth a look");
-        let (rooms, _) = fitting(worthy, &BTreeSet::new());
-        rooms.into_iter().map(|room| row(room, None, NOW)).collect()
+        let all = names_of(by_region(groups.subjects().into_iter().map(explain).collect()));
+        let rooms = by_region(candidates(&groups).into_iter().map(explain).collect());
+        assert_eq!(names_of(rooms.clone()), all, "nothing is left out that is worth a look");
+        rooms
+    }
+
+    /// One room more than fit, each in a shop of its own. The last shop, `shop-200`, has this temperature.
+    fn halls_of_shops(last: f64) -> Vec<EstimateView> {
+        let shops: Vec<String> = (0..=ROOMS_MAX).map(|shop| format!("shop-{shop:03}")).collect();
+        let mut sensors: Vec<_> = shops.iter().map(|shop| (&**shop, &**shop, "hall/temp", 4.0)).collect();
+        sensors[ROOMS_MAX].3 = last;
+        estimates(&["hall/**"], &sensors)
+    }
+
+    fn above(limit: f64) -> Vec<Checked> {
+        let group = Some("hall".into());
+        let rule = Rule { name: "warm".into(), group, quantity: Some("temp".into()), ..Rule::default() };
+        vec![Rule { above: Some(limit), ..rule }.check().unwrap()]
+    }
+
+    /// Whether the room of the last shop is shown. Estimates and the rows of other gateways must be cut alike.
+    fn shows_last_shop(rooms: Vec<EstimateView>, ringing: &[(&str, &str)], rules: &RulesByRegion) -> bool {
+        let ringing: RingingGroups = ringing.iter().copied().collect();
+        let with_limits =
+            |room: &EstimateView| RoomRow { limits: rules.limits(&room.estimate), ..row(room.clone(), None, NOW) };
+        let mut rows: Vec<RoomRow> = rooms.iter().map(with_limits).collect();
+
+        let (kept, more) = fitting(rooms, &ringing, rules);
+        assert_eq!((more, trim_rows(&mut rows, &ringing)), (1, 1));
+        rows.sort_by(|a, b| a.region.cmp(&b.region));
+        assert_eq!(rows, kept.iter().map(with_limits).collect::<Vec<_>>());
+        rows[ROOMS_MAX - 1].region.as_deref() == Some("shop-200")
     }
 
     fn names_of(rooms: Vec<EstimateView>) -> Vec<Subject> {
@@ -178,9 +261,45 @@ mod tests {
     }
 
     #[test]
-    fn a_group_of_several_regions_is_a_room_in_each_that_has_several_sensors() {
+    fn a_ringing_room_is_shown_among_many_and_its_namesakes_in_other_regions_gain_nothing() {
+        let shows = |ringing| shows_last_shop(halls_of_shops(4.0), &[ringing], &RulesByRegion::default());
+        assert!(shows(("shop-200", "hall")));
+        assert!(!shows(("shop-007", "hall")) && !shows(("shop-200", "attic")));
+    }
+
+    #[test]
+    fn a_room_beyond_a_limit_of_its_own_region_is_shown_among_many() {
+        let last = RegionId::new("shop-200").unwrap();
+        let shows = |own, of_last: Option<f64>| {
+            let differing = of_last.map(|limit| (last.clone(), above(limit))).into_iter().collect();
+            shows_last_shop(halls_of_shops(15.0), &[], &RulesByRegion { own: above(own), differing })
+        };
+        assert!(shows(8.0, None) && shows(20.0, Some(8.0)));
+        assert!(!shows(20.0, None) && !shows(8.0, Some(20.0)));
+    }
+
+    #[test]
+    fn a_ringing_room_comes_before_those_that_are_only_beyond_a_limit() {
+        let rules = RulesByRegion { own: above(3.0), ..RulesByRegion::default() };
+        assert!(shows_last_shop(halls_of_shops(2.0), &[("shop-200", "hall")], &rules));
+    }
+
+    #[test]
+    fn a_sensor_is_judged_by_those_of_its_own_region_alone() {
+        let rejected = |regions: [&str; 4]| {
+            let sensors = [("a", -18.2), ("b", -18.3), ("c", -18.25), ("d", -2.0)];
+            let sensors = regions.into_iter().zip(sensors).map(|(home, (node, value))| (home, node, "hall/t", value));
+            let rooms = room_rows(&["hall/**"], &sensors.collect::<Vec<_>>());
+            rooms.iter().map(|room| room.rejected.len()).collect::<Vec<_>>()
+        };
+        assert_eq!(rejected(["ap", "eu", "sa", "us"]), [0; 4]);
+        assert_eq!(rejected(["eu"; 4]), [1]);
+    }
+
+    #[test]
+    fn a_group_of_several_regions_is_a_room_in_each() {
         let one_each = [("eu", "a", "hall/temp", 20.0), ("us", "b", "hall/temp", 20.1)];
-        assert_eq!(names(&room_rows(&["hall/**"], &one_each)), [("all", "hall", 2)]);
+        assert_eq!(names(&room_rows(&["hall/**"], &one_each)), [("eu", "hall", 1), ("us", "hall", 1)]);
         let more = [one_each[0], one_each[1], ("us", "c", "hall/temp", 20.2)];
         assert_eq!(names(&room_rows(&["hall/**"], &more)), [("eu", "hall", 1), ("us", "hall", 2)]);
     }
@@ -201,9 +320,8 @@ mod tests {
 
     #[test]
     fn a_room_is_outside_its_limits_beyond_either_or_without_a_value() {
-        let mut room = room_rows(&["t"], &[("eu", "a", "t", 20.0)]).remove(0);
-        room.limits = vec![LimitRow { name: "mild".into(), above: Some(25.0), below: Some(15.0) }];
-        let is_outside = |value| is_outside_limits(&RoomRow { value, ..room.clone() });
+        let limits = [LimitRow { name: "mild".into(), above: Some(25.0), below: Some(15.0) }];
+        let is_outside = |value| is_outside_limits(value, &limits);
         assert_eq!([Some(20.0), Some(26.0), Some(14.0), None].map(is_outside), [false, true, true, true]);
     }
 

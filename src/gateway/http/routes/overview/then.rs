@@ -11,7 +11,7 @@ use crate::http::history::past::load_all;
 use crate::http::routes::history::moment;
 use crate::http::state::Api;
 use crate::spans::Spans;
-use crate::status::rooms::worthy;
+use crate::status::rooms::by_region;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::id::{Index, NodeId};
 use sensorctl_core::time::Wall;
@@ -38,7 +38,7 @@ pub(super) async fn estimates(
             let (estimate, contributions) = groups.explain(&key, region.as_ref(), at);
             EstimateView { estimate, contributions, smoothed: None }
         });
-        (worthy(explained.collect(), false), missing)
+        (by_region(explained.collect()), missing)
     });
     Ok(estimated.await?)
 }
