@@ -204,7 +204,7 @@ async fn shared_devices(client: &Client, status: &Status) -> Option<Finding> {
     });
     warning_about(
         "devices",
-        &abridged(conflicts),
+        &Vec::from_iter(conflicts),
         "these channels count as one sensor, although their values contradict each other:",
         "one can hide the alarm of the other, so give each probe its own `device`, such as logger-7/meat",
     )
