@@ -122,12 +122,15 @@ fn a_demo_whose_first_start_was_interrupted_gets_its_history_once() {
 
     let past_readings = || {
         c.ok(&["cluster", "start", "--detach", "--name", "demo", "--base-port", &port]);
-        let rows = c.ok(&words("get gw-3:greenhouse/roof/temp --since 25h --until 1h -o csv")).lines().count();
+        let rows = c.until("the demo has a day of history", || {
+            let csv = c.run(&words("get gw-3:greenhouse/roof/temp --since 25h --until 1h -o csv")).stdout;
+            let rows = String::from_utf8_lossy(&csv).lines().count();
+            (rows > 22 * 60).then_some(rows)
+        });
         c.ok(&words("cluster stop"));
         rows
     };
     let first_count = past_readings();
-    assert!(first_count > 22 * 60, "{first_count}");
     assert!(past_readings() < first_count + 60);
 }
 

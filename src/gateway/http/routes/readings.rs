@@ -250,7 +250,7 @@ async fn missing_disk(api: &Api) -> Option<String> {
     let names = first_few(others.iter().map(|member| &member.node), 8);
     Some(format!(
         "no second disk has confirmed it, since the region's other gateways are off ({names}): start one, or \
-         `sensorctl remove` those that are lost"
+         run `sensorctl remove NAME` for each that is lost"
     ))
 }
 
