@@ -34,7 +34,8 @@ READINGS = {"cellar/a/temp": 4.1, "cellar/b/temp": 4.3, "cellar/c/temp": 3.9, "i
 
 
 def run(program, *arguments):
-    done = subprocess.run([program, *map(str, arguments)], capture_output=True, text=True, timeout=TIMEOUT_S, stdin=subprocess.DEVNULL)
+    command = [program, *map(str, arguments)]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, stdin=subprocess.DEVNULL)
     assert done.returncode == 0, f"{program.name} {arguments}: {done.stdout[-2000:]}{done.stderr[-2000:]}"
     return done
 
@@ -56,10 +57,11 @@ def eventually(attempt):
 
 def check_traces(native, arm):
     for scenario, seed in SEEDS:
-        ours, theirs = (run(program, "sim", "run", scenario, "--seed", seed, "--once", "--trace").stderr for program in (native, arm))
+        arguments = ("sim", "run", scenario, "--seed", seed, "--once", "--trace")
+        ours, theirs = (run(program, *arguments).stderr for program in (native, arm))
         assert ours.count("\n") > 1000, f"{scenario} has no trace"
-        differing = next((pair for pair in zip(ours.splitlines(), theirs.splitlines(), strict=True) if pair[0] != pair[1]), None)
-        assert differing is None, f"{scenario}, seed {seed}: {differing}"
+        for our_line, their_line in zip(ours.splitlines(), theirs.splitlines(), strict=True):
+            assert our_line == their_line, f"{scenario}, seed {seed}:\n{our_line}\n{their_line}"
         print(f"ok: seed {seed} of {scenario} has the same trace")
 
 
