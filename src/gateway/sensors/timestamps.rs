@@ -9,6 +9,10 @@ use sensorctl_core::time::Wall;
 /// Readings that arrive together get successive timestamps. The source waits once those are this far in the future.
 pub(super) const AHEAD_MAX_MS: i64 = 20;
 const MILLISECOND: Duration = Duration::from_millis(1);
+/// Alarms ignore a reading that is a week old when it arrives. So a bad status does not follow a value this old.
+const FOLLOWED_AGE_MAX: Duration = Duration::from_secs(6 * 24 * 3600);
+/// Such a status is dated back by this much instead, which is longer than a value waits for Telegraf's flush.
+const BACKDATED_BY: Duration = Duration::from_secs(600);
 
 /// Assigns the times of one sensor.
 #[derive(Default)]
@@ -71,7 +75,8 @@ impl Timestamps {
         {
             // The gateway may have repeated the value since, with a later time.
             let last = held.map_or(time, |held| held.time.max(time));
-            stated.last = (None, last + MILLISECOND);
+            let is_too_old = last + FOLLOWED_AGE_MAX < now;
+            stated.last = (None, if is_too_old { now - BACKDATED_BY } else { last + MILLISECOND });
             stated.interrupted = Some(value);
         }
         self.stated_time(reading, now)
@@ -111,6 +116,20 @@ mod tests {
         times.stated_time(&Reading::new(4.5, MEASURED), MEASURED);
         let repeated = MEASURED + Duration::from_secs(60);
         assert_eq!(times.time_of_bad_status(&bad_status(), held(repeated).as_ref(), NOW), repeated + MILLISECOND);
+    }
+
+    #[test]
+    fn a_bad_status_is_recent_enough_for_alarms_however_long_the_value_has_been_steady() {
+        let after_days = |days: u64| {
+            let now = MEASURED + Duration::from_secs(days * 24 * 3600);
+            let mut times = Timestamps::default();
+            times.stated_time(&Reading::new(4.5, MEASURED), MEASURED);
+            (times.time_of_bad_status(&bad_status(), None, now), now)
+        };
+
+        let (time, now) = after_days(9);
+        assert_eq!(time, now - BACKDATED_BY);
+        assert_eq!(after_days(5).0, MEASURED + MILLISECOND);
     }
 
     #[test]
