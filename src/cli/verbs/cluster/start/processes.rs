@@ -49,6 +49,12 @@ pub(super) async fn run(
         }
         Err(error) if !matches!(error.kind, Kind::Interrupted | Kind::Unhealthy) => {
             end_children(children).await;
+            if down.len() > 1 {
+                print_note(&format!(
+                    "`sensorctl cluster restart NAME --name {}` starts a single gateway",
+                    cluster.name
+                ));
+            }
             return Err(error);
         }
         Err(error) if error.hint.is_none() && !process::running(cluster).is_empty() => {
