@@ -508,6 +508,10 @@ impl Cluster {
     /// Duration of a gateway's background work, usually zero. During faults, a checkpoint sometimes takes so long that
     /// the requesting leader is replaced and re-elected meanwhile.
     fn computing_us(&mut self, work: &Work) -> u64 {
+        if self.computes_at_once {
+            return 0;
+        }
+
         // That would be a second fault beside a slowdown, whose limits allow for one.
         let is_long = self.phase == Phase::Faults && !self.is_slowed_down() && matches!(work, Work::Checkpoint(_));
         let most = match self.rng.below(64) {

@@ -93,9 +93,10 @@ fn the_slow_voter_and_one_other_commit_after_one_election_at_most() {
 fn a_slow_voter_delays_no_commit_and_catches_up_although_checkpoints_follow_each_other_quickly() {
     let mut site = Site::catching_up(SLOW_KBIT, 1_000);
     let (term, wanted) = (site.term(0), site.committed(0));
+    // Otherwise the fast voter sometimes takes a second to check a body.
+    site.0.computes_at_once = true;
 
     for _ in 0..25 {
-        // A simulated leader takes up to ten seconds to compute a checkpoint, so the time counts from its proposal.
         let before = site.committed(0);
         site.put(0, 1);
         site.until(15 * SECOND, |site| site.accepted(0) > before).expect("the leader proposes");

@@ -210,6 +210,8 @@ pub(super) struct Cluster {
     pub week: Week,
     pub year: Year,
     pub slowdown: SlowdownRun,
+    /// True if background work takes no time, for a test that measures other delays.
+    pub computes_at_once: bool,
 }
 
 impl Cluster {
@@ -260,6 +262,7 @@ impl Cluster {
             week: Week::default(),
             year: Year::default(),
             slowdown: SlowdownRun::default(),
+            computes_at_once: false,
         }
     }
 
