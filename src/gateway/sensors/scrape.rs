@@ -1,4 +1,6 @@
-//! Exporters that are made for Prometheus.
+//! Polls an exporter that is made for Prometheus, and gives each selected series a channel.
+//!
+//! Invariant: a series keeps its channel while the source runs, and the order of a page has no effect on the names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,18 +24,21 @@ use sensorctl_core::time::Wall;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// What an exporter is asked for: the format that all of them know.
 const FORMAT: &str = "text/plain;version=0.0.4";
+const BYTE_ORDER_MARK: char = '\u{FEFF}';
 
+/// Scrapes the exporter at each interval, until the source is stopped.
 pub async fn run(config: ScrapeSource, feed: &Feed) {
     let mut selection = Selection::new(&config);
     let mut page = Page::new(config.web(), "the exporter", FORMAT, TIMEOUT);
     let mut ticks = tokio::time::interval(config.interval.0);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         ticks.tick().await;
         match page.fetch().await.map_err(|error| error.to_string()) {
-            Ok(page) => {
+            Ok(body) => {
                 let (readings, refused) =
-                    selection.read(&value::text_of(&page), feed.now(), |what, why| feed.skip(what, why));
+                    selection.read(&value::text_of(&body), feed.now(), |what, why| feed.skip(what, why));
                 feed.find();
                 feed.send_all(readings, refused).await;
             }
@@ -51,9 +56,35 @@ struct Selection {
     prefix: String,
     /// The exporter's identity across gateways.
     address: Identity,
-    /// The channel and the unit of each series.
-    series: BTreeMap<String, (Channel, Option<String>)>,
+    /// By [`series_id`].
+    series: BTreeMap<String, NamedSeries>,
+    /// The channels of those series.
     channels: BTreeSet<Channel>,
+}
+
+/// The channel that a series was given, and the unit of its readings.
+#[derive(Clone)]
+struct NamedSeries {
+    channel: Channel,
+    unit: Option<String>,
+}
+
+/// The lines of one page.
+#[derive(Default)]
+struct ParsedPage {
+    /// The samples of the selected metrics, by [`series_id`].
+    samples: BTreeMap<String, Sample>,
+    /// Why the first bad line of a selected metric cannot be read.
+    first_refused: Option<String>,
+    /// The same for the first of all other bad lines.
+    first_skipped: Option<String>,
+}
+
+/// Whether the label `unit` is part of a channel's name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum UnitLabel {
+    Omitted,
+    Included,
 }
 
 impl Selection {
@@ -65,83 +96,99 @@ impl Selection {
         Self { metrics, prefix, address, series: BTreeMap::new(), channels: BTreeSet::new() }
     }
 
-    /// Parses a page into readings and errors. Bad lines of metrics that are not configured by name go to `skip`.
+    /// Turns a page into readings and errors. Bad lines that cause no error go to `skip`.
     fn read(&mut self, text: &str, now: Wall, skip: impl Fn(&str, &str)) -> (Readings, Vec<String>) {
-        let mut samples = BTreeMap::new();
-        let mut refused = Vec::new();
-        let mut first_bad = None;
-        for line in text.trim_start_matches('\u{FEFF}').lines() {
-            let metric = exposition::metric_of(line);
-            let is_named = !metric.is_empty() && self.metrics.iter().any(|configured| configured.matches(metric));
-            match exposition::read(line) {
-                Ok(Some(sample)) if is_named => _ = samples.insert(format!("{metric} {:?}", sample.labels), sample),
-                Ok(_) => {}
-                Err(why) if is_named && refused.is_empty() => refused.push(unreadable(&why)),
-                Err(why) => {
-                    skip(if metric.is_empty() { "a line" } else { metric }, &why);
-                    first_bad.get_or_insert(why);
-                }
-            }
-        }
+        let ParsedPage { samples, first_refused, first_skipped } = self.parse(text, skip);
+        self.name_new_series(&samples);
 
-        self.name(&samples);
-        let readings = samples.iter().filter_map(|(series, sample)| {
-            let (channel, unit) = self.series.get(series)?.clone();
-            let device = Some(self.address.item(series).id());
+        let readings = samples.iter().filter_map(|(id, sample)| {
+            let NamedSeries { channel, unit } = self.series.get(id)?.clone();
+            let device = Some(self.address.item(id).id());
             Some((channel, Reading { unit, device, ..reading(sample, now) }))
         });
         let readings: Readings = readings.collect();
 
+        let mut refused = Vec::new();
+        refused.extend(first_refused.as_deref().map(unreadable));
         if readings.len() < samples.len() {
             refused.push(format!("feeds {CHANNELS_MAX} channels, and takes no more; name fewer metrics"));
         }
         if readings.is_empty() && refused.is_empty() {
-            refused.push(
-                first_bad.map_or_else(|| "the exporter has none of these metrics".to_owned(), |why| unreadable(&why)),
-            );
+            refused.push(match first_skipped {
+                Some(why) => unreadable(&why),
+                None => "the exporter has none of these metrics".to_owned(),
+            });
         }
         (readings, refused)
     }
 
-    /// Gives new series their channels, in a way that does not depend on their order on the page.
-    fn name(&mut self, samples: &BTreeMap<String, Sample>) {
-        if self.series.len() >= CHANNELS_MAX || samples.keys().all(|series| self.series.contains_key(series)) {
+    fn parse(&self, text: &str, skip: impl Fn(&str, &str)) -> ParsedPage {
+        let mut page = ParsedPage::default();
+        for line in text.trim_start_matches(BYTE_ORDER_MARK).lines() {
+            let metric = exposition::metric_of(line);
+            let is_selected = !metric.is_empty() && self.metrics.iter().any(|pattern| pattern.matches(metric));
+            match exposition::read(line) {
+                Ok(Some(sample)) if is_selected => {
+                    page.samples.insert(series_id(metric, &sample), sample);
+                }
+                Ok(_) => {}
+                Err(why) if is_selected && page.first_refused.is_none() => page.first_refused = Some(why),
+                Err(why) => {
+                    skip(if metric.is_empty() { "a line" } else { metric }, &why);
+                    page.first_skipped.get_or_insert(why);
+                }
+            }
+        }
+        page
+    }
+
+    /// Gives each new series the first of these names that no other series has or could get: the one without its `unit`
+    /// label, the one with that label, and the one with a digest.
+    fn name_new_series(&mut self, samples: &BTreeMap<String, Sample>) {
+        if self.is_full() || samples.keys().all(|id| self.series.contains_key(id)) {
             return;
         }
 
-        let [short_uses, long_uses] = [false, true].map(|with_unit| {
-            let mut uses: BTreeMap<Channel, usize> = BTreeMap::new();
-            for sample in samples.values() {
-                *uses.entry(self.channel(sample, with_unit)).or_default() += 1;
-            }
-            uses
-        });
+        // A name that fits several series goes to none of them, since otherwise their order would decide.
+        let short_counts = self.count_channels(samples, UnitLabel::Omitted);
+        let long_counts = self.count_channels(samples, UnitLabel::Included);
 
-        for (series, sample) in samples {
-            if self.series.len() >= CHANNELS_MAX || self.series.contains_key(series) {
+        for (id, sample) in samples {
+            if self.is_full() || self.series.contains_key(id) {
                 continue;
             }
 
-            let is_free =
-                |channel: &Channel, uses: &BTreeMap<_, usize>| uses[channel] == 1 && !self.channels.contains(channel);
-            let short = self.channel(sample, false);
-            let long = self.channel(sample, true);
-            // If the `unit` label is needed to distinguish series, it counts as a unit only if it is a known one.
-            let label = sample.unit_label().filter(|label| columns::unit(label).is_some()).map(str::to_owned);
-            let own = match (is_free(&short, &short_uses), is_free(&long, &long_uses)) {
-                (true, _) => (short, sample.unit()),
-                (false, true) => (long, label.or_else(|| sample.unit_in_name())),
-                (false, false) => (beside(&long, series), sample.unit()),
+            let short = self.channel(sample, UnitLabel::Omitted);
+            let long = self.channel(sample, UnitLabel::Included);
+            let named = if short_counts[&short] == 1 && !self.channels.contains(&short) {
+                NamedSeries { channel: short, unit: sample.unit() }
+            } else if long_counts[&long] == 1 && !self.channels.contains(&long) {
+                NamedSeries { channel: long, unit: known_unit(sample) }
+            } else {
+                NamedSeries { channel: beside(&long, id), unit: sample.unit() }
             };
 
-            self.channels.insert(own.0.clone());
-            self.series.insert(series.clone(), own);
+            self.channels.insert(named.channel.clone());
+            self.series.insert(id.clone(), named);
         }
     }
 
-    /// The channel name: the metric, then its labels. The unit label is omitted unless `with_unit` is set.
-    fn channel(&self, sample: &Sample, with_unit: bool) -> Channel {
-        let omits_unit = !with_unit && sample.unit_label().is_some();
+    fn is_full(&self) -> bool {
+        self.series.len() >= CHANNELS_MAX
+    }
+
+    /// How many of the samples would get each channel.
+    fn count_channels(&self, samples: &BTreeMap<String, Sample>, unit_label: UnitLabel) -> BTreeMap<Channel, usize> {
+        let mut counts = BTreeMap::new();
+        for sample in samples.values() {
+            *counts.entry(self.channel(sample, unit_label)).or_default() += 1;
+        }
+        counts
+    }
+
+    /// The channel's name: the prefix, the metric, then the values of its labels.
+    fn channel(&self, sample: &Sample, unit_label: UnitLabel) -> Channel {
+        let omits_unit = unit_label == UnitLabel::Omitted && sample.unit_label().is_some();
         let labels = sample.labels.iter().filter(|(name, value)| {
             let is_omitted = omits_unit && *name == "unit";
             !is_omitted && !value.is_empty()
@@ -154,16 +201,30 @@ impl Selection {
     }
 }
 
+/// Identifies a series on a page. Its readings' `device` is made of this, so all releases must agree on it.
+fn series_id(metric: &str, sample: &Sample) -> String {
+    format!("{metric} {:?}", sample.labels)
+}
+
+/// The unit of a series whose `unit` label tells it from others. Such a label may name something else, such as a pump,
+/// so it counts only if it is a known unit.
+fn known_unit(sample: &Sample) -> Option<String> {
+    let label = sample.unit_label().filter(|label| columns::unit(label).is_some());
+    label.map(str::to_owned).or_else(|| sample.unit_in_name())
+}
+
 fn unreadable(why: &str) -> String {
     format!("the exporter's output cannot be read: {why}")
 }
 
+/// The reading of a sample. Its time is never in the future, and it is bad if its value is not finite.
 fn reading(sample: &Sample, now: Wall) -> Reading {
     let time = sample.time.filter(|time| *time < now).unwrap_or(now);
     let reading = Reading::new(sample.value, time);
     if sample.value.is_finite() {
         return reading;
     }
+
     let note = Some(format!("the exporter says {}", sample.value));
     Reading { value: None, quality: Quality::Bad, note, ..reading }
 }
@@ -172,6 +233,7 @@ fn reading(sample: &Sample, now: Wall) -> Reading {
 mod tests {
     use super::*;
     use crate::config::sources::Source as _;
+
     const TEXT: &str = "# TYPE node_hwmon_temp_celsius gauge\n\
         node_hwmon_temp_celsius{sensor=\"temp1\",chip=\"cpu 0\"} 45\n\
         node_hwmon_temp_celsius{sensor=\"temp2\",chip=\"\"} NaN\n\
