@@ -67,7 +67,7 @@ impl Room {
     pub(super) fn awaits(&self, channel: &str, quantity: Option<&str>) -> bool {
         if self.has_patterns() {
             self.matches(channel)
-                || self.wanted.channels.iter().any(|pattern| spelling::respelled(pattern, channel).is_some())
+                || self.wanted.channels.iter().any(|pattern| spelling::corrected_for(pattern, channel).is_some())
         } else {
             self.wanted.selects(channel, quantity) && !self.in_other_rooms.contains(channel)
         }
@@ -81,7 +81,7 @@ impl Room {
         elsewhere: &[ReadingRow],
     ) -> Result<(), CliError> {
         let channels = channels_of(source);
-        self.respell_patterns(&channels);
+        self.correct_patterns(&channels);
 
         let Choice { patterns, members } = if self.has_patterns() {
             self.select_by_patterns(config, source, &channels)?
@@ -118,12 +118,12 @@ impl Room {
     }
 
     /// Corrects the case and punctuation of each pattern that matches no channel as it was typed.
-    fn respell_patterns(&mut self, channels: &Channels<'_>) {
+    fn correct_patterns(&mut self, channels: &Channels<'_>) {
         for pattern in &mut self.wanted.channels {
             if !channels.keys().any(|channel| spelling::matches(pattern, channel))
-                && let Some(respelled) = channels.keys().find_map(|channel| spelling::respelled(pattern, channel))
+                && let Some(corrected) = channels.keys().find_map(|channel| spelling::corrected_for(pattern, channel))
             {
-                *pattern = respelled;
+                *pattern = corrected;
             }
         }
     }

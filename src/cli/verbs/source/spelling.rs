@@ -1,47 +1,79 @@
 //! Turns patterns with the names that a device's own app shows into patterns of its channels.
 
+use std::ops::Range;
+
 use sensorctl_core::pattern::{Pattern, PatternError};
 use sensorctl_core::spelling::is_letter;
 use sensorctl_gateway::formats::names::composed;
 
+/// The characters that end a literal part of a pattern: wildcards, and the separator of a channel's levels.
+const DELIMITERS: [char; 3] = ['*', '?', '/'];
+
 /// Reads `--channels` as a group writes it: without a gateway, and with `_` for what no channel can contain.
 pub(super) fn pattern(text: &str) -> Result<String, PatternError> {
     Pattern::parse(text)?;
-    let channel = match text.split_once(':') {
-        Some((gateway, channel)) if !gateway.contains(' ') && !channel.starts_with(' ') => channel,
-        _ => text,
-    };
-    Ok(if channel == "*" { "**".to_owned() } else { composed(channel).chars().map(sanitized).collect() })
+
+    let channel = without_gateway(text);
+    if channel == "*" {
+        return Ok("**".to_owned());
+    }
+    Ok(composed(channel).chars().map(sanitized).collect())
 }
 
+/// Removes `GATEWAY:`. A colon with a space anywhere before it, or right after it, is part of a device's name.
+fn without_gateway(text: &str) -> &str {
+    match text.split_once(':') {
+        Some((gateway, channel)) if !gateway.contains(' ') && !channel.starts_with(' ') => channel,
+        _ => text,
+    }
+}
+
+/// Replaces a character by `_`, unless a channel or the syntax of patterns has it.
 fn sanitized(c: char) -> char {
     if c.is_ascii_alphanumeric() || is_letter(c) || "/.-+%*?[!]{}".contains(c) { c } else { '_' }
 }
 
+/// Whether a pattern matches a channel. An invalid pattern matches none.
 pub(super) fn matches(pattern: &str, channel: &str) -> bool {
     Pattern::parse(pattern).is_ok_and(|pattern| pattern.matches("", "", channel))
 }
 
-/// The pattern in the spelling of a channel, if it matches that apart from case and punctuation.
-pub(super) fn respelled(pattern: &str, channel: &str) -> Option<String> {
-    let letters: Vec<char> = channel.chars().collect();
-    let mut rest = &letters[..];
-    let mut spelled = String::new();
-    for piece in pattern.split_inclusive(['*', '?', '/']) {
-        let name = piece.trim_end_matches(['*', '?', '/']);
-        let length = name.chars().count();
-        if length > 0 {
-            let start = rest
-                .windows(length)
-                .position(|found| found.iter().copied().map(folded).eq(name.chars().map(folded)))?;
-            spelled.extend(&rest[start..start + length]);
-            rest = &rest[start + length..];
-        }
-        spelled += &piece[name.len()..];
+/// Corrects the case and punctuation of a pattern, so that it matches a channel. `None` if they differ in more than that.
+///
+/// For the channel `living-room/temperature`, `Living_Room/*` becomes `living-room/*`.
+pub(super) fn corrected_for(pattern: &str, channel: &str) -> Option<String> {
+    let channel_chars: Vec<char> = channel.chars().collect();
+    let mut unsearched = channel_chars.as_slice();
+    let mut corrected = String::new();
+
+    // Each literal part is replaced by its next occurrence in the channel. The delimiters stay.
+    for part in pattern.split_inclusive(DELIMITERS) {
+        let literal = part.trim_end_matches(DELIMITERS);
+        let delimiter = &part[literal.len()..];
+
+        let found = find_folded(literal, unsearched)?;
+        corrected.extend(&unsearched[found.clone()]);
+        corrected.push_str(delimiter);
+        unsearched = &unsearched[found.end..];
     }
-    matches(&spelled, channel).then_some(spelled)
+
+    // The search may have skipped characters that no wildcard stands for.
+    matches(&corrected, channel).then_some(corrected)
 }
 
+/// Where `literal` first occurs in `text`, apart from case and punctuation.
+fn find_folded(literal: &str, text: &[char]) -> Option<Range<usize>> {
+    let wanted: Vec<char> = literal.chars().map(folded).collect();
+    if wanted.is_empty() {
+        return Some(0..0);
+    }
+
+    let text: Vec<char> = text.iter().copied().map(folded).collect();
+    let start = text.windows(wanted.len()).position(|window| window == wanted)?;
+    Some(start..start + wanted.len())
+}
+
+/// A character in lower case, or `_` for any punctuation but `/`.
 fn folded(c: char) -> char {
     if c.is_alphanumeric() || c == '/' { c.to_lowercase().next().unwrap_or(c) } else { '_' }
 }
@@ -60,7 +92,7 @@ mod tests {
             ("Living room/**", "Living_room_2/temperature", None),
             ("a b/**", "a/b/temperature", None),
         ] {
-            assert_eq!(respelled(&pattern(typed).unwrap(), channel).as_deref(), stored, "{typed}");
+            assert_eq!(corrected_for(&pattern(typed).unwrap(), channel).as_deref(), stored, "{typed}");
         }
         assert_eq!(pattern("hall_[!2]/t?").unwrap(), "hall_[!2]/t?");
     }
