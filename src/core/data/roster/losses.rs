@@ -16,7 +16,9 @@ use crate::time::Wall;
 pub struct Loss {
     /// The subject of its note.
     pub id: Hash,
+    /// The gateway whose readings may be missing.
     pub node: NodeId,
+    /// The times of those readings.
     pub period: Range<Wall>,
     /// When the restored backup was made.
     pub backed_up: Wall,
@@ -34,20 +36,23 @@ impl Loss {
         Hash::of(format!("lost block {block}").as_bytes())
     }
 
-    /// Its note.
+    /// The change that adds its note to a roster.
     pub fn to_change(&self) -> Change {
         (self.id, Line::new(RosterNote::Loss(self.period.clone()).to_grant(), &self.node, self.backed_up))
     }
 
+    /// The loss of what a gateway has measured after its last reading in a backup.
     fn after_backup(node: &NodeId, period: Range<Wall>, backed_up: Wall) -> Self {
         let id = Hash::of(format!("lost after backup {node} {}", period.start.as_millis()).as_bytes());
         Self { id, node: node.clone(), period, backed_up }
     }
 
+    /// Whether it was made by [`Self::after_backup`], and is not the loss of a block. Only the id tells them apart.
     fn is_after_backup(&self) -> bool {
         *self == Self::after_backup(&self.node, self.period.clone(), self.backed_up)
     }
 
+    /// The loss that a line records, if it is such a note.
     fn of_line(id: &Hash, line: &Line) -> Option<Self> {
         let RosterNote::Loss(period) = line.note()? else { return None };
         Some(Self { id: *id, node: line.by.clone(), period, backed_up: line.at })
@@ -68,21 +73,35 @@ impl Roster {
         self.lines.iter().filter(|(_, line)| line.holds()).filter_map(|(id, line)| Loss::of_line(id, line))
     }
 
-    /// The changes that record a restore at the time `now`, from a backup that has a gateway's readings `until` a time.
-    /// Of several backups that are restored after one loss, the newest counts.
+    /// The changes that record which readings of `node` are lost when a backup is restored at the time `now`.
+    ///
+    /// The backup was made at `backed_up`, and has the gateway's readings up to `until`. If several backups are restored
+    /// after one loss, the newest counts.
     pub fn restoring(&self, node: &NodeId, until: Wall, backed_up: Wall, now: Wall) -> Vec<Change> {
-        let known = self.losses().filter(|loss| loss.node == *node && loss.is_after_backup());
-        let known = known.filter(|loss| until < loss.period.end).min_by_key(|loss| loss.period.start);
-        let (end, mut changes) = match known {
-            Some(loss) if until <= loss.period.start => return Vec::new(),
-            Some(loss) => (loss.period.end, self.removing([loss.id], node, now)),
-            // A gateway that has a new disk already has lost nothing since.
-            None => (self.disk_losses().get(node).copied().filter(|at| *at > until).unwrap_or(now), Vec::new()),
+        let note_until = |end: Wall| Loss::after_backup(node, until..end, backed_up).to_change();
+
+        let Some(recorded) = self.first_loss_ending_after(node, until) else {
+            // A gateway that has got a new disk since the backup has lost nothing after that.
+            let disk_replaced = self.disk_losses().get(node).copied().filter(|at| *at > until);
+            let end = disk_replaced.unwrap_or(now);
+            return if until < end { vec![note_until(end)] } else { Vec::new() };
         };
-        if until < end {
-            changes.push(Loss::after_backup(node, until..end, backed_up).to_change());
+
+        // A backup that is at least as new has been restored already.
+        if until <= recorded.period.start {
+            return Vec::new();
         }
+
+        // This backup has the beginning of the recorded period, so a shorter loss replaces that one.
+        let mut changes = self.removing([recorded.id], node, now);
+        changes.push(note_until(recorded.period.end));
         changes
+    }
+
+    /// The earliest loss that a restore has recorded for a gateway, of those that end after `time`.
+    fn first_loss_ending_after(&self, node: &NodeId, time: Wall) -> Option<Loss> {
+        let of_restores = self.losses().filter(|loss| loss.node == *node && loss.is_after_backup());
+        of_restores.filter(|loss| time < loss.period.end).min_by_key(|loss| loss.period.start)
     }
 }
 
@@ -102,9 +121,10 @@ mod tests {
             periods.sort_unstable();
             periods
         };
-        assert_eq!(restore(20, 50), [(20, 50)]);
-        assert_eq!(restore(10, 60), [(20, 50)]);
-        assert_eq!(restore(30, 70), [(30, 50)]);
-        assert_eq!(restore(80, 90), [(30, 50), (80, 90)]);
+
+        assert_eq!(restore(20, 50), [(20, 50)], "the first restore");
+        assert_eq!(restore(10, 60), [(20, 50)], "an older backup");
+        assert_eq!(restore(30, 70), [(30, 50)], "a newer backup");
+        assert_eq!(restore(80, 90), [(30, 50), (80, 90)], "a backup from after the loss");
     }
 }
