@@ -18,7 +18,7 @@ use crate::formats::lines::Line;
 use crate::formats::payload::{Decoded, Known};
 use crate::intake::{Sensed, SourceQuery};
 use crate::sensors::timestamps::AHEAD_MAX_MS;
-use crate::sensors::tracker::{CHANNELS_MAX, TrackedSensor, Tracker};
+use crate::sensors::tracker::{CHANNELS_MAX, Health, TrackedSensor, Tracker};
 use sensorctl_core::id::Channel;
 use sensorctl_core::time::{Mono, Now, Wall};
 use sensorctl_core::vec_map::VecSet;
@@ -238,7 +238,7 @@ impl Feed {
         let given: VecSet<Channel> = readings.iter().map(|(channel, _)| channel.clone()).collect();
         let why = refused.first().map_or("its sensor has gone", String::as_str);
         readings.extend(self.tracker().fail(
-            |channel, known| !known.is_bad && !given.contains(channel),
+            |channel, known| known.activity.health == Health::Working && !given.contains(channel),
             why,
             self.now(),
         ));
@@ -295,14 +295,22 @@ impl Feed {
 
     /// Reports sensors as gone, unless already reported.
     pub(super) async fn offline(&self, has_gone: impl Fn(&Channel, &TrackedSensor) -> bool, why: &str) {
-        let readings = self.tracker().fail(|channel, known| !known.is_bad && has_gone(channel, known), why, self.now());
+        let readings = self.tracker().fail(
+            |channel, known| known.activity.health == Health::Working && has_gone(channel, known),
+            why,
+            self.now(),
+        );
         self.send_inferred(readings).await;
     }
 
     /// Reports all sensors as offline. `configured` are bad readings for those that may never have responded.
     pub(super) async fn all_offline(&self, configured: Readings, why: &str) {
         let mut readings: BTreeMap<_, _> = configured.into_iter().collect();
-        readings.extend(self.tracker().fail(|_, known| known.is_fed || known.is_listed, why, self.now()));
+        readings.extend(self.tracker().fail(
+            |_, known| known.activity.is_fed || known.listing.is_listed,
+            why,
+            self.now(),
+        ));
         self.send_inferred(readings.into_iter().collect()).await;
     }
 
@@ -353,7 +361,7 @@ impl Feed {
         let mut quantities: BTreeMap<_, _> = self.announced().quantities().take(CHANNELS_MAX).map(to_entry).collect();
         let state = self.state.lock().expect("the lock is not poisoned");
         let tracker = self.tracker();
-        let stated = tracker.fed().filter_map(|(channel, known)| Some((channel, known.quantity.as_deref()?)));
+        let stated = tracker.fed().filter_map(|(channel, known)| Some((channel, known.metadata.quantity.as_deref()?)));
         quantities.extend(stated.map(to_entry));
         let mut channels: Vec<String> = tracker.fed().map(|(channel, _)| channel.to_string()).collect();
         channels.sort();

@@ -16,7 +16,7 @@ use crate::formats::payload::{Decoded, Measured, mark_uncertain};
 use crate::formats::profile::{Availability, Content, Envelope, Origin, Profiles, Transport};
 use crate::formats::topics::Pick;
 use crate::formats::{payload, topics};
-use crate::sensors::bridge_cache::BridgeCache;
+use crate::sensors::bridge_cache::{BridgeCache, Liveness};
 use crate::sensors::delivery::Delivery;
 use crate::sensors::feed::Feed;
 use crate::sensors::presence::{Presence, State, Subject};
@@ -248,7 +248,8 @@ impl Messages {
             return self.presence.on_retained(decoded);
         }
 
-        let is_sign_of_life = !may_be_cached || bridge_cache::drop_repeats(&mut decoded, doubt, feed);
+        let liveness =
+            if may_be_cached { bridge_cache::filter_cached(&mut decoded, doubt, feed) } else { Liveness::Alive };
         if self.has_returning_ids(&origin) {
             mark_uncertain(
                 &mut decoded.values,
@@ -260,7 +261,7 @@ impl Messages {
         }
 
         // Even a repeat shows that its bridge is online.
-        let shows_presence = is_sign_of_life || !is_offline;
+        let shows_presence = liveness == Liveness::Alive || !is_offline;
         if shows_presence && !is_about_presence {
             self.presence.on_message(&decoded);
         }
@@ -319,7 +320,7 @@ impl Messages {
                 self.profiles.classify(&Envelope::new(Transport::Mqtt, &topic), &Value::Null)
             {
                 feed.offline(
-                    |_, known| known.bridge.is_some() && known.device == origin.device,
+                    |_, known| known.device.bridge.is_some() && known.device.name == origin.device,
                     "its device was renamed",
                 )
                 .await;

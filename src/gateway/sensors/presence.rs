@@ -22,7 +22,7 @@ use crate::formats::announced::{Announced, Offline};
 use crate::formats::description::bad;
 use crate::formats::payload::Decoded;
 use crate::sensors::held::Held;
-use crate::sensors::tracker::{TrackedSensor, Tracker, is_within};
+use crate::sensors::tracker::{Health, TrackedSensor, Tracker, is_within};
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::time::{Mono, Now, Wall};
@@ -151,8 +151,8 @@ impl Presence {
     /// The readings that suspend, resume and repeat values, by the table above.
     pub(super) fn review(&mut self, tracker: &mut Tracker, announced: &Announced, now: Now) -> Readings {
         let mut last_heard: BTreeMap<String, Wall> = BTreeMap::new();
-        for (_, known) in tracker.fed().filter(|(_, known)| known.on_change) {
-            let heard = last_heard.entry(known.device.clone()).or_default();
+        for (_, known) in tracker.fed().filter(|(_, known)| known.changes.on_change) {
+            let heard = last_heard.entry(known.device.name.clone()).or_default();
             *heard = known.times.heard.max(*heard);
         }
 
@@ -165,26 +165,28 @@ impl Presence {
             let cause = self.cause(channel, known, announced);
             let since = offline_before.get(channel).copied().unwrap_or(now.mono);
             if cause.is_some() {
-                known.is_live = false;
+                known.connection.is_live = false;
                 self.offline_since.insert(channel.clone(), since);
             }
 
             let reading = match (self.broker_lost, cause) {
                 (Some(lost), _) if now.mono.since(lost) < BROKER_GRACE => None,
-                (Some(_), _) if known.is_fed || known.held.is_some() || known.interval_s.is_some() => {
+                (Some(_), _)
+                    if known.activity.is_fed || known.held.is_some() || known.metadata.interval_s.is_some() =>
+                {
                     suspend(known, "its broker cannot be reached", now.wall)
                 }
                 (Some(_), _) => None,
                 (None, Some(cause)) if self.has_lasted(cause, since, now.mono) => suspend(known, why(cause), now.wall),
                 (None, Some(_)) => None,
-                (None, None) if known.is_contradicted => suspend(
+                (None, None) if known.changes.is_contradicted => suspend(
                     known,
                     "the broker has retained another state, which the device has not confirmed",
                     now.wall,
                 ),
-                (None, None) if is_starting && !known.is_fed && !Held::is_not_stored(&known.held) => None,
+                (None, None) if is_starting && !known.activity.is_fed && !Held::is_not_stored(&known.held) => None,
                 (None, None) => resume(known).or_else(|| {
-                    let heard = last_heard.get(&known.device).copied();
+                    let heard = last_heard.get(&known.device.name).copied();
                     self.repeat(known, heard, now.wall)
                 }),
             };
@@ -228,16 +230,16 @@ impl Presence {
 
     /// What is offline, of all that a sensor depends on. A bridge that stops may call its devices offline too.
     fn cause(&self, channel: &Channel, known: &TrackedSensor, announced: &Announced) -> Option<Offline> {
-        let sleeps = known.sleeps || announced.sleep_interval(&known.device).is_some();
+        let sleeps = known.device.sleeps || announced.sleep_interval(&known.device.name).is_some();
 
-        let subjects = subjects(&known.device, known.bridge.as_ref(), known.client.as_ref());
+        let subjects = subjects(&known.device.name, known.device.bridge.as_ref(), known.connection.client.as_ref());
         let causes = subjects.filter_map(|subject| {
             let State::Offline { except } = self.states.get(&subject)? else { return None };
             match subject {
                 Subject::Bridge(_) => Some(Offline::Bridge),
-                _ if sleeps || except.as_ref() == Some(&known.device) => None,
-                Subject::Device(name) if name == known.device => Some(Offline::Device),
-                _ if known.is_relayed => Some(Offline::Bridge),
+                _ if sleeps || except.as_ref() == Some(&known.device.name) => None,
+                Subject::Device(name) if name == known.device.name => Some(Offline::Device),
+                _ if known.connection.is_relayed => Some(Offline::Bridge),
                 Subject::Device(_) | Subject::Client(_) => Some(Offline::Device),
             }
         });
@@ -254,23 +256,23 @@ impl Presence {
 
     /// The unchanged value of a sensor that reports only changes. `heard` is when its device last sent a measurement.
     fn repeat(&self, known: &mut TrackedSensor, heard: Option<Wall>, now: Wall) -> Option<Reading> {
-        let may_have_missed_change = known.may_lose_changes && !known.is_live;
-        if !known.on_change || may_have_missed_change {
+        let may_have_missed_change = known.changes.may_lose_changes && !known.connection.is_live;
+        if !known.changes.on_change || may_have_missed_change {
             return None;
         }
 
         // A repeat would make a good reading of a value from a bridge's cache.
         let held = known.held.as_mut().filter(|held| !held.reading().may_be_cached())?;
         let age_ms = now.millis_after(held.time);
-        let valid_ms = VALID_MIN_MS.max(2000 * i64::from(known.interval_s.unwrap_or(0)));
+        let valid_ms = VALID_MIN_MS.max(2000 * i64::from(known.metadata.interval_s.unwrap_or(0)));
         // A change that has waited at the broker is uncertain only in its time.
         let due_ms = if held.quality.is_good() { REPEAT_AFTER_MS } else { 1 };
         let is_due = (due_ms..valid_ms).contains(&age_ms);
 
         let is_heard = heard.is_some_and(|heard| heard > held.time && now.millis_after(heard) < REPEAT_AFTER_MS);
         let is_reported_online = |subject: Subject| matches!(self.states.get(&subject), Some(State::Online));
-        let is_online = subjects(&known.device, known.bridge.as_ref(), None).any(is_reported_online)
-            && known.client.clone().map(Subject::Client).is_none_or(is_reported_online);
+        let is_online = subjects(&known.device.name, known.device.bridge.as_ref(), None).any(is_reported_online)
+            && known.connection.client.clone().map(Subject::Client).is_none_or(is_reported_online);
         let is_alive = is_online || is_heard;
         if !is_due || !is_alive {
             return None;
@@ -306,7 +308,7 @@ fn why(cause: Offline) -> &'static str {
 
 fn suspend(known: &mut TrackedSensor, why: &str, now: Wall) -> Option<Reading> {
     let Some(held) = &mut known.held else {
-        return (!known.is_bad || known.awaits_retry).then(|| known.fail(why, now));
+        return (known.activity.health != Health::Failed).then(|| known.fail(why, now));
     };
     if held.is_suspended {
         return None;

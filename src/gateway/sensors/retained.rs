@@ -21,8 +21,8 @@ pub(super) fn keep_states(message: &mut Decoded, feed: &Feed) {
         let Some((_, known)) = tracker.sensor_of(value) else { return true };
 
         let differs = known.held.as_ref().is_some_and(|held| Some(held.value) != value.reading.value);
-        let is_unconfirmed = known.is_contradicted || (is_new && !known.is_live);
-        known.is_contradicted = differs && is_unconfirmed;
+        let is_unconfirmed = known.changes.is_contradicted || (is_new && !known.connection.is_live);
+        known.changes.is_contradicted = differs && is_unconfirmed;
         is_new || !differs
     });
 }
@@ -46,7 +46,7 @@ async fn is_current(value: &Measured, feed: &Feed) -> bool {
     let (channel, has_fallen) = {
         let mut tracker = feed.tracker();
         let Some((channel, known)) = tracker.sensor_of(value) else { return value.on_change };
-        if known.is_live {
+        if known.connection.is_live {
             return false;
         }
         let last = known.held.as_ref().map(|held| held.value);

@@ -22,7 +22,9 @@ pub(super) async fn review(feed: &Feed) -> Option<Readings> {
     let valves: BTreeSet<Channel> = feed
         .tracker()
         .sensors_mut()
-        .filter(|(channel, known)| is_valve(channel) && matches!(known.quantity.as_deref(), Some(LOCAL | TEMPERATURE)))
+        .filter(|(channel, known)| {
+            is_valve(channel) && matches!(known.metadata.quantity.as_deref(), Some(LOCAL | TEMPERATURE))
+        })
         .map(|(channel, _)| channel.clone())
         .collect();
     if valves.is_empty() {
@@ -36,7 +38,7 @@ pub(super) async fn review(feed: &Feed) -> Option<Readings> {
     let mut tracker = feed.tracker();
     for (channel, known) in tracker.sensors_mut().filter(|(channel, _)| valves.contains(*channel)) {
         let chosen = if unneeded.contains(channel) { LOCAL } else { TEMPERATURE };
-        if known.quantity.replace(chosen.into()).as_deref() != Some(chosen)
+        if known.metadata.quantity.replace(chosen.into()).as_deref() != Some(chosen)
             && let Some(held) = known.held.as_mut().filter(|held| !held.is_suspended)
         {
             held.time = held.time + Duration::from_millis(1);

@@ -10,7 +10,7 @@
 //! | the channel is new to this source, and another source feeds it from another sensor | the source's name and the key |
 //! | that channel, too, is of a position in a list that has changed | the list's shape |
 
-use super::{TrackedSensor, Tracker, is_within};
+use super::{Tracker, is_within};
 use crate::formats::names::beside;
 use crate::formats::payload::{Decoded, Measured};
 use sensorctl_core::id::Channel;
@@ -20,23 +20,25 @@ impl Tracker {
     pub(crate) fn has_entry(&self, entry: &Channel) -> bool {
         let later = self.known.range(entry.clone()..);
         let mut with_prefix = later.take_while(|(channel, _)| channel.as_str().starts_with(entry.as_str()));
-        with_prefix.any(|(channel, known)| known.shape.is_empty() && is_within(channel.as_str(), entry.as_str()))
+        with_prefix
+            .any(|(channel, known)| known.identity.shape.is_empty() && is_within(channel.as_str(), entry.as_str()))
     }
 
     /// A value's channel, with a digest added if the name belongs to another sensor.
     pub(super) fn channel_for(&mut self, value: &Measured, message: &Decoded) -> Channel {
         if value.entry_id.is_some()
-            && let Some((channel, _)) = self.known.iter().find(|(_, known)| known.entry_id == value.entry_id)
+            && let Some((channel, _)) = self.known.iter().find(|(_, known)| known.identity.entry_id == value.entry_id)
         {
             return channel.clone();
         }
 
         // Conflicts within this source: the first two rows of the table.
         let mut channel = value.channel.clone();
-        if let Some(owner) = self.known.get(&channel).filter(|owner| owner.key.as_ref() != Some(&value.key)) {
+        if let Some(owner) = self.known.get(&channel).filter(|owner| !owner.identity.has_key_of(value)) {
             let other = beside(&channel, &value.key);
             // A new profile may know the same sensor by another key.
-            let is_renamed = owner.profile.as_ref() != Some(&message.profile) && owner.device == message.topic;
+            let is_renamed =
+                owner.identity.profile.as_ref() != Some(&message.profile) && owner.device.name == message.topic;
             if !is_renamed || self.known.contains_key(&other) {
                 channel = other;
             }
@@ -45,11 +47,11 @@ impl Tracker {
         {
             channel = beside(&channel, &value.key);
         }
-        if self.known.get(&channel).is_some_and(|known| has_moved(known, value)) {
+        if self.known.get(&channel).is_some_and(|known| known.identity.has_moved(value)) {
             channel = beside(&value.channel, &format!("{}{:?}", value.key, value.shape));
         }
 
-        if self.known.get(&channel).is_some_and(|known| known.profile.is_some()) {
+        if self.known.get(&channel).is_some_and(|known| known.identity.profile.is_some()) {
             return channel;
         }
 
@@ -62,16 +64,10 @@ impl Tracker {
         }
 
         self.known.remove(&channel);
-        if self.known.get(&disambiguated).is_some_and(|known| has_moved(known, value)) {
+        if self.known.get(&disambiguated).is_some_and(|known| known.identity.has_moved(value)) {
             beside(&disambiguated, &format!("{:?}", value.shape))
         } else {
             disambiguated
         }
     }
-}
-
-/// Whether a value has the position of a known one, in a list that has changed.
-pub(super) fn has_moved(known: &TrackedSensor, value: &Measured) -> bool {
-    let are_positions = !known.shape.is_empty() && !value.shape.is_empty();
-    are_positions && known.shape != value.shape && known.key.as_ref() == Some(&value.key)
 }

@@ -16,18 +16,21 @@ impl Tracker {
         let of_topic = self.known.iter().filter(|(_, known)| known.is_of_topic(origin));
         let untagged = of_topic.filter_map(|(channel, known)| Some((channel, known, known.untagged_series()?)));
         // A later series that has no tags to name it by gets a digest instead.
-        let rank = |channel, known: &TrackedSensor| (known.succession.is_some(), known.named.as_ref() == Some(channel));
+        let rank = |channel, known: &TrackedSensor| {
+            (known.telegraf.succession.is_some(), known.identity.plain_channel.as_ref() == Some(channel))
+        };
         untagged.max_by_key(|(channel, known, _)| rank(*channel, known)).map(|(.., series)| series.to_owned())
     }
 
     pub(crate) fn has_tagged_channels(&self, series: &str) -> bool {
-        self.known.values().any(|known| known.key.as_ref().is_some_and(|key| is_within(key, series)))
+        self.known.values().any(|known| known.identity.key.as_ref().is_some_and(|key| is_within(key, series)))
     }
 
     /// Lets `update` change the state of the topic whose channels were made for the series `first`, if it has any.
     pub(crate) fn update_succession<T>(&mut self, first: &str, update: impl FnOnce(&mut Succession) -> T) -> Option<T> {
         let sensors = self.known.values_mut().filter(|known| known.untagged_series() == Some(first));
-        let succession = sensors.max_by_key(|known| known.succession.is_some())?.succession.get_or_insert_default();
+        let sensor = sensors.max_by_key(|known| known.telegraf.succession.is_some())?;
+        let succession = sensor.telegraf.succession.get_or_insert_default();
         let result = update(succession);
         self.is_changed |= succession.take_changed();
         Some(result)
@@ -36,10 +39,10 @@ impl Tracker {
 
 impl TrackedSensor {
     fn is_of_topic(&self, origin: &Origin<'_>) -> bool {
-        self.device == origin.device && self.profile.as_ref() == Some(&origin.profile.name)
+        self.device.name == origin.device && self.identity.profile.as_ref() == Some(&origin.profile.name)
     }
 
     fn untagged_series(&self) -> Option<&str> {
-        untagged_series(self.key.as_ref()?)
+        untagged_series(self.identity.key.as_ref()?)
     }
 }
