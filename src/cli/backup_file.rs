@@ -15,7 +15,7 @@ use std::sync::Arc;
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 
-use sensorctl_core::id::{GroupId, Hash, NodeId, RegionId, StoreId, Voter};
+use sensorctl_core::id::{ChainId, GroupId, Hash, NodeId, RegionId, StoreId};
 use sensorctl_core::keeping::{Block, Keep, Segment, TailPosition};
 use sensorctl_core::ledger::body::Body;
 use sensorctl_core::ledger::document::{DOCUMENT_BYTES_MAX, Document, DocumentError};
@@ -92,8 +92,9 @@ enum Line {
     },
     /// Readings that were not yet sealed into a block. A line with `until` has none, and stands for a [`BackupTime`].
     Tail {
-        chain: Voter,
-        pieces: Vec<Arc<Segment>>,
+        chain: ChainId,
+        #[serde(rename = "pieces")]
+        segments: Vec<Arc<Segment>>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         until: Option<Wall>,
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -149,12 +150,12 @@ impl<W: Write> HistoryWriter<W> {
     /// # Errors
     /// If the file cannot be written.
     pub fn tail(&mut self, tail: HistoryReturn) -> io::Result<()> {
-        self.write(&Line::Tail { chain: tail.chain, pieces: tail.pieces, until: None, former: false })
+        self.write(&Line::Tail { chain: tail.chain, segments: tail.pieces, until: None, former: false })
     }
 
     pub(crate) fn time(&mut self, time: &BackupTime) -> io::Result<()> {
-        let chain = Voter { node: time.node.clone(), store: StoreId(0) };
-        self.write(&Line::Tail { chain, pieces: Vec::new(), until: Some(time.until), former: time.is_former })
+        let chain = ChainId { node: time.node.clone(), store: StoreId(0) };
+        self.write(&Line::Tail { chain, segments: Vec::new(), until: Some(time.until), former: time.is_former })
     }
 
     pub(crate) fn roster(&mut self, roster: RosterBackup) -> io::Result<()> {
@@ -297,8 +298,9 @@ pub(crate) fn read_with_offsets(
                 let time = BackupTime { node: chain.node, until, is_former: former };
                 contents.times.push((contents.regions.last().cloned(), time));
             }
-            Line::Tail { chain, pieces, .. } => {
-                keep(contents.regions.last(), Keep::Copy { chain, pieces }, offset).map_err(BackupError::Restore)?
+            Line::Tail { chain, segments, .. } => {
+                keep(contents.regions.last(), Keep::Copy { chain, pieces: segments }, offset)
+                    .map_err(BackupError::Restore)?
             }
             Line::Roster(roster) => contents.roster = Some(roster),
             Line::Region { name } => contents.regions.push(name),
@@ -317,7 +319,7 @@ pub(crate) fn read_at(file: &mut BufReader<File>, offset: u64) -> io::Result<Kee
     file.take(LINE_BYTES_MAX).read_line(&mut line)?;
     match serde_json::from_str(&line)? {
         Line::Block { header, payload, .. } => decode_block(header, payload).map_err(io::Error::other),
-        Line::Tail { chain, pieces, .. } => Ok(Keep::Copy { chain, pieces }),
+        Line::Tail { chain, segments, .. } => Ok(Keep::Copy { chain, pieces: segments }),
         _ => Err(io::Error::other("the file has changed")),
     }
 }
@@ -341,11 +343,11 @@ mod tests {
 
     #[test]
     fn a_history_round_trips_and_damage_is_refused() {
-        let chain = Voter { node: "gw-1".parse().unwrap(), store: StoreId(1) };
-        let pieces = vec![Segment { place: TailPosition::default(), samples: vec![1, 2, 3] }.into()];
+        let chain = ChainId { node: "gw-1".parse().unwrap(), store: StoreId(1) };
+        let segments = vec![Segment { place: TailPosition::default(), samples: vec![1, 2, 3] }.into()];
         let mut bytes = b"{}\n".to_vec();
         let mut writer = HistoryWriter::new(&mut bytes);
-        writer.tail(HistoryReturn { chain: chain.clone(), pieces: pieces.clone() }).unwrap();
+        writer.tail(HistoryReturn { chain: chain.clone(), pieces: segments.clone() }).unwrap();
         writer.finish().unwrap();
 
         let (text, dir) = (String::from_utf8(bytes).unwrap(), tempfile::tempdir().unwrap());
@@ -359,7 +361,7 @@ mod tests {
             read_file(&path, keep).map(|contents| (contents.checkpoint, items)).map_err(|error| error.to_string())
         };
 
-        assert_eq!(read(&text), Ok(("{}\n".to_owned(), vec![Keep::Copy { chain, pieces }])));
+        assert_eq!(read(&text), Ok(("{}\n".to_owned(), vec![Keep::Copy { chain, pieces: segments }])));
         assert!(read(&text.replace("AQID", "AQIE")).unwrap_err().contains("changed"));
         assert!(read(&text[..text.rfind(HISTORY).unwrap()]).unwrap_err().contains("cut short"));
     }

@@ -1,5 +1,6 @@
 //! `sensorctl::core`: this crate, with aliases for the items that moved or were renamed since a release.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::data::alarm::evaluation::Findings;
@@ -8,12 +9,14 @@ use crate::data::alarm::rule::Checked;
 use crate::data::alarm::state::Alarms;
 use crate::data::replica::{Replica, Share};
 use crate::data::state::entry::{Entry, Key};
-use crate::id::NodeId;
+use crate::id::{ChainId, NodeId};
 use crate::interface::cx::Cx;
+use crate::interface::keeping::{Segment, TailPosition};
 use crate::interface::view::Liveness;
 use crate::interface::writes::Writes;
 use crate::node::Node;
 use crate::protocol::consensus::{Encoder, Group, Names};
+use crate::protocol::history::History;
 use crate::time::Wall;
 
 pub use crate::*;
@@ -154,6 +157,23 @@ impl Group {
     /// Another name for [`Group::encode_state`].
     pub fn portray<N: Names>(&self, writes: &Writes, pen: &mut Encoder<'_, N>) {
         self.encode_state(writes, pen);
+    }
+}
+
+impl History {
+    /// Another name for [`History::replicas`].
+    pub fn keepers(&self) -> impl Iterator<Item = &NodeId> {
+        self.replicas()
+    }
+
+    /// Another name for [`History::replicas_of`].
+    pub fn keepers_of(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
+        self.replicas_of(node)
+    }
+
+    /// Another name for [`History::segments_after`].
+    pub fn pieces_after(&self, chain: &ChainId, after: TailPosition) -> Vec<Arc<Segment>> {
+        self.segments_after(chain, after)
     }
 }
 

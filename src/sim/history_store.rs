@@ -1,7 +1,7 @@
 //! The history of a simulated gateway: the store of real gateways, with its files in memory.
 
 use sensorctl_core::delivery::{BlockStore, Unavailable};
-use sensorctl_core::id::Voter;
+use sensorctl_core::id::ChainId;
 use sensorctl_core::keeping::{Block, RecoveredHistory};
 use sensorctl_runtime::history::{History, SimulatedFolder};
 
@@ -15,13 +15,13 @@ pub(crate) struct HistoryStore {
 
 impl HistoryStore {
     /// An empty history of the store `me`.
-    pub(crate) fn new(me: &Voter, size_max: u64) -> Self {
+    pub(crate) fn new(me: &ChainId, size_max: u64) -> Self {
         let folder = SimulatedFolder::default();
         Self { history: folder.open(me, size_max).0, folder, size_max }
     }
 
     /// Reads the folder anew, as a process does at its start.
-    pub(crate) fn reopen(&mut self, me: &Voter) -> RecoveredHistory {
+    pub(crate) fn reopen(&mut self, me: &ChainId) -> RecoveredHistory {
         let (history, found) = self.folder.open(me, self.size_max);
         history.await_rollups();
         self.history = history;
@@ -30,12 +30,12 @@ impl HistoryStore {
 }
 
 impl BlockStore for HistoryStore {
-    fn header(&self, chain: &Voter, number: u64) -> Result<Block, Unavailable> {
+    fn header(&self, chain: &ChainId, number: u64) -> Result<Block, Unavailable> {
         let block = self.history.block(chain, number).ok_or(Unavailable::Gone)?;
         Ok(Block { payload: None, ..block })
     }
 
-    fn payload(&self, chain: &Voter, number: u64) -> Result<Vec<u8>, Unavailable> {
+    fn payload(&self, chain: &ChainId, number: u64) -> Result<Vec<u8>, Unavailable> {
         self.history.payload(chain, number).ok_or(Unavailable::Gone)
     }
 }

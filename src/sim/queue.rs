@@ -7,7 +7,7 @@ use std::collections::BinaryHeap;
 use crate::fault::Fault;
 use sensorctl_core::alarm::notification::Notification;
 use sensorctl_core::event::Command;
-use sensorctl_core::id::{Hash, PersistSeq, Voter};
+use sensorctl_core::id::{ChainId, Hash, PersistSeq};
 use sensorctl_core::message::content::Content;
 use sensorctl_core::message::{Message, QueryMessage};
 use sensorctl_core::system::Addr;
@@ -118,7 +118,7 @@ pub enum SimEvent {
     BlockRead {
         member: usize,
         life: u32,
-        chain: Voter,
+        chain: ChainId,
         number: u64,
     },
     SumUp {

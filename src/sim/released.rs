@@ -1,13 +1,13 @@
 //! `sensorctl::sim`: this crate, with aliases for the items that were renamed since a release.
 
-use sensorctl_core::id::Voter;
+use sensorctl_core::id::ChainId;
 use sensorctl_core::keeping::{Keep, MemoryHistory};
 
 pub use crate::*;
 
 impl disk::Disk {
     /// Stores the next history write in `past` if its number is at most `up_to`, after showing it to `each`.
-    pub fn keep_next(&mut self, me: &Voter, up_to: u64, each: impl FnOnce(&MemoryHistory, &[Keep])) -> Option<u64> {
+    pub fn keep_next(&mut self, me: &ChainId, up_to: u64, each: impl FnOnce(&MemoryHistory, &[Keep])) -> Option<u64> {
         let (seq, items) = self.take_history_write(up_to)?;
         each(&self.past, &items);
         self.past.keep(me, items);

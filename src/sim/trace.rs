@@ -124,9 +124,9 @@ impl Trace {
                 self.numbers(&[8, observations.at.as_millis(), observations.rules.len() as u64]);
                 self.entries(&observations.entries);
             }
-            Work::Seal { pieces } | Work::SealRetained { pieces, .. } => {
+            Work::Seal { pieces: segments } | Work::SealRetained { pieces: segments, .. } => {
                 self.number(6);
-                for segment in pieces {
+                for segment in segments {
                     self.bytes(&segment.samples);
                 }
             }

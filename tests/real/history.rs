@@ -126,16 +126,18 @@ fn a_checkpoint_proves_what_was_sealed_and_finds_a_forged_block() {
     assert_eq!(elsewhere["chains"], json!([]), "nothing was measured then");
 
     // Kill the history replicas first: while they run, a damaged block is repaired as soon as it is read.
-    let keepers = ["gw-2", "gw-3"];
-    for keeper in keepers {
-        c.until("a keeper has the block", || verify(keeper)["chains"][0]["readings"].as_u64().filter(|it| *it > 4000));
+    let replicas = ["gw-2", "gw-3"];
+    for replica in replicas {
+        c.until("a replica has the block", || {
+            verify(replica)["chains"][0]["readings"].as_u64().filter(|it| *it > 4000)
+        });
     }
-    keepers.iter().for_each(|keeper| drop(c.ok(&["cluster", "kill", keeper])));
+    replicas.iter().for_each(|replica| drop(c.ok(&["cluster", "kill", replica])));
     forge(&c, "gw-1");
     let output = c.fails(1, &["history", "verify", "lobby/temp", "--node", "gw-1", "--utc"]);
     assert!(output.contains("broken: block 1 of gw-1 (2026-01-01T00:00:00.000Z to "), "{output}");
     assert_eq!(verify("gw-1")["broken"][0]["block"], 1);
-    keepers.iter().for_each(|keeper| drop(c.ok(&["cluster", "restart", keeper])));
+    replicas.iter().for_each(|replica| drop(c.ok(&["cluster", "restart", replica])));
     c.until("the others still have what was sealed", || verify("gw-2")["ok"].as_bool().filter(|ok| *ok));
 }
 

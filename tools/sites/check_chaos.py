@@ -27,7 +27,7 @@ from fleet import Fleet, Machine, eventually  # noqa: E402
 INCOMPLETE = 4
 FAULTS = ["kill one", "kill most", "kill region", "stop one", "freeze one", "cut uplink", "isolate one", "new disk"]
 FAULT_SECONDS = (20, 40)
-# A keeper answers for a gateway until it suspects it, so the readings of the last seconds may be on their way.
+# A replica answers for a gateway until it suspects it, so the readings of the last seconds may be on their way.
 IN_TRANSIT_SECONDS = 10
 RECOVERY_SECONDS = 240
 ISOLATE = """table ip isolate { chain input { type filter hook input priority 0; iifname "eth0" drop; };

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::backup_file::read_file;
 use crate::error::CliError;
 use crate::print::output::{print_note, size};
-use sensorctl_core::id::{Hash, RegionId, StoreId, Voter};
+use sensorctl_core::id::{ChainId, Hash, RegionId, StoreId};
 use sensorctl_core::keeping::Keep;
 use sensorctl_core::time::Wall;
 use sensorctl_gateway::config::NodeConfig;
@@ -42,7 +42,7 @@ impl Part<'_> {
         };
 
         let dir = config.data_dir.as_deref();
-        let me = Voter { node: node.clone(), store };
+        let me = ChainId { node: node.clone(), store };
         let (history, found) = History::open(dir, &me, history::room(dir, bytes_max), Depth::Disk);
         self.check_space(&history, &me)?;
 
@@ -58,7 +58,7 @@ impl Part<'_> {
     }
 
     /// Fails if the history would exceed its size limit with the parts that it lacks.
-    fn check_space(&self, history: &History, me: &Voter) -> Result<(), CliError> {
+    fn check_space(&self, history: &History, me: &ChainId) -> Result<(), CliError> {
         let usage = history.usage();
         let mut added = 0;
         let mut headers = 0;
@@ -92,7 +92,7 @@ impl Part<'_> {
     fn each_new(
         &self,
         history: &History,
-        me: &Voter,
+        me: &ChainId,
         mut visit: impl FnMut(Keep) -> Result<(), String>,
     ) -> Result<(), CliError> {
         let read = read_file(self.file, |region, mut item| {

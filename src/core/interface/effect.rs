@@ -4,7 +4,7 @@ use crate::data::alarm::notification::Notification;
 use crate::data::roster::Change;
 use crate::data::state::entry::{Entry, Key};
 use crate::data::system::Addr;
-use crate::id::{Hash, LinkId, PersistSeq, RequestId, Voter};
+use crate::id::{ChainId, Hash, LinkId, PersistSeq, RequestId};
 use crate::interface::event::Reply;
 use crate::interface::hard_state::Record;
 use crate::interface::keeping::Keep;
@@ -34,7 +34,7 @@ pub enum Effect {
     /// fatal.
     Keep { seq: u64, items: Vec<Keep> },
     /// Read a block of a chain; answered by `BlockRead`.
-    ReadBlock { chain: Voter, number: u64 },
+    ReadBlock { chain: ChainId, number: u64 },
     /// Compute the due rollups of this store's own chain: see [`due`](crate::series::due). Answered by `SummedUp`.
     SumUp { now: Wall },
     /// Do this work on another thread; answered by `Computed`.

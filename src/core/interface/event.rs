@@ -10,7 +10,7 @@ use crate::data::ledger::rules::RuleSet;
 use crate::data::roster::{Closed, Grant, Newcomer, NotAdmitted, Welcome};
 use crate::data::state::entry::Key;
 use crate::data::system::{Addr, OutputProgress, Problem};
-use crate::id::{Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, RequestId, Voter};
+use crate::id::{ChainId, Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, RequestId};
 use crate::interface::keeping::Block;
 use crate::interface::message::content::Content;
 use crate::interface::message::probe::Arrival;
@@ -47,9 +47,9 @@ pub enum Event {
     /// A [`crate::interface::effect::Effect::Keep`] is durable, or has failed with this reason.
     Kept { seq: u64, outcome: Result<(), String> },
     /// What a [`crate::interface::effect::Effect::ReadBlock`] asked for; `None` if it is not held.
-    BlockRead { chain: Voter, number: u64, block: Option<Arc<Block>> },
+    BlockRead { chain: ChainId, number: u64, block: Option<Arc<Block>> },
     /// The payload of a block that was durable is damaged. This was the block.
-    BlockDamaged { chain: Voter, number: u64, id: Hash },
+    BlockDamaged { chain: ChainId, number: u64, id: Hash },
     /// What a [`crate::interface::effect::Effect::SumUp`] asked for; `None` if nothing is due.
     SummedUp { sums: Option<Sealed> },
     /// What a [`crate::interface::effect::Effect::Compute`] asked for.

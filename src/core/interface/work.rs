@@ -27,7 +27,7 @@ use crate::series::Sealed;
 use crate::time::Wall;
 use crate::vec_map::VecSet;
 
-/// One piece of work.
+/// One unit of work.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Work {
     /// Make a checkpoint's body and estimates.
@@ -175,9 +175,9 @@ impl Work {
                 });
                 Done::Found { held: stored }
             }
-            Self::Seal { pieces } => seal(&pieces, |_| None),
-            Self::SealRetained { pieces, rules, region } => {
-                seal(&pieces, |(node, channel)| rules.keep_ms(&region, node, channel))
+            Self::Seal { pieces: segments } => seal(&segments, |_| None),
+            Self::SealRetained { pieces: segments, rules, region } => {
+                seal(&segments, |(node, channel)| rules.keep_ms(&region, node, channel))
             }
             Self::Look(observations) => Done::Looked(observations.evaluate()),
         }
@@ -194,8 +194,8 @@ impl Work {
             Self::Compare { base, body } => base.text_len() + body.text_len(),
             Self::Find { body, .. } => body.text_len() * 3,
             // By `cargo bench --bench series`: a sample is read and written in 100 ns, and has a byte or more.
-            Self::Seal { pieces } | Self::SealRetained { pieces, .. } => {
-                pieces.iter().map(|segment| segment.samples.len()).sum::<usize>() * 100
+            Self::Seal { pieces: segments } | Self::SealRetained { pieces: segments, .. } => {
+                segments.iter().map(|segment| segment.samples.len()).sum::<usize>() * 100
             }
             // At worst, each reading is assigned to its group, and included in the group's estimate.
             Self::Look(observations) => (observations.entries.len() + observations.changes.len()) * 3000,

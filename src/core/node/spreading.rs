@@ -6,7 +6,7 @@ use crate::data::hlc::Hlc;
 use crate::data::state::entry::{Entry, Key, KeyedEntry};
 use crate::data::system;
 use crate::data::system::{Addr, NodeInfo, SystemValue};
-use crate::id::{NodeId, RegionId, Voter};
+use crate::id::{ChainId, NodeId, RegionId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::hard_state::Record;
@@ -73,7 +73,7 @@ impl Node {
             self.update_borders(cx);
         }
         if let Some(history) = &mut self.history {
-            history.on_guest_gone(cx, &Voter { node: peer.node.clone(), store: peer.store });
+            history.on_guest_gone(cx, &ChainId { node: peer.node.clone(), store: peer.store });
             // On its next link, the host must be told again that it has a guest.
             if history.host() == Some(&peer.node) {
                 history.set_host(cx, None);
@@ -314,7 +314,7 @@ impl Node {
         let borders = self.borders.gateways_to_pin(now, self.topology());
         pinned.extend(borders.always);
         self.replication.gossip_mut().pin_if_reachable(&borders.if_reachable);
-        pinned.extend(self.history.iter().flat_map(History::keepers).cloned());
+        pinned.extend(self.history.iter().flat_map(History::replicas).cloned());
         self.replication.pin(pinned, votes);
     }
 }

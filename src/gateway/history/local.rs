@@ -87,7 +87,7 @@ struct Part {
 impl Reader<'_> {
     /// About `count` samples starting at `from`, or their rollups if pruned, and the time at which they end.
     fn finest(&self, from: Wall, until: Wall, count: usize) -> (Part, Wall) {
-        let pruned = self.store.first_thinned(from, until);
+        let pruned = self.store.first_pruned(from, until);
         let Some((_, end)) = pruned.filter(|(begin, _)| *begin <= from) else {
             let to = pruned.map_or(until, |(begin, _)| begin);
             let (samples, to) = self.store.read_some(from, to, self.wanted, self.unsealed, count);
@@ -147,7 +147,7 @@ impl Reader<'_> {
 
         let has_whole_rollup = floor(from) == from && floor(to) != from;
         // Where minute rollups are pruned too, hour rollups remain.
-        if !has_whole_rollup || (kind == Kind::Minute && self.store.first_thinned(from, to).is_some()) {
+        if !has_whole_rollup || (kind == Kind::Minute && self.store.first_pruned(from, to).is_some()) {
             let end = if floor(from) == from && floor(to) > from { floor(to) } else { later(floor(from), row) };
             return self.finest(from, end.min(until), PART_RECORDS);
         }
@@ -199,7 +199,7 @@ impl Reader<'_> {
 
     /// Where to read from, if the first data from `from` on is at `next`. Rollups begin with the hour.
     fn start_of_part(&self, from: Wall, next: Wall, kind: Kind) -> Wall {
-        if kind == Kind::Raw && self.store.first_thinned(next, later(next, 1)).is_none() {
+        if kind == Kind::Raw && self.store.first_pruned(next, later(next, 1)).is_none() {
             next
         } else {
             Span::Hour.start(next).max(from)

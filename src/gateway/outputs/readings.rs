@@ -10,7 +10,7 @@ use crate::outputs::output::{Down, Tally};
 use crate::outputs::parquet::Parquet;
 use crate::outputs::points::{Origin, Point, of_samples};
 use sensorctl_core::delivery::{BlockInfo, BlockStore, ChainQueue, ChainTask, PendingBlocks, Selection, Unavailable};
-use sensorctl_core::id::{Channel, NodeId, Voter};
+use sensorctl_core::id::{ChainId, Channel, NodeId};
 use sensorctl_core::keeping::Block;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::series;
@@ -148,12 +148,12 @@ impl Reader {
         waiting().find(|block| block.times.end >= earlier(self.now, LIVE_BLOCK_AGE)).or(first).cloned()
     }
 
-    fn read_block(&self, chain: &Voter, number: u64) -> Result<(Block, Series), Unavailable> {
+    fn read_block(&self, chain: &ChainId, number: u64) -> Result<(Block, Series), Unavailable> {
         let samples = series::unpack(&self.payload(chain, number)?, |node, channel| self.is_wanted(node, channel));
         Ok((self.header(chain, number)?, samples.map_err(|_| Unavailable::Gone)?))
     }
 
-    fn why_unavailable(&self, chain: &Voter, number: u64) -> Unavailable {
+    fn why_unavailable(&self, chain: &ChainId, number: u64) -> Unavailable {
         let mut damage = self.history.damage().into_iter();
         if damage.any(|it| it.chain == *chain && it.number == number && it.age() < REPAIR_TIMEOUT) {
             Unavailable::Repairing
@@ -164,13 +164,13 @@ impl Reader {
 }
 
 impl BlockStore for Reader {
-    fn header(&self, chain: &Voter, number: u64) -> Result<Block, Unavailable> {
+    fn header(&self, chain: &ChainId, number: u64) -> Result<Block, Unavailable> {
         let found = self.history.covers(chain, number).zip(self.history.headers(chain, number..=number).pop());
         let ((_, covers), header) = found.ok_or_else(|| self.why_unavailable(chain, number))?;
         Ok(Block { header, covers, payload: None })
     }
 
-    fn payload(&self, chain: &Voter, number: u64) -> Result<Vec<u8>, Unavailable> {
+    fn payload(&self, chain: &ChainId, number: u64) -> Result<Vec<u8>, Unavailable> {
         let payload = self.history.block(chain, number).and_then(|block| block.payload);
         payload.ok_or_else(|| self.why_unavailable(chain, number))
     }

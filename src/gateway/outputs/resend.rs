@@ -9,7 +9,7 @@ use crate::outputs::output::{Down, Tally};
 use crate::outputs::run::Sender;
 use crate::outputs::transfer::{Recorder, Target, Transfer};
 use sensorctl_core::delivery::{ChainTask, PLAN_INTERVAL};
-use sensorctl_core::id::{Index, NodeId, Voter};
+use sensorctl_core::id::{ChainId, Index, NodeId};
 use sensorctl_core::node::Node;
 use sensorctl_core::system::ChainProgress;
 use sensorctl_core::time::Wall;
@@ -100,7 +100,7 @@ async fn run(sender: &Sender, times: Range<Wall>, progress: &mut Progress) -> Re
 }
 
 /// The tasks that resend the chains of `owners`, each from its `known` progress.
-fn chain_tasks(node: &Node, owners: &BTreeSet<NodeId>, mut known: BTreeMap<Voter, ChainProgress>) -> Vec<ChainTask> {
+fn chain_tasks(node: &Node, owners: &BTreeSet<NodeId>, mut known: BTreeMap<ChainId, ChainProgress>) -> Vec<ChainTask> {
     let Some(history) = node.history() else { return Vec::new() };
 
     // Include the chains of offline gateways, since no sender may have claimed them yet.
@@ -113,7 +113,7 @@ fn chain_tasks(node: &Node, owners: &BTreeSet<NodeId>, mut known: BTreeMap<Voter
 
 struct Progress {
     monitor: Monitor,
-    chains: BTreeMap<Voter, ChainProgress>,
+    chains: BTreeMap<ChainId, ChainProgress>,
     with_readings: bool,
     estimates_after: Option<Index>,
     skips_until: Index,

@@ -15,7 +15,7 @@ use crate::outputs::parquet::Parquet;
 use crate::outputs::points::{Origin, Point};
 use crate::outputs::readings::{DELETED, FileQueue, Reader, earlier};
 use sensorctl_core::delivery::{ChainQueue, ChainTask, Lane};
-use sensorctl_core::id::{Index, Voter};
+use sensorctl_core::id::{ChainId, Index};
 use sensorctl_core::system::ChainProgress;
 use sensorctl_core::time::{Mono, Wall};
 use sensorctl_runtime::runner::NodeHandle;
@@ -61,7 +61,7 @@ pub(super) struct Transfer {
     sensors: String,
     times: Range<Wall>,
     stop: CancellationToken,
-    chains: BTreeMap<Voter, Chain>,
+    chains: BTreeMap<ChainId, Chain>,
     /// Since when checkpoints are missing that should be here.
     hole: Option<Mono>,
     /// The time of the earliest estimate that waits.

@@ -1,41 +1,39 @@
-//! Tracks blocks lost from this disk, found at startup, by a reader or by the background scrub.
+//! Tracks the blocks that this disk has lost. They are found at startup, by a query, or by the background check.
 //!
-//! A block counts as damaged until it is rewritten: with its payload, or without if no gateway has that any more.
+//! A block counts as damaged until it is written again: with its payload, or without it if no gateway has that any
+//! more. A payload that was deleted to make room is no damage: see `pruned`.
 
-use std::collections::BTreeSet;
-use std::io;
 use std::time::Duration;
 
 use crate::clock::Clock;
 use crate::history::History;
-use crate::history::folder::Folder;
-use sensorctl_core::id::{Hash, Voter};
+use sensorctl_core::id::{ChainId, Hash};
 use sensorctl_core::time::{Mono, Wall};
-
-/// Lists pruned payload files, one number per line, to distinguish them from lost ones.
-const PRUNED: &str = "thinned";
 
 /// A block that is lost here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    pub chain: Voter,
+    pub chain: ChainId,
+    /// The block's number in its chain.
     pub number: u64,
     /// The time it covers. If its header is lost too, this comes from the neighbouring blocks.
     pub from: Wall,
     pub to: Wall,
+    /// The id that a block from another gateway must have to replace it.
     pub(super) id: Hash,
-    pub(super) found: Mono,
-    pub(super) is_reported: bool,
+    found_at: Mono,
+    /// True once [`History::take_damaged`] has returned it.
+    is_reported: bool,
 }
 
 impl Damage {
-    pub(super) fn new(chain: Voter, number: u64, id: Hash, (from, to): (Wall, Wall)) -> Self {
-        Self { chain, number, from, to, id, found: Clock::default().now().mono, is_reported: false }
+    pub(super) fn new(chain: ChainId, number: u64, id: Hash, (from, to): (Wall, Wall)) -> Self {
+        Self { chain, number, from, to, id, found_at: Clock::default().now().mono, is_reported: false }
     }
 
     /// The time since it was found.
     pub fn age(&self) -> Duration {
-        Clock::default().now().mono.since(self.found)
+        Clock::default().now().mono.since(self.found_at)
     }
 }
 
@@ -46,8 +44,9 @@ impl History {
         self.index().damage.values().cloned().collect()
     }
 
-    /// The blocks found damaged since the last call, so that they can be fetched from other gateways.
-    pub fn take_damaged(&self) -> Vec<(Voter, u64, Hash)> {
+    /// Chain, number and id of the blocks found damaged since the last call, so that they can be fetched from other
+    /// gateways.
+    pub fn take_damaged(&self) -> Vec<(ChainId, u64, Hash)> {
         let mut index = self.index();
         let mut unreported = Vec::new();
         for damage in index.damage.values_mut().filter(|damage| !damage.is_reported) {
@@ -56,24 +55,4 @@ impl History {
         }
         unreported
     }
-
-    /// Reads and verifies the block that follows `after`, or the first block. Returns its key and its payload size in
-    /// bytes; `None` after the last block.
-    pub(crate) fn check_next(&self, after: Option<(u32, u64)>) -> Option<((u32, u64), u64)> {
-        let entry = self.index().next_after(after)?;
-        Some((entry.key, self.load(entry).and_then(|block| block.payload).map_or(0, |payload| payload.len() as u64)))
-    }
-}
-
-/// The pruned payload files; `None` if the version that wrote the history did not record them.
-pub(super) fn thinned(folder: &Folder) -> Option<BTreeSet<u32>> {
-    let text = folder.read(PRUNED).ok()?;
-    Some(String::from_utf8_lossy(&text).lines().filter_map(|line| line.parse().ok()).collect())
-}
-
-/// Records these payload files as pruned.
-pub(super) fn record_pruned(folder: &Folder, numbers: impl IntoIterator<Item = u32>) -> io::Result<()> {
-    let lines: String = numbers.into_iter().map(|number| format!("{number}\n")).collect();
-    let end = folder.read(PRUNED).map_or(0, |text| text.len());
-    folder.write_at(PRUNED, end as u64, lines.as_bytes())
 }

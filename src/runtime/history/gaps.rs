@@ -15,7 +15,7 @@ use tracing::warn;
 use crate::clock::Clock;
 use crate::file;
 use crate::history::History;
-use sensorctl_core::id::Voter;
+use sensorctl_core::id::ChainId;
 use sensorctl_core::keeping::{Block, Head, Segment, TailPosition, missing_segments};
 use sensorctl_core::time::{Mono, Wall};
 
@@ -29,7 +29,7 @@ const SEGMENTS_MAX: usize = 100_000;
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Gaps {
     /// The former heads of chains that were cut short.
-    heads: Vec<(Voter, Head)>,
+    heads: Vec<(ChainId, Head)>,
     segments: BTreeSet<TailPosition>,
     /// When the last loss was found. Readings can be backdated, so any earlier one may be missing.
     until: Wall,
@@ -59,7 +59,7 @@ impl GapTracker {
         if self.gaps.is_empty() { remove(&path) } else { file::replace(&path, &serde_json::to_vec(&*self.gaps)?) }
     }
 
-    fn store_head(&self, me: &Voter, head: Option<Head>) -> io::Result<()> {
+    fn store_head(&self, me: &ChainId, head: Option<Head>) -> io::Result<()> {
         let path = self.dir.join(HEAD);
         let Some(head) = head else { return remove(&path) };
         // Not synced: the next start replaces an outdated or empty file.
@@ -77,7 +77,7 @@ impl History {
     }
 
     /// Compares what was recovered with what was stored. `heads` are those of this gateway's present and former stores.
-    pub(super) fn find_gaps(&self, dir: &Path, heads: &[(&Voter, &Head)], tail: &[Arc<Segment>]) {
+    pub(super) fn find_gaps(&self, dir: &Path, heads: &[(&ChainId, &Head)], tail: &[Arc<Segment>]) {
         let me = &self.0.me;
         let now = Clock::default().now();
 
@@ -91,7 +91,7 @@ impl History {
         let known = gaps.clone();
 
         // Blocks lost from the end of the own chain.
-        let former: Option<(Voter, Head)> =
+        let former: Option<(ChainId, Head)> =
             fs::read(dir.join(HEAD)).ok().and_then(|json| serde_json::from_slice(&json).ok());
         let head = heads.iter().find(|(chain, _)| *chain == me).map(|(_, head)| **head);
         let number = head.map_or(0, |head| head.number);

@@ -54,7 +54,7 @@ impl Line {
     /// The payload's location, if there is one.
     pub(super) fn extent(&self) -> Option<(u32, Extent)> {
         let length = u32::try_from(self.block.header.len).ok()?;
-        self.payload.map(|(segment, at)| (segment, Extent { at, length }))
+        self.payload.map(|(file, at)| (file, Extent { at, length }))
     }
 }
 

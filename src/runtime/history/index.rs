@@ -8,15 +8,17 @@ use crate::history::damage::Damage;
 use crate::history::headers::{Extent, Line};
 use crate::history::written::Written;
 use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{Hash, NodeId, Voter};
+use sensorctl_core::id::{ChainId, Hash, NodeId};
 use sensorctl_core::series::{self, Due, Header, Kind, Mark};
 use sensorctl_core::time::Wall;
+
+/// The number that the index has given to a block's chain, and the block's number in that chain.
+pub(crate) type BlockKey = (u32, u64);
 
 /// A block.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry {
-    /// Chain number in the index, and block number.
-    pub key: (u32, u64),
+    pub key: BlockKey,
     pub id: Hash,
     /// Its line in the file of headers.
     pub line: Extent,
@@ -89,7 +91,7 @@ pub(super) enum Class {
 
 /// A file of payloads of one class. The class is irrelevant while it is empty.
 #[derive(Clone, Copy, Debug, Default)]
-struct Segment {
+struct PayloadFile {
     bytes: u64,
     class: Option<Class>,
     /// The latest time in it.
@@ -107,15 +109,15 @@ const HOUR_SHARE: f64 = 0.1;
 #[derive(Debug, Default)]
 pub(super) struct Index {
     /// Chains, numbered in order of appearance because their names are long.
-    chains: Vec<Voter>,
+    chains: Vec<ChainId>,
     /// The latest incarnation in each chain. Of two stores of one gateway, the newer has the later incarnation.
     incarnations: Vec<Hlc>,
-    blocks: BTreeMap<(u32, u64), Entry>,
+    blocks: BTreeMap<BlockKey, Entry>,
     /// Blocks by start time, in two sets: those that span at most a day, and longer ones.
-    by_time: [BTreeSet<(Wall, (u32, u64))>; 2],
+    by_time: [BTreeSet<(Wall, BlockKey)>; 2],
     /// The longest block duration in each set of `by_time`, in milliseconds.
     longest: [u64; 2],
-    segments: BTreeMap<u32, Segment>,
+    files: BTreeMap<u32, PayloadFile>,
     /// Length of the file of headers.
     pub headers: u64,
     /// The part of `headers` that is about guests.
@@ -131,15 +133,15 @@ pub(super) struct Index {
     /// The deleted blocks that left no summaries. `None` if they must be found again.
     pub unsummarized: Option<Vec<Entry>>,
     pub written: Written,
-    pub damage: BTreeMap<(u32, u64), Damage>,
+    pub damage: BTreeMap<BlockKey, Damage>,
 }
 
 impl Index {
     /// Adds a payload file or updates its length.
-    pub(crate) fn set_segment(&mut self, number: u32, bytes: u64, class: Option<Class>) {
-        let segment = self.segments.entry(number).or_default();
-        segment.bytes = bytes;
-        segment.class = class;
+    pub(crate) fn set_file(&mut self, number: u32, bytes: u64, class: Option<Class>) {
+        let file = self.files.entry(number).or_default();
+        file.bytes = bytes;
+        file.class = class;
     }
 
     /// Adds a block. Its payload counts only if the payload file exists.
@@ -173,14 +175,14 @@ impl Index {
 
     /// Notes a block's time and class in its payload file. Returns false if no file contains the whole payload.
     fn register_payload(&mut self, entry: &Entry) -> bool {
-        let Some((file, extent)) = entry.payload else { return false };
-        let Some(segment) = self.segments.get_mut(&file) else { return false };
-        if extent.at + u64::from(extent.length) > segment.bytes {
+        let Some((number, extent)) = entry.payload else { return false };
+        let Some(file) = self.files.get_mut(&number) else { return false };
+        if extent.at + u64::from(extent.length) > file.bytes {
             return false;
         }
 
-        segment.to = segment.to.max(entry.to);
-        segment.class = Some(match (entry.is_guest, entry.is_retained) {
+        file.to = file.to.max(entry.to);
+        file.class = Some(match (entry.is_guest, entry.is_retained) {
             (true, _) => Class::Guest,
             (false, true) => Class::Retained,
             (false, false) => Class::Of(entry.kind),
@@ -192,7 +194,7 @@ impl Index {
     fn register_chain(&mut self, header: &Header, incarnation: Hlc) -> u32 {
         let known = self.chains.iter().position(|chain| chain.node == header.node && chain.store == header.store);
         let chain = known.unwrap_or_else(|| {
-            self.chains.push(Voter { node: header.node.clone(), store: header.store });
+            self.chains.push(ChainId { node: header.node.clone(), store: header.store });
             self.chains.len() - 1
         });
 
@@ -215,7 +217,7 @@ impl Index {
 
     /// Notes the block before this one as damaged if its header is missing.
     pub(crate) fn find_hole_before(&mut self, header: &Header) {
-        let chain = Voter { node: header.node.clone(), store: header.store };
+        let chain = ChainId { node: header.node.clone(), store: header.store };
         if header.number <= 1 {
             return;
         }
@@ -239,7 +241,7 @@ impl Index {
     }
 
     /// The block that follows `key`, or the first block if `key` is `None`.
-    pub(crate) fn next_after(&self, key: Option<(u32, u64)>) -> Option<Entry> {
+    pub(crate) fn next_after(&self, key: Option<BlockKey>) -> Option<Entry> {
         let first = key.map_or((0, 0), |(chain, number)| (chain, number + 1));
         self.blocks.range(first..).next().map(|(_, entry)| *entry)
     }
@@ -255,7 +257,7 @@ impl Index {
 
     /// The blocks of a chain that determine which rollups are due. A rollup counts as done even after it is deleted.
     /// Damaged minute rollups, and those in an outdated format, are recomputed while their samples are stored.
-    pub(crate) fn current_marks(&self, owner: &Voter) -> Vec<Mark> {
+    pub(crate) fn current_marks(&self, owner: &ChainId) -> Vec<Mark> {
         let counting = self.blocks_of(owner).filter(|entry| match entry.kind {
             Kind::Raw => entry.payload.is_some(),
             Kind::Minute => {
@@ -269,17 +271,17 @@ impl Index {
     }
 
     /// All blocks of a chain, unordered.
-    fn blocks_of(&self, chain: &Voter) -> impl Iterator<Item = Entry> {
+    fn blocks_of(&self, chain: &ChainId) -> impl Iterator<Item = Entry> {
         self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(chain)).map(|(_, entry)| entry)
     }
 
     /// The other chains in a gateway's name: those of its former stores, and corrections that others have made.
-    pub(super) fn former_chains(&self, owner: &Voter) -> Vec<Voter> {
+    pub(super) fn former_chains(&self, owner: &ChainId) -> Vec<ChainId> {
         self.chains.iter().filter(|chain| chain.node == owner.node && *chain != owner).cloned().collect()
     }
 
     /// The first rollup that a gateway's blocks in this file lack, even if its day or month is not over.
-    pub(super) fn missing_rollup(&self, owner: &Voter, file: u32) -> Option<Due> {
+    pub(super) fn missing_rollup(&self, owner: &ChainId, file: u32) -> Option<Due> {
         if let Some(own) = self.missing_rollups(owner, file).first() {
             return Some(*own);
         }
@@ -289,15 +291,15 @@ impl Index {
     }
 
     /// True if one block of this chain covers the whole of a due rollup.
-    fn has_rollup(&self, chain: &Voter, due: &Due) -> bool {
+    fn has_rollup(&self, chain: &ChainId, due: &Due) -> bool {
         self.overlapping(due.from, due.to, Some(chain)).any(|(_, entry)| {
             entry.kind == due.kind && entry.from <= due.from && due.to.as_millis() - 1 <= entry.to.as_millis()
         })
     }
 
     /// The rollups that a chain lacks for its blocks in this file.
-    fn missing_rollups(&self, chain: &Voter, file: u32) -> Vec<Due> {
-        let (kind, rollup) = match self.segments.get(&file).and_then(|segment| segment.class) {
+    fn missing_rollups(&self, chain: &ChainId, file: u32) -> Vec<Due> {
+        let (kind, rollup) = match self.files.get(&file).and_then(|file| file.class) {
             Some(Class::Retained | Class::Of(Kind::Raw)) => (Kind::Raw, Kind::Minute),
             Some(Class::Of(Kind::Minute)) => (Kind::Minute, Kind::Hour),
             Some(Class::Of(Kind::Hour) | Class::Guest) | None => return Vec::new(),
@@ -370,7 +372,7 @@ impl Index {
     }
 
     /// For each former store of a gateway, the time of its last sample in a block.
-    pub(super) fn ends_of_former_stores(&self, owner: &Voter) -> Vec<Wall> {
+    pub(super) fn ends_of_former_stores(&self, owner: &ChainId) -> Vec<Wall> {
         let former = self.former_chains(owner);
         let samples = former.iter().map(|chain| self.blocks_of(chain).filter(|entry| entry.kind == Kind::Raw));
         samples.filter_map(|blocks| blocks.map(|entry| entry.to).max()).collect()
@@ -388,7 +390,7 @@ impl Index {
 
     /// True if the block's payload is in a file of this class.
     fn is_in_class(&self, entry: &Entry, class: Class) -> bool {
-        entry.file().and_then(|file| self.segments.get(&file)).is_some_and(|segment| segment.class == Some(class))
+        entry.file().and_then(|file| self.files.get(&file)).is_some_and(|file| file.class == Some(class))
     }
 
     /// The earliest block of a kind within this time whose payload is gone.
@@ -398,17 +400,17 @@ impl Index {
         [0, 1].into_iter().filter_map(first).min_by_key(|entry| entry.from).copied()
     }
 
-    pub(crate) fn has_segment(&self, number: u32) -> bool {
-        self.segments.contains_key(&number)
+    pub(crate) fn has_file(&self, number: u32) -> bool {
+        self.files.contains_key(&number)
     }
 
-    pub(super) fn get(&self, chain: &Voter, number: u64) -> Option<Entry> {
+    pub(super) fn get(&self, chain: &ChainId, number: u64) -> Option<Entry> {
         let chain = self.chains.iter().position(|existing| existing == chain)?;
         self.blocks.get(&(chain as u32, number)).copied()
     }
 
     /// Records the checksum of a verified payload.
-    pub(crate) fn set_sum(&mut self, chain: &Voter, number: u64, sum: u64) {
+    pub(crate) fn set_sum(&mut self, chain: &ChainId, number: u64, sum: u64) {
         let chain = self.chains.iter().position(|existing| existing == chain);
         if let Some(entry) = chain.and_then(|chain| self.blocks.get_mut(&(chain as u32, number))) {
             entry.sum = Some(sum);
@@ -447,8 +449,8 @@ impl Index {
         &self,
         from: Wall,
         to: Wall,
-        owner: Option<&Voter>,
-    ) -> impl Iterator<Item = ((u32, u64), Entry)> {
+        owner: Option<&ChainId>,
+    ) -> impl Iterator<Item = (BlockKey, Entry)> {
         let owner = owner.map(|owner| self.chains.iter().position(|chain| chain == owner));
         let is_selected = move |chain: u32| owner.is_none_or(|owner| owner == Some(chain as usize));
         let all = [0, 1].into_iter().flat_map(move |class| self.in_order(class, from, to, is_selected));
@@ -486,7 +488,7 @@ impl Index {
     }
 
     /// The blocks with samples in `from..to`, ordered by number.
-    pub(super) fn between(&self, from: Wall, to: Wall, owner: Option<&Voter>) -> Vec<Entry> {
+    pub(super) fn between(&self, from: Wall, to: Wall, owner: Option<&ChainId>) -> Vec<Entry> {
         let all = self.overlapping(from, to, owner);
         let mut found: Vec<_> = all.filter(|(_, entry)| entry.kind == Kind::Raw && entry.payload.is_some()).collect();
         found.sort_by_key(|((chain, number), _)| (*number, *chain));
@@ -494,7 +496,7 @@ impl Index {
     }
 
     /// The blocks of a chain whose payloads are stored.
-    pub(super) fn marks(&self, owner: &Voter) -> Vec<Mark> {
+    pub(super) fn marks(&self, owner: &ChainId) -> Vec<Mark> {
         self.blocks_of(owner).filter(|entry| entry.payload.is_some()).map(|entry| entry.mark()).collect()
     }
 
@@ -527,28 +529,27 @@ impl Index {
 
     /// Bytes of all payloads and headers.
     pub(super) fn bytes(&self) -> u64 {
-        self.headers + self.segments.values().map(|segment| segment.bytes).sum::<u64>()
+        self.headers + self.files.values().map(|file| file.bytes).sum::<u64>()
     }
 
     /// The bytes that count against a size limit. Headers are never deleted, so they count for a quarter of it at most.
     /// What cannot be deleted of guests does not count: their headers, and their active file.
     pub(super) fn bytes_within(&self, size_max: u64) -> u64 {
         let own_headers = self.headers.saturating_sub(self.guest_headers);
-        let active = self.of_class(Class::Guest).next_back().map_or(0, |(_, segment)| segment.bytes);
+        let active = self.of_class(Class::Guest).next_back().map_or(0, |(_, file)| file.bytes);
         self.bytes() - self.headers - active + own_headers.min(size_max / HEADERS_DIVISOR)
     }
 
     /// File and offset for the next payload of this class, with files limited to `bytes_max`.
     pub(super) fn room(&self, class: Class, bytes_max: u64) -> (u32, u64) {
-        let newest = self.of_class(class).next_back().filter(|(_, segment)| segment.bytes < bytes_max);
-        let fresh = self.segments.last_key_value().map_or(1, |(number, _)| number + 1);
-        newest.map_or((fresh, 0), |(number, segment)| (number, segment.bytes))
+        let newest = self.of_class(class).next_back().filter(|(_, file)| file.bytes < bytes_max);
+        let fresh = self.files.last_key_value().map_or(1, |(number, _)| number + 1);
+        newest.map_or((fresh, 0), |(number, file)| (number, file.bytes))
     }
 
-    fn of_class(&self, class: Class) -> impl DoubleEndedIterator<Item = (u32, &Segment)> {
-        let these =
-            self.segments.iter().filter(move |(_, segment)| segment.class.unwrap_or(Class::Of(Kind::Raw)) == class);
-        these.map(|(number, segment)| (*number, segment))
+    fn of_class(&self, class: Class) -> impl DoubleEndedIterator<Item = (u32, &PayloadFile)> {
+        let these = self.files.iter().filter(move |(_, file)| file.class.unwrap_or(Class::Of(Kind::Raw)) == class);
+        these.map(|(number, file)| (*number, file))
     }
 
     /// The files of a class except the active one, in ascending order of their newest time.
@@ -561,7 +562,7 @@ impl Index {
     /// The oldest closed file of the kind that exceeds its share most. Hour rollups within their share outlast even
     /// retained samples, of which they are the last trace.
     pub(crate) fn most_expendable(&self, size_max: u64) -> Option<u32> {
-        let bytes = |kind| self.of_class(Class::Of(kind)).map(|(_, segment)| segment.bytes).sum::<u64>();
+        let bytes = |kind| self.of_class(Class::Of(kind)).map(|(_, file)| file.bytes).sum::<u64>();
         let mut kinds = SHARES.map(|(kind, share)| (bytes(kind) as f64 / share, kind)).to_vec();
 
         let are_hours_within_share = bytes(Kind::Hour) as f64 <= size_max as f64 * HOUR_SHARE;
@@ -593,7 +594,7 @@ impl Index {
     pub(super) fn remove_file(&mut self, file: u32) {
         self.has_deleted = true;
         self.unsummarized = None;
-        self.segments.remove(&file);
+        self.files.remove(&file);
         for entry in self.blocks.values_mut() {
             entry.payload = entry.payload.filter(|(number, _)| *number != file);
         }

@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use crate::file;
 use crate::history::History;
-use sensorctl_core::id::Voter;
+use sensorctl_core::id::ChainId;
 use sensorctl_core::keeping::TailPosition;
 use sensorctl_core::roster::{Roster, Welcome};
 use sensorctl_core::time::Wall;
@@ -59,7 +59,7 @@ impl History {
     /// its tail. Restored blocks do not count: they do not say which segments they cover.
     pub fn first_run<'a>(
         &self,
-        chains: impl IntoIterator<Item = &'a Voter>,
+        chains: impl IntoIterator<Item = &'a ChainId>,
         tail: Option<TailPosition>,
     ) -> Option<Wall> {
         let own = chains.into_iter().filter(|chain| chain.node == self.0.me.node);

@@ -6,7 +6,7 @@
 //! inventory           the segments in the own blocks, so that none is sealed twice
 //! watermarks          how far the copies reach
 //! filling             exists from an empty start until the blocks of the other gateways have arrived
-//! thinned             the numbers of the files of payloads that were deleted to make room
+//! thinned             the numbers of the payload files that were pruned: see `pruned`
 //! retained-deleted    when readings were last deleted that a rule retained
 //! headers             a line for each block, for ever: see `headers`
 //! appending           the range of `headers` that is being written: see `append`
@@ -22,6 +22,7 @@
 //! Invariant: what [`History::keep`] accepted is found again, and nothing else is ever handed out as history.
 
 mod append;
+mod check;
 mod damage;
 mod deleted;
 mod folder;
@@ -33,6 +34,7 @@ mod index;
 pub mod lost;
 mod open;
 mod overlap;
+mod pruned;
 mod read;
 mod retention;
 mod sealed;
@@ -54,7 +56,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
 use crate::clock::Clock;
 use crate::live_rules::LiveRules;
 use crate::storage::disk_bytes;
-use sensorctl_core::id::{Channel, NodeId, RegionId, Voter};
+use sensorctl_core::id::{ChainId, Channel, NodeId, RegionId};
 use sensorctl_core::keeping::{Block, Keep};
 use sensorctl_core::series::{Due, Kind};
 use sensorctl_core::time::Wall;
@@ -90,7 +92,7 @@ pub type SeriesFilter<'a> = &'a dyn Fn(&NodeId, &Channel) -> bool;
 pub struct History(Arc<Inner>);
 
 struct Inner {
-    me: Voter,
+    me: ChainId,
     folder: Folder,
     size_max: u64,
     /// Locked only briefly, so that readers never wait for the disk.
@@ -112,7 +114,7 @@ struct Inner {
 #[derive(Default)]
 struct Tails {
     own: Tail<()>,
-    copies: Tail<Voter>,
+    copies: Tail<ChainId>,
 }
 
 /// A history's disk usage.
@@ -171,8 +173,8 @@ impl History {
                         own.retain(|((), segment)| segment.place > block.covers);
                     }
                 }
-                Keep::Copy { chain, pieces } => {
-                    copies.extend(pieces.iter().map(|segment| (chain.clone(), Arc::clone(segment))))
+                Keep::Copy { chain, pieces: segments } => {
+                    copies.extend(segments.iter().map(|segment| (chain.clone(), Arc::clone(segment))))
                 }
                 Keep::Inventory(inventory) => {
                     // The blocks are durable, and must not be sealed again. An outdated inventory costs only duplicates.
@@ -273,6 +275,6 @@ pub fn room(dir: Option<&Path>, size_max: u64) -> u64 {
     }
 }
 
-fn payloads(segment: u32) -> String {
-    format!("payloads-{segment:06}")
+fn payloads(file: u32) -> String {
+    format!("payloads-{file:06}")
 }

@@ -12,9 +12,9 @@ use crate::history::folder::Folder;
 use crate::history::headers::Extent;
 use crate::history::index::{Entry, Index};
 use crate::history::tail::Tail;
-use crate::history::{FILLING, History, INVENTORY, Inner, Tails, WATERMARKS, append, damage, deleted, headers};
+use crate::history::{FILLING, History, INVENTORY, Inner, Tails, WATERMARKS, append, deleted, headers, pruned};
 use crate::storage::Depth;
-use sensorctl_core::id::{NodeId, StoreId, Voter};
+use sensorctl_core::id::{ChainId, NodeId, StoreId};
 use sensorctl_core::keeping::{Block, RecoveredHistory};
 
 /// The folder of a history in the data directory.
@@ -25,7 +25,7 @@ const MEMORY_BYTES_MAX: u64 = 64 << 20;
 impl History {
     /// Opens or creates the history of the store `me` in this data directory, or in memory without one. It uses at most
     /// `size_max` bytes, with the same durability as the store.
-    pub fn open(dir: Option<&Path>, me: &Voter, size_max: u64, depth: Depth) -> (Self, RecoveredHistory) {
+    pub fn open(dir: Option<&Path>, me: &ChainId, size_max: u64, depth: Depth) -> (Self, RecoveredHistory) {
         let Some(data_dir) = dir else {
             let folder = Folder::Memory { files: Arc::default(), simulated_time: None };
             let size_max = size_max.min(MEMORY_BYTES_MAX);
@@ -52,21 +52,21 @@ impl History {
 
     /// An in-memory history, for a gateway that stores none.
     pub fn none(node: &NodeId) -> Self {
-        let me = Voter { node: node.clone(), store: StoreId(0) };
+        let me = ChainId { node: node.clone(), store: StoreId(0) };
         Self::open(None, &me, 0, Depth::System).0
     }
 
-    pub(super) fn new(me: &Voter, folder: Folder, size_max: u64, contents: Contents) -> (Self, RecoveredHistory) {
+    pub(super) fn new(me: &ChainId, folder: Folder, size_max: u64, contents: Contents) -> (Self, RecoveredHistory) {
         let Contents { index, newest, mut tails } = contents;
         // The store may be new, while the tail belongs to the previous store.
         for block in newest.values().filter(|block| block.header.node == me.node) {
             tails.own.cover(block.covers);
         }
 
-        let is_empty = newest.is_empty() && tails.own.pieces().next().is_none();
+        let is_empty = newest.is_empty() && tails.own.segments().next().is_none();
 
         let heads = newest.into_iter().map(|(chain, block)| (chain, block.head())).collect();
-        let tail = tails.own.pieces().map(|((), segment)| Arc::clone(segment)).collect();
+        let tail = tails.own.segments().map(|((), segment)| Arc::clone(segment)).collect();
         let inventory = folder.read(INVENTORY).ok().and_then(|json| serde_json::from_slice(&json).ok());
         let watermarks = folder.read(WATERMARKS).ok().and_then(|json| serde_json::from_slice(&json).ok());
         let mut found = RecoveredHistory {
@@ -77,7 +77,7 @@ impl History {
             watermarks: watermarks.unwrap_or_default(),
             is_filling: is_empty || folder.read(FILLING).is_ok(),
         };
-        for (chain, segment) in tails.copies.pieces() {
+        for (chain, segment) in tails.copies.segments() {
             found.copies.entry(chain.clone()).or_default().push(Arc::clone(segment));
         }
 
@@ -109,7 +109,7 @@ impl History {
 pub(super) struct Contents {
     index: Index,
     /// The newest block of each chain.
-    newest: BTreeMap<Voter, Block>,
+    newest: BTreeMap<ChainId, Block>,
     tails: Tails,
 }
 
@@ -118,7 +118,7 @@ impl Contents {
         let mut contents = Self::default();
         for (name, bytes) in folder.list()? {
             if let Some(number) = name.strip_prefix("payloads-").and_then(|number| number.parse().ok()) {
-                contents.index.set_segment(number, bytes, None);
+                contents.index.set_file(number, bytes, None);
             }
         }
 
@@ -154,19 +154,19 @@ impl Contents {
     /// Marks blocks as damaged if their payload is missing and was not pruned.
     fn verify(&mut self, folder: &Folder, size_max: u64, missing: &[(Entry, (u32, Extent))]) {
         let index = &mut self.index;
-        let thinned = damage::thinned(folder).unwrap_or_else(|| {
+        let pruned = pruned::read(folder).unwrap_or_else(|| {
             // A released version wrote this history, and deletes files only when the history is full.
             let bytes = index.bytes() + missing.iter().map(|(_, (_, extent))| u64::from(extent.length)).sum::<u64>();
-            let gone = missing.iter().map(|(_, (segment, _))| *segment).filter(|segment| !index.has_segment(*segment));
+            let gone = missing.iter().map(|(_, (file, _))| *file).filter(|file| !index.has_file(*file));
             let gone: BTreeSet<u32> = if bytes > size_max { gone.collect() } else { BTreeSet::new() };
             if !gone.is_empty() {
                 // If this fails, the next start reaches the same result.
-                let _ = damage::record_pruned(folder, gone.iter().copied());
+                let _ = pruned::record(folder, gone.iter().copied());
             }
             gone
         });
 
-        let lost = missing.iter().filter(|(_, (segment, _))| !thinned.contains(segment));
+        let lost = missing.iter().filter(|(_, (file, _))| !pruned.contains(file));
         let blocks = lost.filter(|(entry, _)| index.mark_damaged(entry)).count();
         if blocks > 0 {
             warn!(

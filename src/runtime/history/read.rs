@@ -9,7 +9,7 @@ use crate::history::index::Entry;
 use crate::history::unsealed::Unsealed;
 use crate::history::{History, SeriesFilter, headers, payloads};
 use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{NodeId, Voter};
+use sensorctl_core::id::{ChainId, NodeId};
 use sensorctl_core::keeping::{Block, TailPosition};
 use sensorctl_core::series;
 use sensorctl_core::series::{Kind, Sample, Series, Source, Span};
@@ -89,13 +89,13 @@ impl EarliestSamples {
 
 impl History {
     /// A block, without its payload if that is gone or damaged.
-    pub fn block(&self, chain: &Voter, number: u64) -> Option<Block> {
+    pub fn block(&self, chain: &ChainId, number: u64) -> Option<Block> {
         let entry = self.index().get(chain, number)?;
         self.load(entry)
     }
 
     /// A block's kind, and the last tail segment covered by it or an earlier block.
-    pub fn covers(&self, chain: &Voter, number: u64) -> Option<(Kind, TailPosition)> {
+    pub fn covers(&self, chain: &ChainId, number: u64) -> Option<(Kind, TailPosition)> {
         let mut entry = self.index().get(chain, number)?;
         entry.payload = None;
         let block = self.load(entry)?;
@@ -103,7 +103,7 @@ impl History {
     }
 
     /// The first block of a chain whose samples are still stored.
-    pub fn first(&self, chain: &Voter) -> Option<u64> {
+    pub fn first(&self, chain: &ChainId) -> Option<u64> {
         let marks = self.index().marks(chain);
         marks.into_iter().filter(|mark| mark.kind == Kind::Raw).map(|mark| mark.number).min()
     }
@@ -159,7 +159,7 @@ impl History {
 
     /// The hours covered by the earliest block in this range whose samples are gone.
     #[doc(hidden)]
-    pub fn first_thinned(&self, from: Wall, to: Wall) -> Option<(Wall, Wall)> {
+    pub fn first_pruned(&self, from: Wall, to: Wall) -> Option<(Wall, Wall)> {
         let after = |time: Wall| Wall::from_millis(Span::Hour.start(time).as_millis() + 3_600_000);
         let gone = self.index().first_gone(Kind::Raw, Span::Hour.start(from), after(to));
         gone.map(|entry| (Span::Hour.start(entry.from), after(entry.to))).filter(|(begin, _)| *begin < to)
@@ -223,10 +223,10 @@ impl History {
             return None;
         };
 
-        if let Some((segment, extent)) = entry.payload {
-            block.payload = read(&payloads(segment), extent)?.filter(|payload| self.verify(&entry, &block, payload));
+        if let Some((file, extent)) = entry.payload {
+            block.payload = read(&payloads(file), extent)?.filter(|payload| self.verify(&entry, &block, payload));
             if block.payload.is_none() {
-                self.on_damaged(&entry, &payloads(segment));
+                self.on_damaged(&entry, &payloads(file));
             }
         }
         Some(block)

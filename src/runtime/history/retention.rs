@@ -10,7 +10,7 @@ use std::io;
 use tracing::{info, warn};
 
 use crate::history::index::{Class, Entry};
-use crate::history::{History, damage, payloads};
+use crate::history::{History, payloads, pruned};
 use sensorctl_core::keeping::Block;
 use sensorctl_core::series::{self, Kind, Source};
 
@@ -68,8 +68,7 @@ impl History {
             self.index().remove_file(file);
             info!(file = payloads(file), "the history is full: its oldest readings are deleted");
             // If the deletion fails, the next start finds the file again.
-            if let Err(error) = damage::record_pruned(&self.0.folder, [file]).and(self.0.folder.remove(&payloads(file)))
-            {
+            if let Err(error) = pruned::record(&self.0.folder, [file]).and(self.0.folder.remove(&payloads(file))) {
                 warn!(file = payloads(file), err = %error, "cannot be deleted");
             }
         }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use crate::history::folder::{Files, Folder};
 use crate::history::open::Contents;
 use crate::history::{History, payloads};
-use sensorctl_core::id::Voter;
+use sensorctl_core::id::ChainId;
 use sensorctl_core::keeping::{Block, RecoveredHistory, Segment};
 use sensorctl_core::time::Wall;
 
@@ -18,7 +18,7 @@ pub struct SimulatedFolder {
 
 impl SimulatedFolder {
     /// Opens the history, as a gateway does at each start.
-    pub fn open(&self, me: &Voter, size_max: u64) -> (History, RecoveredHistory) {
+    pub fn open(&self, me: &ChainId, size_max: u64) -> (History, RecoveredHistory) {
         let folder = Folder::Memory { files: Arc::clone(&self.files), simulated_time: Some(Arc::clone(&self.time)) };
         let contents = Contents::read(&folder, size_max).expect("files in memory can be read");
         History::new(me, folder, size_max, contents)
@@ -59,7 +59,7 @@ impl History {
     #[doc(hidden)]
     pub fn stored_segments(&self) -> [Vec<Arc<Segment>>; 2] {
         let tails = self.0.tails.lock().expect("the lock is not poisoned");
-        let own = tails.own.pieces().map(|(_, segment)| Arc::clone(segment)).collect();
-        [own, tails.copies.pieces().map(|(_, segment)| Arc::clone(segment)).collect()]
+        let own = tails.own.segments().map(|(_, segment)| Arc::clone(segment)).collect();
+        [own, tails.copies.segments().map(|(_, segment)| Arc::clone(segment)).collect()]
     }
 }

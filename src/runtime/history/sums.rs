@@ -10,7 +10,7 @@ use crate::history::unsealed::Unsealed;
 use crate::history::{History, SeriesFilter};
 use crate::live_rules::LiveRules;
 use sensorctl_core::fusion::kind::Kind as Quantity;
-use sensorctl_core::id::{RegionId, Voter};
+use sensorctl_core::id::{ChainId, RegionId};
 use sensorctl_core::keeping::Block;
 use sensorctl_core::series;
 use sensorctl_core::series::{Detail, Due, Kind, Profile, Row, Sample, Sealed, Series, Source, Span, Table};
@@ -180,7 +180,7 @@ impl History {
     }
 
     /// The rollups of a time range, merged to `length` as early as possible, since hours need little memory.
-    fn rows_of(&self, time: Due, length: Kind, chain: Option<&Voter>, question: &SummaryQuery<'_>) -> Table {
+    fn rows_of(&self, time: Due, length: Kind, chain: Option<&ChainId>, question: &SummaryQuery<'_>) -> Table {
         let mut all = Table::new();
         let stretches = stretches(&self.index(), time, chain, question);
         for stretch in stretches {
@@ -212,7 +212,7 @@ impl History {
 
     /// Updates the stored minute rollups of a partly pruned time range. A channel that still has all its samples and
     /// corrections is recomputed; for the others, the newer samples are added.
-    fn add_late(&self, rows: &mut Table, stretch: &Stretch, chain: Option<&Voter>, question: &SummaryQuery<'_>) {
+    fn add_late(&self, rows: &mut Table, stretch: &Stretch, chain: Option<&ChainId>, question: &SummaryQuery<'_>) {
         let is_newer = |entry: &Entry| stretch.newer.iter().any(|newer| newer.key == entry.key);
         let minutes = |question, counts| self.of_samples(stretch.time, Kind::Minute, chain, question, counts);
         let sealed = SummaryQuery { wanted: question.wanted, recent: &Series::new() };
@@ -265,7 +265,7 @@ impl History {
         &self,
         time: Due,
         length: Kind,
-        chain: Option<&Voter>,
+        chain: Option<&ChainId>,
         question: &SummaryQuery<'_>,
         counts: &dyn Fn(&Entry) -> bool,
     ) -> Table {
@@ -407,7 +407,7 @@ impl RollupBlocks {
 }
 
 /// Splits a time range into stretches. Rollups cover an hour or day entirely or not at all.
-fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &SummaryQuery<'_>) -> Vec<Stretch> {
+fn stretches(index: &Index, time: Due, chain: Option<&ChainId>, question: &SummaryQuery<'_>) -> Vec<Stretch> {
     let length = if time.kind == Kind::Hour { DAY } else { HOUR };
     let first = time.from.as_millis() / length;
     let last = time.to.as_millis().saturating_sub(1) / length;

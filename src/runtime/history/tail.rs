@@ -21,7 +21,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::history::folder::Folder;
 use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{NodeId, StoreId, Voter};
+use sensorctl_core::id::{ChainId, NodeId, StoreId};
 use sensorctl_core::keeping::{Segment, TailPosition};
 
 /// The smallest write of a flash card.
@@ -54,7 +54,7 @@ impl Owner for () {
     }
 }
 
-impl Owner for Voter {
+impl Owner for ChainId {
     const FILES: [&str; 2] = ["copies-0", "copies-1"];
     const READS_ALL_ROUNDS: bool = false;
 
@@ -74,7 +74,7 @@ impl Owner for Voter {
 
 /// A pair of files, open for writing.
 pub(super) struct Tail<O> {
-    pieces: BTreeMap<(O, TailPosition), Arc<Segment>>,
+    segments: BTreeMap<(O, TailPosition), Arc<Segment>>,
     round: u64,
     /// Where the next record goes; `None` if it begins the other file.
     end: Option<usize>,
@@ -84,16 +84,16 @@ pub(super) struct Tail<O> {
 
 impl<O> Default for Tail<O> {
     fn default() -> Self {
-        Self { pieces: BTreeMap::new(), round: 0, end: None, lengths: [0; 2] }
+        Self { segments: BTreeMap::new(), round: 0, end: None, lengths: [0; 2] }
     }
 }
 
 impl Tail<()> {
     /// A durable block covers all segments up to this one.
     pub(super) fn cover(&mut self, up_to: TailPosition) {
-        let before = self.pieces.len();
-        self.pieces.retain(|((), position), _| *position > up_to);
-        if self.pieces.len() < before {
+        let before = self.segments.len();
+        self.segments.retain(|((), position), _| *position > up_to);
+        if self.segments.len() < before {
             self.end = None;
         }
     }
@@ -120,19 +120,19 @@ impl<O: Owner> Tail<O> {
 
         tail.round = records.iter().map(|(round, _)| *round).max().unwrap_or(0);
         for (_, packed) in records.into_iter().filter(|(round, _)| O::READS_ALL_ROUNDS || *round == tail.round) {
-            tail.pieces.extend(unpack(packed).into_iter().map(|(owner, segment)| ((owner, segment.place), segment)));
+            tail.segments.extend(unpack(packed).into_iter().map(|(owner, segment)| ((owner, segment.place), segment)));
         }
         tail
     }
 
     /// The stored segments, with their owners.
-    pub(super) fn pieces(&self) -> impl Iterator<Item = (&O, &Arc<Segment>)> {
-        self.pieces.iter().map(|((owner, _), segment)| (owner, segment))
+    pub(super) fn segments(&self) -> impl Iterator<Item = (&O, &Arc<Segment>)> {
+        self.segments.iter().map(|((owner, _), segment)| (owner, segment))
     }
 
     /// Omits a segment from later writes. Returns false if it is not stored.
     pub(super) fn remove(&mut self, owner: &O, position: TailPosition) -> bool {
-        let was_held = self.pieces.remove(&(owner.clone(), position)).is_some();
+        let was_held = self.segments.remove(&(owner.clone(), position)).is_some();
         if was_held {
             self.end = None;
         }
@@ -141,7 +141,7 @@ impl<O: Owner> Tail<O> {
 
     /// Whether to switch files at this length.
     fn is_full(&self, length: usize) -> bool {
-        length > FILE_BYTES_MAX && length / 4 > self.pieces.values().map(|segment| segment.samples.len()).sum()
+        length > FILE_BYTES_MAX && length / 4 > self.segments.values().map(|segment| segment.samples.len()).sum()
     }
 
     /// Adds segments, and returns the number of bytes written.
@@ -149,11 +149,11 @@ impl<O: Owner> Tail<O> {
     /// # Errors
     /// Any I/O error. The segments may be found by the next start, or not.
     pub(super) fn write(&mut self, folder: &Folder, new: Vec<(O, Arc<Segment>)>) -> io::Result<usize> {
-        self.pieces.extend(new.iter().map(|(owner, segment)| ((owner.clone(), segment.place), Arc::clone(segment))));
+        self.segments.extend(new.iter().map(|(owner, segment)| ((owner.clone(), segment.place), Arc::clone(segment))));
 
         let (round, at, packed) = match self.end.filter(|end| !self.is_full(*end)) {
             Some(end) => (self.round, end, pack(new.iter().map(|(owner, segment)| (owner, segment)))),
-            None => (self.round + 1, 0, pack(self.pieces())),
+            None => (self.round + 1, 0, pack(self.segments())),
         };
         let mut bytes = [&[0; 8][..], &round.to_le_bytes(), &(packed.len() as u32).to_le_bytes(), &packed].concat();
         let sum = xxh3_64(&bytes[8..]);
@@ -241,6 +241,6 @@ mod tests {
         }
         let reopened = Tail::<()>::open(&folder);
         assert!(reopened.lengths.iter().all(|length| *length <= GROWTH_BYTES), "{:?}", reopened.lengths);
-        assert_eq!(reopened.pieces().last().unwrap().1.place.number, 3);
+        assert_eq!(reopened.segments().last().unwrap().1.place.number, 3);
     }
 }

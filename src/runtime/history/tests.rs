@@ -22,8 +22,8 @@ const HOUR: u64 = 3_600_000;
 const LARGE: u64 = 1 << 30;
 const PAGE: usize = tail::PAGE_BYTES;
 
-fn store(node: &str) -> Voter {
-    Voter { node: NodeId::new(node).unwrap(), store: StoreId(1) }
+fn store(node: &str) -> ChainId {
+    ChainId { node: NodeId::new(node).unwrap(), store: StoreId(1) }
 }
 
 fn open(dir: &TempDir, size_max: u64) -> (History, RecoveredHistory) {
@@ -45,7 +45,7 @@ fn hour(node: &str, hour: u64, channels: usize, value: impl Fn(u64) -> f64) -> S
     (0..channels).map(|n| (source(n), (0..360).map(sample).collect())).collect()
 }
 
-fn block(chain: &Voter, number: u64, hour: u64, samples: &Series) -> Block {
+fn block(chain: &ChainId, number: u64, hour: u64, samples: &Series) -> Block {
     let payload = series::pack(samples);
     let header = Header {
         node: chain.node.clone(),
@@ -66,16 +66,16 @@ fn keep_block(history: &History, block: &Block) {
     history.keep(&[Keep::Block(Arc::new(block.clone()))]).unwrap();
 }
 
-fn piece(number: u64) -> Arc<Segment> {
+fn segment(number: u64) -> Arc<Segment> {
     Arc::new(Segment { place: TailPosition { life: Hlc::from_bits(1), number }, samples: vec![number as u8; 50] })
 }
 
 fn keep_tail(history: &History, numbers: std::ops::RangeInclusive<u64>) {
-    history.keep(&[Keep::Tail(numbers.map(piece).collect())]).unwrap();
+    history.keep(&[Keep::Tail(numbers.map(segment).collect())]).unwrap();
 }
 
 fn numbers(found: &RecoveredHistory) -> Vec<u64> {
-    found.tail.iter().map(|piece| piece.place.number).collect()
+    found.tail.iter().map(|segment| segment.place.number).collect()
 }
 
 fn file(dir: &TempDir, name: &str) -> PathBuf {
@@ -104,7 +104,7 @@ fn tail_and_blocks_survive_a_restart() {
     drop(history);
     let (history, found) = open(&dir, LARGE);
     assert_eq!(numbers(&found), [11, 12, 13, 14]);
-    assert_eq!(found.tail[0], piece(11));
+    assert_eq!(found.tail[0], segment(11));
     assert_eq!(found.heads, blocks.iter().map(|block| (block.chain(), block.head())).collect());
     assert_eq!(history.block(&own, 1).as_ref(), Some(&blocks[0]));
     assert_eq!(history.block(&own, 2), None);
@@ -201,12 +201,12 @@ fn a_full_history_loses_its_oldest_payloads_and_keeps_all_headers() {
 #[test]
 fn of_several_values_at_one_time_the_owners_newest_counts() {
     let (history, _) = History::open(None, &store("gw-1"), LARGE, Depth::Disk);
-    let (owner, keeper) = (store("gw-2"), store("gw-1"));
-    let blocks = [(&keeper, 9, 1.0), (&owner, 2, 2.0), (&owner, 1, 3.0)];
+    let (owner, replica) = (store("gw-2"), store("gw-1"));
+    let blocks = [(&replica, 9, 1.0), (&owner, 2, 2.0), (&owner, 1, 3.0)];
     for (chain, number, value) in blocks {
         keep_block(&history, &block(chain, number, 7, &hour("gw-2", 7, 2, |_| value)));
     }
-    keep_block(&history, &block(&keeper, 10, 8, &hour("gw-2", 8, 2, |_| 4.0)));
+    keep_block(&history, &block(&replica, 10, 8, &hour("gw-2", 8, 2, |_| 4.0)));
     let (from, to) = (Wall::from_millis(8 * HOUR - 20_000), Wall::from_millis(8 * HOUR + 20_000));
     let found = history.read(from, to, &|_, channel| channel.as_str() == "room-1/temp");
     let values = found.into_values().map(|samples| samples.iter().filter_map(|s| s.value).collect::<Vec<_>>());
@@ -215,7 +215,7 @@ fn of_several_values_at_one_time_the_owners_newest_counts() {
 }
 
 /// The next block of a chain.
-fn next(chain: &Voter, number: u64, sealed: Sealed) -> Block {
+fn next(chain: &ChainId, number: u64, sealed: Sealed) -> Block {
     let Sealed { kind, payload, from, to, count } = sealed;
     let (len, hash) = (payload.len() as u64, Hash::of(&payload));
     let (node, store) = (chain.node.clone(), chain.store);
@@ -313,28 +313,28 @@ fn rollups_outlast_their_samples() {
             }
         }
         assert_eq!(samples_in(&history.rows(hours(Kind::Hour, from, from + 1), &question(&late))), 720 + 60);
-        let thinned = history.thinned(hours(Kind::Raw, from, first)).into_iter();
-        assert_eq!(thinned.map(|time| time.to.millis_after(time.from)).sum::<i64>() as u64, (first - from) * HOUR);
+        let pruned = history.thinned(hours(Kind::Raw, from, first)).into_iter();
+        assert_eq!(pruned.map(|time| time.to.millis_after(time.from)).sum::<i64>() as u64, (first - from) * HOUR);
     }
 }
 
-fn other() -> Voter {
-    Voter { node: "gw-9".parse().unwrap(), store: sensorctl_core::id::StoreId(9) }
+fn other() -> ChainId {
+    ChainId { node: "gw-9".parse().unwrap(), store: sensorctl_core::id::StoreId(9) }
 }
 
 #[test]
 fn copies_are_found_again_until_they_are_released() {
     let dir = tempfile::tempdir().unwrap();
-    let me = Voter { node: "gw-1".parse().unwrap(), ..other() };
+    let me = ChainId { node: "gw-1".parse().unwrap(), ..other() };
     let open = || History::open(Some(dir.path()), &me, SIZE_MAX, crate::storage::Depth::System);
     let (history, _) = open();
     for numbers in [1..=3, 4..=5] {
-        history.keep(&[Keep::Copy { chain: other(), pieces: numbers.map(piece).collect() }]).unwrap();
+        history.keep(&[Keep::Copy { chain: other(), pieces: numbers.map(segment).collect() }]).unwrap();
     }
-    assert_eq!(open().1.copies[&other()], (1..=5).map(piece).collect::<Vec<_>>());
-    history.keep(&[Keep::Release { chain: other(), places: (1..=4).map(|it| piece(it).place).collect() }]).unwrap();
+    assert_eq!(open().1.copies[&other()], (1..=5).map(segment).collect::<Vec<_>>());
+    history.keep(&[Keep::Release { chain: other(), places: (1..=4).map(|it| segment(it).place).collect() }]).unwrap();
     let (_, found) = open();
-    assert_eq!((&found.copies[&other()], found.tail), (&vec![piece(5)], vec![]));
+    assert_eq!((&found.copies[&other()], found.tail), (&vec![segment(5)], vec![]));
 }
 
 #[test]
@@ -343,7 +343,7 @@ fn every_kind_of_damage_is_found_and_ends_when_the_block_is_written_again() {
     use sensorctl_core::series::Header;
     let mut parent = Header::no_parent();
     let block = |number: u64| {
-        let (Voter { node, store }, payload, at) = (other(), vec![number as u8; 100], Wall::from_millis(number));
+        let (ChainId { node, store }, payload, at) = (other(), vec![number as u8; 100], Wall::from_millis(number));
         let (kind, hash) = (Kind::Raw, Hash::of(&payload));
         let header = Header { node, store, number, parent, kind, from: at, to: at, count: 1, len: 100, payload: hash };
         parent = header.id();
@@ -369,7 +369,9 @@ fn every_kind_of_damage_is_found_and_ends_when_the_block_is_written_again() {
         if bytes.is_empty() { std::fs::remove_file(path) } else { std::fs::write(path, bytes) }.unwrap();
 
         let (history, mut repaired) = (open(), Vec::new());
-        assert!(std::iter::successors(history.check_next(None), |(key, _)| history.check_next(Some(*key))).count() > 1);
+        assert!(
+            std::iter::successors(history.check_next(None), |block| history.check_next(Some(block.key))).count() > 1
+        );
         while let Some(Damage { number, id, .. }) = history.damage().into_iter().next() {
             let block = &blocks[number as usize - 1];
             assert_eq!(id, block.header.id());

@@ -22,7 +22,7 @@ struct Part {
     /// Its earliest and its latest time.
     from: Wall,
     to: Wall,
-    piece: Arc<Segment>,
+    segment: Arc<Segment>,
     unpacked: Option<Vec<(Source, Vec<Sample>)>>,
 }
 
@@ -31,8 +31,8 @@ impl Unsealed {
         let mut picker = Picker::new(wanted);
         let mut count = 0;
         let mut parts = Vec::new();
-        for HistoryReturn { chain, pieces } in tails {
-            for segment in pieces {
+        for HistoryReturn { chain, pieces: segments } in tails {
+            for segment in segments {
                 let samples = picker.unpack(&segment.samples).unwrap_or_default();
                 let ends = samples.values().flat_map(|all| all.first().into_iter().chain(all.last()));
                 let times = ends.map(|sample| sample.time);
@@ -40,10 +40,10 @@ impl Unsealed {
 
                 count += samples.values().map(Vec::len).sum::<usize>();
                 let unpacked = (count <= UNPACKED_MAX).then(|| samples.into_iter().collect());
-                parts.push(Part { of: chain.node.clone(), from, to, piece: segment, unpacked });
+                parts.push(Part { of: chain.node.clone(), from, to, segment, unpacked });
             }
         }
-        parts.sort_by_key(|part| part.piece.place);
+        parts.sort_by_key(|part| part.segment.place);
         Self(parts)
     }
 
@@ -72,8 +72,9 @@ impl Unsealed {
 
         let Some(unpacked) = &part.unpacked else {
             // The segment was already decoded successfully.
-            let _ =
-                series::each_samples(&part.piece.samples, wanted, from..to, |source, all| take(&part.of, source, all));
+            let _ = series::each_samples(&part.segment.samples, wanted, from..to, |source, all| {
+                take(&part.of, source, all)
+            });
             return;
         };
         for (source, all) in unpacked.iter().filter(|((node, channel), _)| wanted(node, channel)) {

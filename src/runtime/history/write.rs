@@ -9,8 +9,8 @@ use sensorctl_core::keeping::Block;
 use sensorctl_core::series::{Kind, has_details, has_tallies};
 
 /// Number of payload files in a full history. Pruning deletes one at a time.
-const SEGMENTS: u64 = 64;
-const SEGMENT_BYTES_MAX: u64 = 16 << 20;
+const FILES: u64 = 64;
+const FILE_BYTES_MAX: u64 = 16 << 20;
 
 impl History {
     /// Writes each block to a file of its class.
@@ -61,8 +61,8 @@ impl History {
     /// Writes the payloads of the first blocks, as many as go into one file and at least one. Returns their lines.
     fn write_payloads(&self, blocks: &[(Class, &Block)]) -> io::Result<Vec<Line>> {
         let class = blocks[0].0;
-        let bytes_max = (self.0.size_max / SEGMENTS).min(SEGMENT_BYTES_MAX);
-        let (segment, start) = self.index().room(class, bytes_max);
+        let bytes_max = (self.0.size_max / FILES).min(FILE_BYTES_MAX);
+        let (file, start) = self.index().room(class, bytes_max);
 
         let mut bytes = Vec::new();
         let mut lines = Vec::new();
@@ -71,7 +71,7 @@ impl History {
             let has_rows = block.header.kind != Kind::Raw;
             lines.push(Line {
                 block: Block { header: block.header.clone(), covers: block.covers, payload: None },
-                payload: payload.map(|_| (segment, start + bytes.len() as u64)),
+                payload: payload.map(|_| (file, start + bytes.len() as u64)),
                 has_details: has_rows && payload.is_some_and(has_details),
                 has_tallies: has_rows && payload.is_some_and(has_tallies),
                 is_retained: class == Class::Retained,
@@ -84,9 +84,9 @@ impl History {
         }
 
         if lines.iter().any(|line| line.payload.is_some()) {
-            self.0.folder.write_at(&payloads(segment), start, &bytes)?;
+            self.0.folder.write_at(&payloads(file), start, &bytes)?;
             let mut index = self.index();
-            index.set_segment(segment, start + bytes.len() as u64, Some(class));
+            index.set_file(file, start + bytes.len() as u64, Some(class));
             index.written.add(bytes.len() as u64);
         }
         Ok(lines)

@@ -12,7 +12,7 @@ use crate::runner::Input;
 use crate::storage::Storage;
 use crate::task;
 use sensorctl_core::event::Event;
-use sensorctl_core::id::Voter;
+use sensorctl_core::id::ChainId;
 use sensorctl_core::keeping::Keep;
 use sensorctl_core::time::Wall;
 
@@ -28,7 +28,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 enum Job {
     Keep { seq: u64, items: Vec<Keep> },
-    Read { chain: Voter, number: u64 },
+    Read { chain: ChainId, number: u64 },
 }
 
 /// Queues the node's history requests.
@@ -96,7 +96,7 @@ impl HistoryWorker {
     }
 
     /// Reads a block.
-    pub(super) fn read(&self, chain: Voter, number: u64) {
+    pub(super) fn read(&self, chain: ChainId, number: u64) {
         let _ = self.jobs.send(Job::Read { chain, number });
     }
 
@@ -122,9 +122,9 @@ async fn check(history: &History, inputs: &mpsc::Sender<Input>) -> Option<()> {
         if Instant::now() >= due {
             let history = history.clone();
             let checked = task::spawn_blocking(move || history.check_next(after)).await.ok()?;
-            after = checked.map(|(key, _)| key);
-            let pause = checked.map_or(CHECK_INTERVAL, |(_, bytes)| {
-                CHECK_PAUSE + CHECK_PAUSE_PER_MIB.mul_f64(bytes as f64 / f64::from(1 << 20))
+            after = checked.map(|block| block.key);
+            let pause = checked.map_or(CHECK_INTERVAL, |block| {
+                CHECK_PAUSE + CHECK_PAUSE_PER_MIB.mul_f64(block.payload_bytes as f64 / f64::from(1 << 20))
             });
             due = Instant::now() + pause;
         }

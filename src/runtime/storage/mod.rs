@@ -22,11 +22,11 @@ mod marks;
 mod memory;
 mod open;
 mod own;
+mod prune;
 mod read;
 mod recover;
 mod space;
 mod tables;
-mod thin;
 mod unsynced;
 mod write;
 

@@ -181,9 +181,9 @@ impl Storage {
             recovered.ledger.push((group_id(group)?, Position { index: Index(index), hash }));
         }
 
-        let thinned = self.thinned().map_err(|error| OpenFailure::Corrupt(error.to_string()))?;
-        let thinned = thinned.into_iter().filter_map(|(group, index)| Some((group.parse().ok()?, Index(index))));
-        recovered.thinned = thinned.collect();
+        let pruned = self.pruned_up_to().map_err(|error| OpenFailure::Corrupt(error.to_string()))?;
+        let pruned = pruned.into_iter().filter_map(|(group, index)| Some((group.parse().ok()?, Index(index))));
+        recovered.thinned = pruned.collect();
 
         // The documents that the hard states reference are required: without them a hard state cannot be trusted.
         let mut needed: Vec<Hash> = recovered.cluster.into_iter().collect();

@@ -44,8 +44,8 @@ pub(crate) const OWN_SNAPSHOT_LEN: &str = "own_snapshot_len";
 pub(crate) const LAST_SEEN: &str = "last_seen";
 /// Key prefix of roster entries; the entry's subject follows.
 pub(super) const ROSTER: &str = "roster/";
-/// How far each ledger has been pruned: see `thin`.
-pub(crate) const THINNED: &str = "thinned";
+/// How far each ledger has been pruned: see `prune`.
+pub(crate) const PRUNED_UP_TO: &str = "thinned";
 
 /// The newest layout: see `layout`.
 pub(crate) const FORMAT_VERSION: u32 = LAYOUT;

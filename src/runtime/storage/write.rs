@@ -148,8 +148,8 @@ impl Storage {
             }
             Some(journal) => {
                 // Prune now, since the store's main file has to be written anyway.
-                let thinning = documents_kept.map_or(Ok(Vec::new()), |retention| self.thinning(retention));
-                changes.extend(thinning.unwrap_or_else(|error| {
+                let pruning = documents_kept.map_or(Ok(Vec::new()), |retention| self.pruning_changes(retention));
+                changes.extend(pruning.unwrap_or_else(|error| {
                     warn!(err = %error, "cannot prune old checkpoints");
                     Vec::new()
                 }));

@@ -8,7 +8,7 @@ use crate::cluster::state::{Cluster, Gateway};
 use crate::oracles::history::{Times, adds_up, times};
 use sensorctl_core::effect::Effect;
 use sensorctl_core::event::Event;
-use sensorctl_core::id::Voter;
+use sensorctl_core::id::ChainId;
 use sensorctl_core::message::{HistoryMessage, Message};
 use sensorctl_core::params::{HistoryParams, UplinkKind};
 use sensorctl_core::series::Source;
@@ -43,10 +43,10 @@ impl Cluster {
     }
 
     fn keep_next(&mut self, m: usize, up_to: u64) -> Option<u64> {
-        let Gateway { disk, store, voter, clock, .. } = &mut self.members[m];
+        let Gateway { disk, store, voter: own_chain, clock, .. } = &mut self.members[m];
         let (seq, items) = disk.take_history_write(up_to)?;
-        self.oracles.history.copied(voter, &items);
-        let stored_id = |chain: &Voter, number| Some(store.history.headers(chain, number..=number).pop()?.id());
+        self.oracles.history.copied(own_chain, &items);
+        let stored_id = |chain: &ChainId, number| Some(store.history.headers(chain, number..=number).pop()?.id());
         let answer = self.oracles.history.persisted(stored_id, &items);
         store.folder.set_time(clock.now(self.queue.now()).wall);
         let answer = answer.and(store.history.keep(&items));
@@ -56,11 +56,11 @@ impl Cluster {
 
     /// A gateway's store computes the rollup that is due.
     pub(super) fn on_sum_up(&mut self, m: usize, now: Wall) {
-        let Gateway { store, voter, .. } = &self.members[m];
+        let Gateway { store, voter: own_chain, .. } = &self.members[m];
         let sums = store.history.sum_up(now);
         // In a year, samples are deleted, and answers show whether the rollups are right.
         if let (Some(rollup), false) = (&sums, self.plan.scenario.year) {
-            let answer = adds_up(voter, &store.history.all_blocks().collect::<Vec<_>>(), rollup);
+            let answer = adds_up(own_chain, &store.history.all_blocks().collect::<Vec<_>>(), rollup);
             self.check("history", answer);
         }
         self.step(m, Event::SummedUp { sums });
@@ -158,10 +158,10 @@ impl Cluster {
             return None;
         }
 
-        for Gateway { voter, store, .. } in &self.members {
+        for Gateway { voter: own_chain, store, .. } in &self.members {
             let [tail, _] = store.history.stored_segments();
             if let Some(why) =
-                self.oracles.history.duplicate(voter, &store.history.all_blocks().collect::<Vec<_>>(), &tail)
+                self.oracles.history.duplicate(own_chain, &store.history.all_blocks().collect::<Vec<_>>(), &tail)
             {
                 return Some(("stored once", why));
             }
@@ -211,7 +211,7 @@ impl Cluster {
     }
 
     fn diverging_chain(&self) -> Option<String> {
-        let mut chains: BTreeMap<&Voter, Vec<(u64, usize)>> = BTreeMap::new();
+        let mut chains: BTreeMap<&ChainId, Vec<(u64, usize)>> = BTreeMap::new();
         for (m, member) in self.members.iter().enumerate() {
             for (chain, head) in member.node.as_ref().and_then(|node| Some(node.history()?.heads()))? {
                 chains.entry(chain).or_default().push((head.number, m));

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use crate::oracles::OracleResult;
 use sensorctl_core::event::{Ack, Command, Event};
-use sensorctl_core::id::{Hash, NodeId, Voter};
+use sensorctl_core::id::{ChainId, Hash, NodeId};
 use sensorctl_core::keeping::{Block, Keep, Segment, TailPosition};
 use sensorctl_core::ledger::document::{Chain, Document};
 use sensorctl_core::message::history::{HistoryConfirm, Medium};
@@ -77,13 +77,13 @@ pub struct History {
     /// Readings that were refused, or whose loss was permitted.
     excused: Times,
     /// Id of every block that was durable anywhere.
-    sealed: BTreeMap<(Voter, u64), Hash>,
+    sealed: BTreeMap<(ChainId, u64), Hash>,
     /// How far blocks cover the tail of each chain.
-    covered: BTreeMap<Voter, TailPosition>,
+    covered: BTreeMap<ChainId, TailPosition>,
     /// For each chain, the rollups that no block of finer resolution has followed: their kind and time.
-    rolled_up: BTreeMap<Voter, BTreeSet<(Kind, Wall, Wall)>>,
-    /// The copies that each store has written.
-    copied: BTreeSet<(Voter, Voter, TailPosition)>,
+    rolled_up: BTreeMap<ChainId, BTreeSet<(Kind, Wall, Wall)>>,
+    /// The copies that were written: the replica's own chain, the copied chain, and the segment.
+    copied: BTreeSet<(ChainId, ChainId, TailPosition)>,
     /// When a fault struck or ended last.
     disturbed: Option<u64>,
 }
@@ -177,14 +177,14 @@ impl History {
     /// If no sensor reported one of the readings, or a block does not fit into its chain.
     pub(crate) fn persisted(
         &mut self,
-        stored_id: impl Fn(&Voter, u64) -> Option<Hash>,
+        stored_id: impl Fn(&ChainId, u64) -> Option<Hash>,
         items: &[Keep],
     ) -> OracleResult {
         let mut previous = None;
         for item in items {
             match item {
-                Keep::Tail(pieces) | Keep::Copy { pieces, .. } => {
-                    pieces.iter().try_for_each(|segment| self.invented(&segment.samples))?;
+                Keep::Tail(segments) | Keep::Copy { pieces: segments, .. } => {
+                    segments.iter().try_for_each(|segment| self.invented(&segment.samples))?;
                 }
                 Keep::Release { .. } | Keep::Inventory(_) | Keep::Watermarks(_) | Keep::Filled => {}
                 Keep::Block(block) => {
@@ -222,29 +222,29 @@ impl History {
         Ok(())
     }
 
-    /// The history replica `keeper` has persisted these items.
-    pub(crate) fn copied(&mut self, keeper: &Voter, items: &[Keep]) {
+    /// The replica whose own chain is `replica` has persisted these items.
+    pub(crate) fn copied(&mut self, replica: &ChainId, items: &[Keep]) {
         for item in items {
-            if let Keep::Copy { chain, pieces } = item {
-                self.copied.extend(pieces.iter().map(|segment| (keeper.clone(), chain.clone(), segment.place)));
+            if let Keep::Copy { chain, pieces: segments } = item {
+                self.copied.extend(segments.iter().map(|segment| (replica.clone(), chain.clone(), segment.place)));
             }
         }
     }
 
     /// A history replica confirms segments. Fails if it claims one as durable that it has not written and that is in no
     /// block.
-    pub(crate) fn confirmed(&self, keeper: &Voter, confirm: &HistoryConfirm) -> OracleResult {
+    pub(crate) fn confirmed(&self, replica: &ChainId, confirm: &HistoryConfirm) -> OracleResult {
         let HistoryConfirm { chain, places: origins, medium } = confirm;
-        if *medium == Medium::Memory || chain.node == keeper.node {
+        if *medium == Medium::Memory || chain.node == replica.node {
             return Ok(());
         }
 
         let covered = self.covered.get(chain).copied().unwrap_or_default();
         for &position in origins {
-            if position > covered && !self.copied.contains(&(keeper.clone(), chain.clone(), position)) {
+            if position > covered && !self.copied.contains(&(replica.clone(), chain.clone(), position)) {
                 return Err(format!(
                     "{} confirms {position:?} of {}, which is not on its disk",
-                    keeper.node, chain.node
+                    replica.node, chain.node
                 ));
             }
         }
@@ -252,7 +252,7 @@ impl History {
     }
 
     /// A reading that the chain of `store` has more often than its sensor reported it.
-    pub(crate) fn duplicate(&self, store: &Voter, blocks: &[Block], tail: &[Arc<Segment>]) -> Option<String> {
+    pub(crate) fn duplicate(&self, store: &ChainId, blocks: &[Block], tail: &[Arc<Segment>]) -> Option<String> {
         let blocks = blocks.iter().filter(|block| block.chain() == *store && block.header.kind == Kind::Raw);
         let covered = blocks.clone().map(|block| block.covers).max().unwrap_or_default();
         let tail = tail.iter().filter(|segment| segment.place > covered).map(|segment| segment.samples.as_slice());
@@ -270,7 +270,7 @@ impl History {
 
     /// Checks that a block fits its chain. `previous` is the id of the block that is stored before it.
     fn fits(&mut self, header: &Header, previous: Option<Hash>) -> OracleResult {
-        let chain = Voter { node: header.node.clone(), store: header.store };
+        let chain = ChainId { node: header.node.clone(), store: header.store };
         let number = header.number;
         let id = header.id();
         if *self.sealed.entry((chain.clone(), number)).or_insert(id) != id {
@@ -290,7 +290,7 @@ impl History {
     /// If the block at such a position differs or is missing.
     pub fn named(&self, document: &Document) -> OracleResult {
         for Chain { node, store, number, id } in &document.header().history {
-            let sealed = self.sealed.get(&(Voter { node: node.clone(), store: *store }, *number));
+            let sealed = self.sealed.get(&(ChainId { node: node.clone(), store: *store }, *number));
             if sealed != Some(id) {
                 return Err(format!("a document names {id:?} as block {number} of {node}, which is {sealed:?}"));
             }
@@ -355,7 +355,7 @@ impl History {
 
 /// Checks a rollup of the store `me` against the samples in the stored blocks: those of its chain, and all of its
 /// gateway's own if a former store has blocks of that time. An hour with adopted samples counts those of all chains.
-pub(crate) fn adds_up(me: &Voter, blocks: &[Block], rollup: &Sealed) -> OracleResult {
+pub(crate) fn adds_up(me: &ChainId, blocks: &[Block], rollup: &Sealed) -> OracleResult {
     let overlapping = blocks.iter().filter(|block| block.header.from <= rollup.to && block.header.to >= rollup.from);
     let others: VecSet<&NodeId> =
         overlapping.clone().filter(|block| block.chain() != *me).map(|block| &block.header.node).collect();
@@ -407,8 +407,7 @@ fn unpacked(samples: &[u8]) -> Series {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::oracles::samples::voter;
-    use sensorctl_core::id::{Channel, RequestId};
+    use sensorctl_core::id::{Channel, RequestId, StoreId};
     use sensorctl_core::reading::Reading;
     use sensorctl_core::series::{Sample, pack};
 
@@ -428,13 +427,14 @@ mod tests {
         history
     }
 
-    fn nothing(_: &Voter, _: u64) -> Option<Hash> {
+    fn nothing(_: &ChainId, _: u64) -> Option<Hash> {
         None
     }
 
     fn block(number: u64, parent: Hash, value: f64) -> Keep {
         let samples = pack(&Series::from([(source(), vec![Sample::from(&reading(value))])]));
-        let (time, Voter { node, store }) = (Wall::from_millis(7), voter("a", 1));
+        let (node, store) = (source().0, StoreId(1));
+        let time = Wall::from_millis(7);
         let (len, payload) = (samples.len() as u64, Hash::of(&samples));
         let header =
             Header { node, store, number, parent, kind: Kind::Raw, from: time, to: time, count: 1, len, payload };
@@ -476,7 +476,7 @@ mod tests {
         let first = block(1, Header::no_parent(), 1.0);
         assert_eq!(history.persisted(nothing, std::slice::from_ref(&first)), Ok(()));
         let Keep::Block(first) = first else { unreachable!("it is a block") };
-        let (Voter { node, store }, id) = (first.chain(), first.header.id());
+        let (ChainId { node, store }, id) = (first.chain(), first.header.id());
         let referenced = |number, id| {
             let chain = Chain { node: node.clone(), store, number, id };
             let sample = crate::oracles::samples::document(1, None, "a");

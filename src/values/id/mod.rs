@@ -390,6 +390,10 @@ pub struct Voter {
     pub store: StoreId,
 }
 
+/// Identifies a chain: the history that one gateway has written on one store, whether or not the gateway votes.
+#[doc(hidden)]
+pub type ChainId = Voter;
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,7 +11,7 @@ use crate::backup_file::{BackupError, BackupTime, read, read_at, read_with_offse
 use crate::client::Client;
 use crate::error::CliError;
 use crate::print::output::print_note;
-use sensorctl_core::id::{GroupId, Hash, RegionId, StoreId, Voter};
+use sensorctl_core::id::{ChainId, GroupId, Hash, RegionId, StoreId};
 use sensorctl_core::keeping::{Block, Keep};
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::message::history::HistoryReturn;
@@ -63,7 +63,7 @@ struct Backup {
 /// The history of one region in a file.
 #[derive(Default)]
 struct Section {
-    chains: BTreeMap<Voter, BTreeMap<u64, StoredBlock>>,
+    chains: BTreeMap<ChainId, BTreeMap<u64, StoredBlock>>,
     tail_offsets: Vec<u64>,
     times: Vec<BackupTime>,
 }
@@ -141,8 +141,8 @@ impl Previous {
     }
 
     /// The numbers of the blocks of each chain.
-    pub(super) fn chains(&self, region: &RegionId) -> BTreeMap<Voter, BTreeSet<u64>> {
-        let mut all = BTreeMap::<Voter, BTreeSet<u64>>::new();
+    pub(super) fn chains(&self, region: &RegionId) -> BTreeMap<ChainId, BTreeSet<u64>> {
+        let mut all = BTreeMap::<ChainId, BTreeSet<u64>>::new();
         for (chain, blocks) in self.sections(region).flat_map(|section| &section.chains) {
             all.entry(chain.clone()).or_default().extend(blocks.keys());
         }
@@ -166,8 +166,8 @@ impl Previous {
         let mut tails = Vec::new();
         for Backup { file, regions, .. } in &mut self.files {
             for offset in regions.get(region).into_iter().flat_map(|section| &section.tail_offsets) {
-                if let Keep::Copy { chain, pieces } = read_at(file, *offset)? {
-                    tails.push(HistoryReturn { chain, pieces });
+                if let Keep::Copy { chain, pieces: segments } = read_at(file, *offset)? {
+                    tails.push(HistoryReturn { chain, pieces: segments });
                 }
             }
         }
@@ -178,7 +178,7 @@ impl Previous {
     pub(super) fn block(
         &mut self,
         region: &RegionId,
-        chain: &Voter,
+        chain: &ChainId,
         number: u64,
         fits: impl Fn(&Block) -> bool,
     ) -> io::Result<Option<Copy>> {
@@ -199,7 +199,7 @@ impl Previous {
 
     /// Compares the replaced file with the ids that the new one has for a chain. They differ if a gateway has lost the
     /// end of its chain and continued it, and no file can hold both.
-    pub(super) fn compare(&mut self, region: &RegionId, chain: &Voter, written: &BTreeMap<u64, Hash>) {
+    pub(super) fn compare(&mut self, region: &RegionId, chain: &ChainId, written: &BTreeMap<u64, Hash>) {
         let replaced = self.files.iter().filter(|backup| backup.is_replaced);
         let mut blocks = replaced.filter_map(|backup| backup.regions.get(region)?.chains.get(chain)).flatten();
         if blocks.any(|(number, stored)| written.get(number) != Some(&stored.id)) {
@@ -247,7 +247,7 @@ impl Backup {
         let (checkpoint, _) = read(&contents.checkpoint)?;
         let GroupId::Region(first) = &checkpoint.header().group else { return Err(BackupError::NoBody) };
         for (region, header) in &contents.lost_blocks {
-            let chain = Voter { node: header.node.clone(), store: header.store };
+            let chain = ChainId { node: header.node.clone(), store: header.store };
             let blocks = sections.get_mut(region).and_then(|section| section.chains.get_mut(&chain));
             if let Some(stored) = blocks.and_then(|blocks| blocks.get_mut(&header.number)) {
                 stored.is_lost = true;
@@ -268,7 +268,7 @@ impl Backup {
         Ok(Self { file, is_replaced: true, identity, checkpoint, has_key, regions })
     }
 
-    fn stored(&self, region: &RegionId, chain: &Voter, number: u64) -> Option<StoredBlock> {
+    fn stored(&self, region: &RegionId, chain: &ChainId, number: u64) -> Option<StoredBlock> {
         self.regions.get(region)?.chains.get(chain)?.get(&number).copied()
     }
 }

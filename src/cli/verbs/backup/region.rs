@@ -14,7 +14,7 @@ use crate::verbs::backup::unsealed::Unsealed;
 use crate::verbs::backup::{TIMEOUT, Writer};
 use crate::verbs::history::tails::tails;
 use crate::verbs::history::verify::{headers, payload_of};
-use sensorctl_core::id::{Hash, NodeId, RegionId, Voter};
+use sensorctl_core::id::{ChainId, Hash, NodeId, RegionId};
 use sensorctl_core::keeping::Block;
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::series::Header;
@@ -30,7 +30,7 @@ pub(super) struct RegionWriter<'a, W> {
     region: &'a RegionId,
     unsealed: Unsealed,
     /// The ids of the blocks that are written.
-    written: BTreeMap<Voter, BTreeMap<u64, Hash>>,
+    written: BTreeMap<ChainId, BTreeMap<u64, Hash>>,
     /// The tails that the cluster has given.
     tails: Vec<HistoryReturn>,
     /// Those of the previous backup, until the whole region is fetched.
@@ -62,7 +62,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
         let mut unreachable = BTreeSet::new();
         for chain in &listed.chains {
             let newest = chain.number;
-            let chain = Voter { node: chain.node.clone(), store: chain.store };
+            let chain = ChainId { node: chain.node.clone(), store: chain.store };
             let damaged = self.fetch_chain(client, &chain, &listed).await?;
             let unfetched = newest.saturating_sub(self.written.get(&chain).map_or(0, |ids| ids.len() as u64));
             let count = damaged + unfetched;
@@ -109,7 +109,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
     }
 
     /// Writes the blocks of a chain as far as its holders answer. Returns how many of them are damaged.
-    async fn fetch_chain(&mut self, client: &Client, chain: &Voter, listed: &BlockChains) -> Result<u64, CliError> {
+    async fn fetch_chain(&mut self, client: &Client, chain: &ChainId, listed: &BlockChains) -> Result<u64, CliError> {
         let headers = match headers(client, chain).await {
             Err(error) if error.kind == Kind::Unreachable => Vec::new(),
             headers => headers?,
@@ -159,7 +159,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
     }
 
     /// Copies those of these blocks that are not written yet, if they belong to the chain as it is written.
-    fn copy_chain(&mut self, chain: &Voter, numbers: BTreeSet<u64>) -> io::Result<()> {
+    fn copy_chain(&mut self, chain: &ChainId, numbers: BTreeSet<u64>) -> io::Result<()> {
         for number in numbers {
             let written = self.written.entry(chain.clone()).or_default();
             if written.contains_key(&number) {
@@ -180,7 +180,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
     }
 
     fn write(&mut self, header: Header, payload: Option<&[u8]>, is_lost: bool) -> io::Result<()> {
-        let chain = Voter { node: header.node.clone(), store: header.store };
+        let chain = ChainId { node: header.node.clone(), store: header.store };
         self.written.entry(chain).or_default().insert(header.number, header.id());
         self.out.blocks += 1;
         if is_lost {

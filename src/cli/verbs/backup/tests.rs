@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::backup_file::{BackupTime, read_file};
-use sensorctl_core::id::{Channel, Hash, NodeId, StoreId, Voter};
+use sensorctl_core::id::{ChainId, Channel, Hash, NodeId, StoreId, Voter};
 use sensorctl_core::keeping::{Keep, Segment, TailPosition};
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::reading::Reading;
@@ -50,7 +50,7 @@ fn a_region_that_is_not_fetched_is_copied_with_its_own_time() {
     let collect = |_: Option<&RegionId>, item| {
         match item {
             Keep::Block(block) => parts.extend(block.payload.clone()),
-            Keep::Copy { pieces, .. } => parts.extend(pieces.iter().map(|segment| segment.samples.clone())),
+            Keep::Copy { pieces: segments, .. } => parts.extend(segments.iter().map(|segment| segment.samples.clone())),
             other => panic!("{other:?}"),
         }
         Ok(())
@@ -149,8 +149,8 @@ fn write_file(path: &Path, write: impl FnOnce(&mut HistoryWriter<fs::File>) -> s
     writer.finish().unwrap();
 }
 
-fn chain() -> Voter {
-    Voter { node: NodeId::new("gw-1").unwrap(), store: StoreId(1) }
+fn chain() -> ChainId {
+    ChainId { node: NodeId::new("gw-1").unwrap(), store: StoreId(1) }
 }
 
 fn samples(times: &[u64]) -> Vec<u8> {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::verbs::checkpoint::CheckpointId;
-use sensorctl_core::id::{Hash, Voter};
+use sensorctl_core::id::{ChainId, Hash};
 use sensorctl_core::series::Header;
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_gateway::api::rfc3339;
@@ -30,14 +30,14 @@ pub(super) struct BrokenBlock {
 
 impl BrokenBlock {
     /// An altered block, of which at least the header exists.
-    pub(super) fn altered(chain: &Voter, header: &Header, why: String) -> Self {
+    pub(super) fn altered(chain: &ChainId, header: &Header, why: String) -> Self {
         let from = Some(rfc3339(header.from));
         let to = Some(rfc3339(header.to));
         Self { from, to, ..Self::missing(chain, header.number, why) }
     }
 
     /// A block that is missing entirely.
-    pub(super) fn missing(chain: &Voter, block: u64, why: String) -> Self {
+    pub(super) fn missing(chain: &ChainId, block: u64, why: String) -> Self {
         let node = chain.node.to_string();
         let store = chain.store.to_string();
         Self { node, store, block, from: None, to: None, why }
@@ -54,7 +54,7 @@ pub(super) struct Proof {
 }
 
 /// Consecutive blocks that are missing, under the number of the last.
-fn missing_blocks(chain: &Voter, first: u64, last: u64) -> BrokenBlock {
+fn missing_blocks(chain: &ChainId, first: u64, last: u64) -> BrokenBlock {
     let why = if first == last {
         "it is missing".to_owned()
     } else {
@@ -66,7 +66,7 @@ fn missing_blocks(chain: &Voter, first: u64, last: u64) -> BrokenBlock {
 /// Walks a chain from its newest block down. `referenced` are the ids that checkpoints have for its blocks, oldest checkpoint
 /// first.
 pub(super) fn prove(
-    chain: &Voter,
+    chain: &ChainId,
     headers: Vec<Header>,
     referenced: &BTreeMap<u64, Vec<(Hash, CheckpointId)>>,
 ) -> Proof {
@@ -137,12 +137,12 @@ mod tests {
     use sensorctl_core::series::Kind;
     use sensorctl_core::time::Wall;
 
-    fn chain() -> Voter {
-        Voter { node: NodeId::new("gw-1").unwrap(), store: StoreId(7) }
+    fn chain() -> ChainId {
+        ChainId { node: NodeId::new("gw-1").unwrap(), store: StoreId(7) }
     }
 
     fn headers(count: u64) -> Vec<Header> {
-        let (Voter { node, store }, mut parent) = (chain(), Header::no_parent());
+        let (ChainId { node, store }, mut parent) = (chain(), Header::no_parent());
         let header = |number| {
             let (from, to) = (Wall::from_millis(number * 1000), Wall::from_millis(number * 1000 + 999));
             let (node, payload) = (node.clone(), Hash::of(b"abc"));

@@ -46,7 +46,7 @@ impl Payload {
     }
 
     /// `None` if the segment has no selected samples.
-    pub(super) fn piece(bytes: &[u8], wanted: impl Fn(&NodeId, &Channel) -> bool) -> Option<Self> {
+    pub(super) fn segment(bytes: &[u8], wanted: impl Fn(&NodeId, &Channel) -> bool) -> Option<Self> {
         let samples = series::unpack(bytes, wanted).ok()?;
         let times = samples.values().flatten().map(|sample| sample.time.as_millis());
         Some(Self {

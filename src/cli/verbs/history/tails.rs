@@ -7,7 +7,7 @@ use futures_util::{StreamExt as _, stream};
 
 use crate::client::Client;
 use crate::error::CliError;
-use sensorctl_core::id::Voter;
+use sensorctl_core::id::ChainId;
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::{Status, Tails};
@@ -22,7 +22,7 @@ const AT_ONCE: usize = 4;
 /// the same client.
 pub(crate) async fn tails(client: &Client, status: &Status) -> Result<(Vec<HistoryReturn>, Vec<String>), CliError> {
     let home = status.home();
-    let mut all = BTreeMap::<Voter, BTreeMap<_, _>>::new();
+    let mut all = BTreeMap::<ChainId, BTreeMap<_, _>>::new();
     let mut silent = Vec::new();
     let in_region = status.nodes.iter().filter(|node| Some(&node.region) == home);
     let requests =
@@ -31,8 +31,8 @@ pub(crate) async fn tails(client: &Client, status: &Status) -> Result<(Vec<Histo
     while let Some((node, answer)) = answers.next().await {
         match answer {
             Some(found) => {
-                for HistoryReturn { chain, pieces } in found.tails {
-                    all.entry(chain).or_default().extend(pieces.into_iter().map(|segment| (segment.place, segment)));
+                for HistoryReturn { chain, pieces: segments } in found.tails {
+                    all.entry(chain).or_default().extend(segments.into_iter().map(|segment| (segment.place, segment)));
                 }
             }
             None => silent.push(node.id.clone()),
@@ -46,7 +46,7 @@ pub(crate) async fn tails(client: &Client, status: &Status) -> Result<(Vec<Histo
     }
     Ok((
         all.into_iter()
-            .map(|(chain, pieces)| HistoryReturn { chain, pieces: pieces.into_values().collect() })
+            .map(|(chain, segments)| HistoryReturn { chain, pieces: segments.into_values().collect() })
             .collect(),
         silent,
     ))

@@ -21,7 +21,7 @@ use crate::verbs::history::proof::{BrokenBlock, Proof, prove};
 use crate::verbs::history::replaced::{self, Payload, Replaced};
 use crate::verbs::history::tails::{incomplete, tails};
 use crate::verbs::selection;
-use sensorctl_core::id::{Channel, Hash, NodeId, Voter};
+use sensorctl_core::id::{ChainId, Channel, Hash, NodeId};
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::roster::Roster;
 use sensorctl_core::series;
@@ -301,9 +301,9 @@ async fn verify_region(
     })?;
 
     // Collect the chains that are stored, and those that checkpoints reference.
-    let mut chains: BTreeMap<Voter, BlockIds> = BTreeMap::new();
+    let mut chains: BTreeMap<ChainId, BlockIds> = BTreeMap::new();
     for chain in found.chains {
-        chains.entry(Voter { node: chain.node, store: chain.store }).or_default();
+        chains.entry(ChainId { node: chain.node, store: chain.store }).or_default();
     }
     for DamagedBlock { node, store, number } in found.damaged {
         let Some(chain) = chains.keys().find(|chain| chain.node.as_str() == node && chain.store.to_string() == store)
@@ -314,9 +314,9 @@ async fn verify_region(
             format!("the disk of {} has lost its copy, which is fetched again if there is another", found.answered_by);
         verified.broken.push(BrokenBlock::missing(chain, number, why));
     }
-    let stored: VecSet<Voter> = chains.keys().cloned().collect();
+    let stored: VecSet<ChainId> = chains.keys().cloned().collect();
     for (chain, by) in references {
-        let ids = chains.entry(Voter { node: chain.node, store: chain.store }).or_default();
+        let ids = chains.entry(ChainId { node: chain.node, store: chain.store }).or_default();
         ids.entry(chain.number).or_default().push((chain.id, by));
     }
 
@@ -346,7 +346,7 @@ async fn verify_region(
         let segments = tail
             .pieces
             .iter()
-            .filter_map(|segment| Payload::piece(&segment.samples, |node, channel| wanted.names(node, channel)));
+            .filter_map(|segment| Payload::segment(&segment.samples, |node, channel| wanted.names(node, channel)));
         payloads.entry(&tail.chain.node).or_default().extend(segments);
     }
     find_replaced(client, wanted, payloads, &mut verified.replaced).await?;
@@ -361,7 +361,7 @@ async fn find_replaced(
     listed: &mut Vec<Replaced>,
 ) -> Result<(), CliError> {
     let fetch = async |header: &Header| {
-        let chain = Voter { node: header.node.clone(), store: header.store };
+        let chain = ChainId { node: header.node.clone(), store: header.store };
         let payload = payload_of(client, &chain, header.number).await?;
         Ok(payload.filter(|payload| header.holds(payload)))
     };
@@ -382,7 +382,7 @@ async fn find_replaced(
 
 /// A chain that no gateway stores any more. If no checkpoint in the requested period references it, it was lost
 /// earlier.
-fn lost(wanted: &Selection, chain: &Voter, referenced: &BlockIds) -> Option<BrokenBlock> {
+fn lost(wanted: &Selection, chain: &ChainId, referenced: &BlockIds) -> Option<BrokenBlock> {
     let (number, ids) = referenced.last_key_value()?;
     let by = ids.last().map(|(_, by)| by).filter(|by| by.taken_at >= rfc3339(wanted.since))?;
     let why = format!("no gateway stores this chain any more, but checkpoint {} references it", by.index);
@@ -390,12 +390,12 @@ fn lost(wanted: &Selection, chain: &Voter, referenced: &BlockIds) -> Option<Brok
 }
 
 /// The payload of a block; `None` if the gateway has deleted it.
-pub(crate) async fn payload_of(client: &Client, chain: &Voter, number: u64) -> Result<Option<Vec<u8>>, CliError> {
+pub(crate) async fn payload_of(client: &Client, chain: &ChainId, number: u64) -> Result<Option<Vec<u8>>, CliError> {
     client.get_unless_pruned(&endpoints::BLOCK.at(&chain.node).at(chain.store).at(number), TIMEOUT).await
 }
 
 /// All block headers of a chain, fetched page by page.
-pub(crate) async fn headers(client: &Client, chain: &Voter) -> Result<Vec<Header>, CliError> {
+pub(crate) async fn headers(client: &Client, chain: &ChainId) -> Result<Vec<Header>, CliError> {
     let mut headers = Vec::new();
     let mut after = Some(0);
     while let Some(last) = after {
@@ -411,7 +411,7 @@ pub(crate) async fn headers(client: &Client, chain: &Voter) -> Result<Vec<Header
 async fn check(
     client: &Client,
     wanted: &Selection,
-    chain: &Voter,
+    chain: &ChainId,
     proof: Proof,
     Verified { broken, corrections: listed, .. }: &mut Verified,
 ) -> Result<Row, CliError> {

@@ -6,7 +6,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::data::hlc::Hlc;
-use crate::id::{ClusterId, Index, NodeId, StoreId, Voter};
+use crate::id::{ChainId, ClusterId, Index, NodeId, StoreId};
 use crate::time::Wall;
 
 /// The value of the entry.
@@ -123,7 +123,7 @@ impl ChainProgress {
     pub const ALL_TIMES: Range<Wall> = Wall::from_millis(0)..Wall::from_millis(u64::MAX);
 
     /// The progress of a target that needs nothing up to `position`.
-    pub(crate) fn at(chain: &Voter, (incarnation, segment): Position) -> Self {
+    pub(crate) fn at(chain: &ChainId, (incarnation, segment): Position) -> Self {
         Self {
             node: chain.node.clone(),
             store: chain.store,
@@ -136,8 +136,8 @@ impl ChainProgress {
     }
 
     /// The chain that this progress refers to.
-    pub fn chain(&self) -> Voter {
-        Voter { node: self.node.clone(), store: self.store }
+    pub fn chain(&self) -> ChainId {
+        ChainId { node: self.node.clone(), store: self.store }
     }
 
     /// Adds what another gateway knows of the same chain.
@@ -198,10 +198,10 @@ mod tests {
     use super::*;
 
     fn progress(advances: &[(u64, u64, u64)]) -> ChainProgress {
-        let chain = Voter { node: NodeId::new("gw-1").unwrap(), store: StoreId(1) };
+        let chain = ChainId { node: NodeId::new("gw-1").unwrap(), store: StoreId(1) };
         let mut progress = ChainProgress::at(&chain, Position::default());
-        for (from, to, piece) in advances {
-            progress.advance(Wall::from_millis(*from)..Wall::from_millis(*to), (Hlc::default(), *piece));
+        for (from, to, segment) in advances {
+            progress.advance(Wall::from_millis(*from)..Wall::from_millis(*to), (Hlc::default(), *segment));
         }
         progress
     }
@@ -217,7 +217,7 @@ mod tests {
             prop_assert_eq!(&joined, &progress(&advances));
             for time in 0..21 {
                 let covering = advances.iter().filter(|(from, to, _)| (*from..*to).contains(&time));
-                let highest = covering.map(|(.., piece)| *piece).max().unwrap_or(0);
+                let highest = covering.map(|(.., segment)| *segment).max().unwrap_or(0);
                 prop_assert_eq!(joined.position_at(Wall::from_millis(time)).1, highest);
             }
         }

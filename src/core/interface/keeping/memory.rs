@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::id::Voter;
+use crate::id::ChainId;
 use crate::interface::keeping::{Block, Inventory, Keep, RecoveredHistory, Segment, TailPosition, Watermarks};
 use crate::series::{self, Header, Kind, Mark, Sealed, Series, Source, Span, Table};
 use crate::time::Wall;
@@ -12,9 +12,9 @@ use crate::time::Wall;
 /// A history in memory: blocks of all chains, and the tail of its own.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryHistory {
-    pub blocks: BTreeMap<(Voter, u64), Arc<Block>>,
+    pub blocks: BTreeMap<(ChainId, u64), Arc<Block>>,
     pub tail: Vec<Arc<Segment>>,
-    pub copies: BTreeMap<(Voter, TailPosition), Arc<Segment>>,
+    pub copies: BTreeMap<(ChainId, TailPosition), Arc<Segment>>,
     #[doc(hidden)]
     pub inventory: Inventory,
     #[doc(hidden)]
@@ -25,13 +25,13 @@ pub struct MemoryHistory {
 
 impl MemoryHistory {
     /// Stores these items for the store `me`.
-    pub fn keep(&mut self, me: &Voter, items: Vec<Keep>) {
+    pub fn keep(&mut self, me: &ChainId, items: Vec<Keep>) {
         for item in items {
             match item {
-                Keep::Tail(pieces) => {
+                Keep::Tail(segments) => {
                     // After a failed write, the whole tail is written again.
-                    self.tail.retain(|stored| pieces.iter().all(|segment| segment.place != stored.place));
-                    self.tail.extend(pieces);
+                    self.tail.retain(|stored| segments.iter().all(|segment| segment.place != stored.place));
+                    self.tail.extend(segments);
                 }
                 Keep::Block(block) => {
                     if block.chain() == *me {
@@ -39,8 +39,8 @@ impl MemoryHistory {
                     }
                     self.blocks.insert((block.chain(), block.header.number), block);
                 }
-                Keep::Copy { chain, pieces } => {
-                    self.copies.extend(pieces.into_iter().map(|segment| ((chain.clone(), segment.place), segment)));
+                Keep::Copy { chain, pieces: segments } => {
+                    self.copies.extend(segments.into_iter().map(|segment| ((chain.clone(), segment.place), segment)));
                 }
                 Keep::Inventory(inventory) => self.inventory = inventory,
                 Keep::Watermarks(watermarks) => self.watermarks = watermarks,
@@ -55,7 +55,7 @@ impl MemoryHistory {
     }
 
     /// Computes the due rollup of the chain of `me`.
-    pub fn sum_up(&self, me: &Voter, now: Wall) -> Option<Sealed> {
+    pub fn sum_up(&self, me: &ChainId, now: Wall) -> Option<Sealed> {
         let own: Vec<&Block> =
             self.blocks.values().filter(|block| block.chain() == *me).map(|block| &**block).collect();
         let marks = own.iter().map(|block| {
@@ -95,7 +95,7 @@ impl MemoryHistory {
     pub fn found(&self) -> RecoveredHistory {
         // The last block of a chain comes last.
         let heads = self.blocks.iter().map(|((chain, _), block)| (chain.clone(), block.head())).collect();
-        let mut copies: BTreeMap<Voter, Vec<_>> = BTreeMap::new();
+        let mut copies: BTreeMap<ChainId, Vec<_>> = BTreeMap::new();
         for ((chain, _), segment) in &self.copies {
             copies.entry(chain.clone()).or_default().push(Arc::clone(segment));
         }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::data::base64_bytes;
 use crate::data::hlc::Hlc;
-use crate::id::{Hash, Voter};
+use crate::id::{ChainId, Hash};
 use crate::series::Header;
 
 #[doc(hidden)]
@@ -64,8 +64,8 @@ pub struct Block {
 
 impl Block {
     /// The gateway and store that sealed it.
-    pub fn chain(&self) -> Voter {
-        Voter { node: self.header.node.clone(), store: self.header.store }
+    pub fn chain(&self) -> ChainId {
+        ChainId { node: self.header.node.clone(), store: self.header.store }
     }
 
     /// Its position in the chain.
@@ -93,9 +93,9 @@ pub enum Keep {
     /// A block, of its own or of another chain. Segments of the own tail that an own block covers may be deleted.
     Block(Arc<Block>),
     /// New segments of another store's tail.
-    Copy { chain: Voter, pieces: Vec<Arc<Segment>> },
+    Copy { chain: ChainId, pieces: Vec<Arc<Segment>> },
     /// These segments of another store's tail may be deleted.
-    Release { chain: Voter, places: Vec<TailPosition> },
+    Release { chain: ChainId, places: Vec<TailPosition> },
     /// The segments in the own blocks so far. Replaces the one before.
     #[doc(hidden)]
     Inventory(Inventory),
@@ -111,11 +111,11 @@ pub enum Keep {
 #[derive(Clone, Debug, Default)]
 pub struct RecoveredHistory {
     /// The head of each chain.
-    pub heads: BTreeMap<Voter, Head>,
+    pub heads: BTreeMap<ChainId, Head>,
     /// Segments of the own tail that no block covers.
     pub tail: Vec<Arc<Segment>>,
     /// Segments of the tails of other stores.
-    pub copies: BTreeMap<Voter, Vec<Arc<Segment>>>,
+    pub copies: BTreeMap<ChainId, Vec<Arc<Segment>>>,
     #[doc(hidden)]
     pub inventory: Inventory,
     #[doc(hidden)]

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::data::base64_bytes;
-use crate::id::Voter;
+use crate::id::ChainId;
 use crate::interface::keeping::{Block, Segment, TailPosition};
 
 /// The newest readings of the sender, as soon as there are some, or those that were asked for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryTail {
     /// The chain that they belong to.
-    pub chain: Voter,
+    pub chain: ChainId,
     /// The last segment that the sender has recovered from its earlier incarnations.
     #[serde(default)]
     pub before: TailPosition,
@@ -41,7 +41,7 @@ pub enum Medium {
 #[doc(hidden)]
 pub struct HistoryConfirm {
     /// The chain that they belong to.
-    pub chain: Voter,
+    pub chain: ChainId,
     pub places: Vec<TailPosition>,
     pub medium: Medium,
 }
@@ -51,7 +51,7 @@ pub struct HistoryConfirm {
 #[doc(hidden)]
 pub struct HistoryReturn {
     /// The store in whose tail they were.
-    pub chain: Voter,
+    pub chain: ChainId,
     pub pieces: Vec<Arc<Segment>>,
 }
 
@@ -59,7 +59,7 @@ pub struct HistoryReturn {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryFetch {
     /// The gateway that owns the history.
-    pub chain: Voter,
+    pub chain: ChainId,
     /// The requested part.
     #[serde(flatten)]
     pub part: Part,
@@ -94,7 +94,7 @@ impl Part {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryBlock {
     /// The gateway that owns the history.
-    pub chain: Voter,
+    pub chain: ChainId,
     /// The block's number.
     pub number: u64,
     /// The block without its payload; absent if the sender does not hold it.

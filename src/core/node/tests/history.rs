@@ -13,11 +13,11 @@ use crate::services::coverage::{self, Coverage, Inquiry};
 
 /// All history samples that a node stores.
 fn held(world: &World, node: &str) -> Series {
-    let (pieces, fresh) = world.nodes[node].history().unwrap().recent();
+    let (segments, fresh) = world.nodes[node].history().unwrap().recent();
     let raw = world.pasts[node].blocks.values().filter(|block| block.header.kind == Kind::Raw);
     let blocks = raw.filter_map(|block| block.payload.as_deref());
     let mut all = fresh.clone();
-    for samples in pieces.iter().map(|piece| &*piece.samples).chain(blocks) {
+    for samples in segments.iter().map(|segment| &*segment.samples).chain(blocks) {
         series::merge(&mut all, series::unpack(samples, |_, _| true).unwrap());
     }
     all
@@ -51,7 +51,7 @@ fn began() -> World {
     let mut world = World::with_history(&THREE);
     world.run_until(SECONDS(20), |w| w.committed("gw-3").is_some());
     // Replicas are chosen every few seconds.
-    world.run_until(SECONDS(20), |w| w.nodes.values().all(|node| node.history().unwrap().keepers().count() == 2));
+    world.run_until(SECONDS(20), |w| w.nodes.values().all(|node| node.history().unwrap().replicas().count() == 2));
     world
 }
 
@@ -94,7 +94,7 @@ fn replicas_take_over_readings_lost_in_a_crash() {
     world.run_until(SECONDS(3), |w| times(w, "gw-2", "gw-1", "temp").len() == 1);
     restart(&mut world, "gw-1");
     assert_eq!(times(&world, "gw-1", "gw-1", "temp"), [0; 0], "the power failed before the tail was written");
-    world.run_until(SECONDS(20), |w| w.nodes["gw-1"].history().unwrap().keepers().count() == 2);
+    world.run_until(SECONDS(20), |w| w.nodes["gw-1"].history().unwrap().replicas().count() == 2);
     sense(&mut world, "gw-1", "temp", START + 20, None);
     world.run_until(SECONDS(5), |w| THREE.iter().all(|node| times(w, node, "gw-1", "temp").len() == 2));
 }
@@ -227,7 +227,7 @@ fn a_full_disk_pauses_a_history_and_loses_nothing() {
     let kept = |world: &World| {
         let past = &world.pasts["gw-1"];
         let blocks = past.blocks.values().filter_map(|block| block.payload.as_deref());
-        let tail = past.tail.iter().map(|piece| &*piece.samples);
+        let tail = past.tail.iter().map(|segment| &*segment.samples);
         blocks
             .chain(tail)
             .map(|samples| series::unpack(samples, |_, _| true).unwrap())
@@ -272,7 +272,8 @@ fn restarts_do_not_multiply_readings() {
         THREE.iter().for_each(|node| restart(&mut world, node));
     }
     wait(&mut world, 70);
-    let stored = |node: &str| world.pasts[node].tail.iter().map(|piece| series::count(&piece.samples)).sum::<usize>();
+    let stored =
+        |node: &str| world.pasts[node].tail.iter().map(|segment| series::count(&segment.samples)).sum::<usize>();
     assert_eq!(THREE.map(stored), [1, 0, 0]);
 }
 
@@ -323,7 +324,7 @@ fn a_returned_reading_does_not_undo_a_later_write() {
             (!matches!(message, Message::History(HistoryMessage::HistoryReturn(_)))).then_some(message)
         });
         restart(&mut world, "gw-1");
-        world.run_until(SECONDS(20), |w| w.nodes["gw-1"].history().unwrap().keepers().count() == 2);
+        world.run_until(SECONDS(20), |w| w.nodes["gw-1"].history().unwrap().replicas().count() == 2);
         assert_eq!(counted(&world, "temp"), []);
 
         let at = |time| Wall::from_millis(START + time);
@@ -446,7 +447,7 @@ fn gateways_that_seal_nothing_stay_replicas_beyond_retain() {
     world.configure = Box::new(|params| params.retain = SECONDS(20));
     THREE.iter().for_each(|node| restart(&mut world, node));
     wait(&mut world, 70);
-    assert!(world.nodes.values().all(|node| node.history().unwrap().keepers().count() == 2));
+    assert!(world.nodes.values().all(|node| node.history().unwrap().replicas().count() == 2));
 }
 
 #[test]

@@ -255,7 +255,7 @@ fn assert_hub_keeps_history(sealing: Sealing) {
     let mut world = hub_and(&[("b", 1)]);
     let chain = world.nodes["b1"].identity().clone();
     put(&mut world, "b1", 1.0, Ack::Memory);
-    let tail = |w: &World, node: &str| w.nodes[node].history().unwrap().pieces_after(&chain, Default::default());
+    let tail = |w: &World, node: &str| w.nodes[node].history().unwrap().segments_after(&chain, Default::default());
     world.pass(SECONDS(50));
     assert!(tail(&world, "b1").len() == 2 && tail(&world, "gw-2") == tail(&world, "b1"));
     let holders =

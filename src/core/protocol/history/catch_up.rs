@@ -1,13 +1,10 @@
 //! Replicas complete their copies from each other while the gateway itself is dead. A replica that was offline would
 //! otherwise show values that were replaced meanwhile.
-//!
-//! The code also calls a replica a *keeper*, and a segment a *piece*. A *chain* is the history that one gateway has
-//! written on one store. It is identified by a [`Voter`], the pair of node and store, whether or not the gateway votes.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::id::{NodeId, Voter};
+use crate::id::{ChainId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::keeping::{Segment, TailPosition};
 use crate::interface::message::HistoryMessage;
@@ -23,13 +20,13 @@ impl History {
     fn replicates_dead(&self, node: &NodeId) -> bool {
         !self.ring.has(node)
             && self.steady.has(node)
-            && self.steady.keepers_of(node).any(|keeper| *keeper == self.me.node)
+            && self.steady.replicas_of(node).any(|replica| *replica == self.me.node)
     }
 
     /// The position of the newest segment that we have of a chain, in a block or in our copy of its tail.
-    fn newest_stored(&self, chain: &Voter) -> TailPosition {
+    fn newest_stored(&self, chain: &ChainId) -> TailPosition {
         let covered = self.covered_by_blocks(chain);
-        self.pieces_after(chain, covered).last().map_or(covered, |segment| segment.place)
+        self.segments_after(chain, covered).last().map_or(covered, |segment| segment.place)
     }
 
     /// Asks the other replicas of dead gateways for newer segments.
@@ -39,11 +36,11 @@ impl History {
         }
 
         self.catch_up_asked.retain(|(chain, _), _| !self.ring.has(&chain.node) && self.steady.has(&chain.node));
-        let chains: Vec<Voter> =
+        let chains: Vec<ChainId> =
             self.held().into_iter().filter(|chain| self.replicates_dead(&chain.node)).cloned().collect();
         for chain in chains {
             let part = Part::After(self.newest_stored(&chain));
-            for to in self.ring.keepers_of(&chain.node).filter(|keeper| **keeper != self.me.node) {
+            for to in self.ring.replicas_of(&chain.node).filter(|replica| **replica != self.me.node) {
                 // The answer to the last request may still be on its way.
                 let request = (chain.clone(), to.clone());
                 if self.catch_up_asked.get(&request).is_some_and(|asked| self.congested.delays(now, to, *asked)) {
@@ -60,8 +57,8 @@ impl History {
 
     /// Another replica asks for our copy after this segment. It gets one message per request, and the rest when it asks
     /// again.
-    pub(super) fn on_copy_request(&mut self, from: &NodeId, chain: Voter, after: TailPosition) {
-        let mut segments = self.pieces_after(&chain, after);
+    pub(super) fn on_copy_request(&mut self, from: &NodeId, chain: ChainId, after: TailPosition) {
+        let mut segments = self.segments_after(&chain, after);
 
         // The size is checked before a segment is counted, so that even an oversized first segment is sent.
         let mut bytes = 0;
@@ -77,7 +74,7 @@ impl History {
     }
 
     /// Another replica sends segments of its copy.
-    pub(super) fn on_copy(&mut self, cx: &Cx<'_>, from: &NodeId, chain: &Voter, mut segments: Vec<Arc<Segment>>) {
+    pub(super) fn on_copy(&mut self, cx: &Cx<'_>, from: &NodeId, chain: &ChainId, mut segments: Vec<Arc<Segment>>) {
         let newest = self.newest_stored(chain);
         segments.retain(|segment| segment.place > newest);
 

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use crate::data::congestion::postponed;
 use crate::data::hlc::Hlc;
-use crate::id::{NodeId, Voter};
+use crate::id::{ChainId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::keeping::{Segment, TailPosition};
 use crate::interface::message::HistoryMessage;
 use crate::interface::message::history::{HistoryConfirm, HistoryFetch, HistoryReturn, HistoryTail, Medium, Part};
 use crate::protocol::history::backlog::DROP_BYTES;
-use crate::protocol::history::keepers::COPIES;
+use crate::protocol::history::replicas::COPIES;
 use crate::protocol::history::{Fact, History, MESSAGE_BYTES, REPLACED_AFTER};
 use crate::series;
 use crate::time::Mono;
@@ -174,12 +174,12 @@ impl TailCopy {
 
 impl History {
     /// The chains with data stored here.
-    pub fn held(&self) -> BTreeSet<&Voter> {
+    pub fn held(&self) -> BTreeSet<&ChainId> {
         [&self.me].into_iter().chain(self.heads.keys()).chain(self.copies.keys()).collect()
     }
 
     /// The segments after this one of a chain's tail.
-    pub fn pieces_after(&self, chain: &Voter, after: TailPosition) -> Vec<Arc<Segment>> {
+    pub fn segments_after(&self, chain: &ChainId, after: TailPosition) -> Vec<Arc<Segment>> {
         let copy = self.copies.get(chain).into_iter().flat_map(TailCopy::segments);
         let own = (*chain == self.me).then_some(&self.tail).into_iter().flatten();
         own.chain(copy).filter(|segment| segment.place > after).cloned().collect()
@@ -189,13 +189,13 @@ impl History {
     #[doc(hidden)]
     pub fn tails(&self) -> Vec<HistoryReturn> {
         let mut chains = self.held();
-        chains.extend(self.returns.pieces().map(|(chain, _)| chain));
+        chains.extend(self.returns.segments().map(|(chain, _)| chain));
         chains.into_iter().map(|chain| self.tail_of(chain)).filter(|tail| !tail.pieces.is_empty()).collect()
     }
 
-    fn tail_of(&self, chain: &Voter) -> HistoryReturn {
-        let mut segments = self.pieces_after(chain, TailPosition::default());
-        segments.extend(self.returns.pieces().filter(|(of, _)| *of == chain).map(|(_, segment)| Arc::clone(segment)));
+    fn tail_of(&self, chain: &ChainId) -> HistoryReturn {
+        let mut segments = self.segments_after(chain, TailPosition::default());
+        segments.extend(self.returns.segments().filter(|(of, _)| *of == chain).map(|(_, segment)| Arc::clone(segment)));
         segments.sort_by_key(|segment| segment.place);
         segments.dedup_by_key(|segment| segment.place);
 
@@ -207,8 +207,8 @@ impl History {
     }
 
     /// The contiguous segments of a chain's tail after `after`.
-    pub(crate) fn pieces_following(&self, chain: &Voter, mut after: TailPosition) -> Vec<Arc<Segment>> {
-        let mut segments = self.pieces_after(chain, after);
+    pub(crate) fn segments_following(&self, chain: &ChainId, mut after: TailPosition) -> Vec<Arc<Segment>> {
+        let mut segments = self.segments_after(chain, after);
         let Some(copy) = self.copies.get(chain) else { return segments };
 
         // A copy also counts as complete if its first segments are in blocks that are not stored here, as at a stand-in
@@ -241,11 +241,11 @@ impl History {
 
     /// Stores segments that a gateway sends of its own tail, asks for missing ones, and confirms them if it wants that.
     pub(super) fn on_tail(&mut self, cx: &mut Cx<'_>, from: &NodeId, tail: HistoryTail) {
-        let HistoryTail { chain, before, pieces, confirm, last: is_last } = tail;
+        let HistoryTail { chain, before, pieces: segments, confirm, last: is_last } = tail;
         if chain.node != *from || chain == self.me {
             return;
         }
-        let Some(last) = pieces.last().map(|segment| segment.place) else {
+        let Some(last) = segments.last().map(|segment| segment.place) else {
             return;
         };
 
@@ -256,8 +256,8 @@ impl History {
 
         let copy = self.copies.entry(chain.clone()).or_insert_with(|| TailCopy { covered, ..TailCopy::default() });
         let possibly_lost = copy.take_possibly_lost(last.life, before);
-        let mut positions: Vec<TailPosition> = pieces.iter().map(|segment| segment.place).collect();
-        copy.extend(pieces);
+        let mut positions: Vec<TailPosition> = segments.iter().map(|segment| segment.place).collect();
+        copy.extend(segments);
         positions.retain(|position| copy.has(*position));
 
         let gap = copy.find_gap(last.life, before);
@@ -302,7 +302,7 @@ impl History {
     }
 
     /// Adds segments that have not come from their own gateway, so nothing tells whether others are missing.
-    pub(super) fn extend_copy(&mut self, chain: &Voter, segments: Vec<Arc<Segment>>) {
+    pub(super) fn extend_copy(&mut self, chain: &ChainId, segments: Vec<Arc<Segment>>) {
         let covered = self.covered_by_blocks(chain);
         let copy = self.copies.entry(chain.clone()).or_insert_with(|| TailCopy { covered, ..TailCopy::default() });
         copy.is_complete &= segments.iter().all(|segment| segment.place.life == copy.contiguous.life);
@@ -310,7 +310,7 @@ impl History {
     }
 
     /// Blocks of another gateway's chain cover its tail up to this segment.
-    pub(super) fn on_covered(&mut self, cx: &mut Cx<'_>, chain: &Voter, covers: TailPosition) {
+    pub(super) fn on_covered(&mut self, cx: &mut Cx<'_>, chain: &ChainId, covers: TailPosition) {
         let Some(copy) = self.copies.get_mut(chain) else { return };
         let (positions, possibly_lost) = copy.drop_covered(covers);
         let unwritten = possibly_lost.iter().filter(|segment| copy.unwritten.remove(&segment.place)).cloned().collect();
@@ -345,8 +345,8 @@ impl History {
     /// since we do not fetch those.
     pub(super) fn query_former_origins(&mut self, now: Mono) {
         for (chain, copy) in &mut self.copies {
-            let is_keeper = self.ring.keepers_of(&chain.node).any(|keeper| *keeper == self.me.node);
-            let is_former = !is_keeper && self.ring.has(&chain.node);
+            let is_replica = self.ring.replicas_of(&chain.node).any(|replica| *replica == self.me.node);
+            let is_former = !is_replica && self.ring.has(&chain.node);
             if !is_former {
                 continue;
             }
@@ -370,7 +370,7 @@ impl History {
 
     /// Adopts the copies of lost stores and long-gone gateways: this node must store what their blocks lack. Right
     /// after a start it is not yet known which are gone.
-    pub(super) fn adopt_lost_copies(&mut self, cx: &mut Cx<'_>, is_lost: impl Fn(&Voter) -> bool) {
+    pub(super) fn adopt_lost_copies(&mut self, cx: &mut Cx<'_>, is_lost: impl Fn(&ChainId) -> bool) {
         let is_starting = cx.now.mono.since(*self.started.get_or_insert(cx.now.mono)) < REPLACED_AFTER;
         let lost = self.copies.iter().filter(|(chain, copy)| {
             // Until it is adopted, the tail of a gateway's former store would override the corrections of its present one.

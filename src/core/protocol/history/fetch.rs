@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::data::congestion::postponed;
 use crate::data::system::Chains;
-use crate::id::{Hash, NodeId, Voter};
+use crate::id::{ChainId, Hash, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::keeping::Block;
@@ -34,7 +34,7 @@ const REQUESTS_MAX: usize = 64;
 #[derive(Debug)]
 pub(super) struct Fetching {
     /// The length of each chain at each gateway that stores it.
-    holders: BTreeMap<Voter, BTreeMap<NodeId, u64>>,
+    holders: BTreeMap<ChainId, BTreeMap<NodeId, u64>>,
     in_flight: Option<InFlight>,
     batch: Batch,
     writing: Writing,
@@ -42,13 +42,13 @@ pub(super) struct Fetching {
     /// When the present chunk was asked for.
     asked: Mono,
     /// Blocks whose payload our disk has lost.
-    damaged: BTreeMap<(Voter, u64), Hash>,
+    damaged: BTreeMap<(ChainId, u64), Hash>,
     /// Blocks whose payload may exist only on a gateway that has just died.
-    postponed: BTreeSet<(Voter, u64)>,
+    postponed: BTreeSet<(ChainId, u64)>,
     /// Requests waiting for our disk: requester, block and byte offset.
-    requested: Vec<(NodeId, Voter, u64, u64)>,
+    requested: Vec<(NodeId, ChainId, u64, u64)>,
     /// The block that was last read for others.
-    served: Option<(Voter, u64, Option<Arc<Block>>)>,
+    served: Option<(ChainId, u64, Option<Arc<Block>>)>,
 }
 
 impl Default for Fetching {
@@ -73,11 +73,11 @@ impl Default for Fetching {
 /// A block that is being fetched.
 #[derive(Debug)]
 struct InFlight {
-    chain: Voter,
+    chain: ChainId,
     number: u64,
     from: NodeId,
     /// Holders that have only the block's header.
-    thinned: BTreeSet<NodeId>,
+    without_payload: BTreeSet<NodeId>,
     /// True if one of them has deleted the payload to make room.
     is_pruned: bool,
     payload: Vec<u8>,
@@ -106,23 +106,23 @@ impl Fetching {
     }
 
     /// The greatest length of a chain at any holder.
-    pub(super) fn newest_of(&self, chain: &Voter) -> Option<u64> {
+    pub(super) fn newest_of(&self, chain: &ChainId) -> Option<u64> {
         self.holders.get(chain)?.values().max().copied()
     }
 
     /// The greatest length of a chain at the holders that `counts` accepts; 0 if there is none.
-    pub(super) fn newest_among(&self, chain: &Voter, counts: impl Fn(&NodeId) -> bool) -> u64 {
+    pub(super) fn newest_among(&self, chain: &ChainId, counts: impl Fn(&NodeId) -> bool) -> u64 {
         let holders = self.holders.get(chain).into_iter().flatten();
         holders.filter(|(holder, _)| counts(holder)).map(|(_, number)| *number).max().unwrap_or(0)
     }
 
     /// The chains that other gateways hold.
-    pub(super) fn chains(&self) -> impl Iterator<Item = &Voter> {
+    pub(super) fn chains(&self) -> impl Iterator<Item = &ChainId> {
         self.holders.keys()
     }
 
     /// A gateway's chains, each with its greatest length at any holder.
-    pub(crate) fn chains_of(&self, node: &NodeId) -> impl Iterator<Item = (&Voter, u64)> {
+    pub(crate) fn chains_of(&self, node: &NodeId) -> impl Iterator<Item = (&ChainId, u64)> {
         let chains = self.holders.iter().filter(move |(chain, _)| chain.node == *node);
         chains.filter_map(|(chain, holders)| Some((chain, *holders.values().max()?)))
     }
@@ -133,12 +133,12 @@ impl Fetching {
     }
 
     /// True if the payload of this block is lost here.
-    pub(super) fn is_damaged(&self, chain: &Voter, number: u64) -> bool {
+    pub(super) fn is_damaged(&self, chain: &ChainId, number: u64) -> bool {
         self.damaged.contains_key(&(chain.clone(), number))
     }
 
     /// A block is durable here.
-    pub(super) fn on_kept(&mut self, chain: &Voter, number: u64) {
+    pub(super) fn on_kept(&mut self, chain: &ChainId, number: u64) {
         self.damaged.remove(&(chain.clone(), number));
     }
 
@@ -156,14 +156,14 @@ impl Fetching {
     }
 
     /// The newest block of a chain that this many gateways hold.
-    pub(crate) fn newest_with(&self, chain: &Voter, holders: usize) -> Option<u64> {
+    pub(crate) fn newest_with(&self, chain: &ChainId, holders: usize) -> Option<u64> {
         let mut numbers: Vec<u64> = self.holders.get(chain)?.values().copied().collect();
         numbers.sort_unstable();
         numbers.into_iter().nth_back(holders.checked_sub(1)?)
     }
 
     /// The gateways that hold a chain at least up to here.
-    pub(super) fn with(&self, chain: &Voter, number: u64) -> Vec<NodeId> {
+    pub(super) fn with(&self, chain: &ChainId, number: u64) -> Vec<NodeId> {
         let holders = self.holders.get(chain).into_iter().flatten();
         holders.filter(|(_, newest)| **newest >= number).map(|(node, _)| node.clone()).collect()
     }
@@ -180,8 +180,8 @@ impl History {
         }
         self.forget_holder(by);
         for chain in &announced.chains {
-            let name = Voter { node: chain.node.clone(), store: chain.store };
-            self.fetching.holders.entry(name).or_default().insert(by.clone(), chain.number);
+            let id = ChainId { node: chain.node.clone(), store: chain.store };
+            self.fetching.holders.entry(id).or_default().insert(by.clone(), chain.number);
         }
         self.fetch_next(cx);
     }
@@ -207,7 +207,7 @@ impl History {
     }
 
     /// The gateways that can be asked for a block now.
-    fn sources_of(&self, chain: &Voter, number: u64) -> Vec<NodeId> {
+    fn sources_of(&self, chain: &ChainId, number: u64) -> Vec<NodeId> {
         if self.fetching.postponed.contains(&(chain.clone(), number)) {
             return Vec::new();
         }
@@ -215,7 +215,7 @@ impl History {
     }
 
     /// The id that the next block of a chain has as its parent.
-    fn head_id(&self, chain: &Voter) -> Hash {
+    fn head_id(&self, chain: &ChainId) -> Hash {
         self.heads.get(chain).map_or(Header::no_parent(), |head| head.id)
     }
 
@@ -229,7 +229,7 @@ impl History {
     }
 
     /// The payload of a block is damaged: another holder has it.
-    pub fn on_damaged(&mut self, cx: &mut Cx<'_>, chain: Voter, number: u64, id: Hash) {
+    pub fn on_damaged(&mut self, cx: &mut Cx<'_>, chain: ChainId, number: u64, id: Hash) {
         self.fetching.damaged.insert((chain, number), id);
         self.fetch_next(cx);
     }
@@ -260,12 +260,21 @@ impl History {
         self.ask_for(cx, chain, number, holders, None);
     }
 
-    fn ask_for(&mut self, cx: &mut Cx<'_>, chain: Voter, number: u64, holders: Vec<NodeId>, before: Option<InFlight>) {
+    fn ask_for(
+        &mut self,
+        cx: &mut Cx<'_>,
+        chain: ChainId,
+        number: u64,
+        holders: Vec<NodeId>,
+        before: Option<InFlight>,
+    ) {
         // A metered link is the last choice.
         let near: Vec<NodeId> = holders.iter().filter(|holder| !self.is_guest(holder)).cloned().collect();
         let Some(from) = cx.rng.pick(if near.is_empty() { &holders } else { &near }).cloned() else { return };
-        let (thinned, is_pruned) = before.map(|before| (before.thinned, before.is_pruned)).unwrap_or_default();
-        self.fetching.in_flight = Some(InFlight { chain, number, from, thinned, is_pruned, payload: Vec::new() });
+        let (without_payload, is_pruned) =
+            before.map(|before| (before.without_payload, before.is_pruned)).unwrap_or_default();
+        self.fetching.in_flight =
+            Some(InFlight { chain, number, from, without_payload, is_pruned, payload: Vec::new() });
         self.ask_chunk(cx);
     }
 
@@ -307,7 +316,7 @@ impl History {
         };
 
         if chunk.thinned {
-            in_flight.thinned.insert(from.clone());
+            in_flight.without_payload.insert(from.clone());
             in_flight.is_pruned |= !chunk.damaged;
             return self.on_payload_missing(cx, in_flight, *block);
         }
@@ -326,7 +335,7 @@ impl History {
     }
 
     /// A holder has sent a wrong block: continues with the other holders of the chain.
-    fn skip_holder(&mut self, cx: &mut Cx<'_>, chain: &Voter, holder: &NodeId) {
+    fn skip_holder(&mut self, cx: &mut Cx<'_>, chain: &ChainId, holder: &NodeId) {
         if let Some(holders) = self.fetching.holders.get_mut(chain) {
             holders.remove(holder);
         }
@@ -337,7 +346,8 @@ impl History {
     fn on_payload_missing(&mut self, cx: &mut Cx<'_>, in_flight: InFlight, block: Block) {
         let chain = in_flight.chain.clone();
         let number = in_flight.number;
-        let others = self.fetching.with(&chain, number).into_iter().filter(|node| !in_flight.thinned.contains(node));
+        let others =
+            self.fetching.with(&chain, number).into_iter().filter(|node| !in_flight.without_payload.contains(node));
         let (alive, dead): (Vec<_>, Vec<_>) = others.partition(|node| self.is_reachable(node));
         if !alive.is_empty() {
             return self.ask_for(cx, chain, number, alive, Some(in_flight));
@@ -384,7 +394,14 @@ impl History {
     }
 
     /// A peer requests a chunk.
-    pub(super) fn on_block_request(&mut self, cx: &mut Cx<'_>, from: &NodeId, chain: Voter, number: u64, offset: u64) {
+    pub(super) fn on_block_request(
+        &mut self,
+        cx: &mut Cx<'_>,
+        from: &NodeId,
+        chain: ChainId,
+        number: u64,
+        offset: u64,
+    ) {
         if let Some((cached, of, block)) = &self.fetching.served
             && (cached, *of) == (&chain, number)
         {
@@ -401,7 +418,7 @@ impl History {
     }
 
     /// The driver has read a block for those that asked.
-    pub fn on_block_read(&mut self, chain: Voter, number: u64, block: Option<Arc<Block>>) {
+    pub fn on_block_read(&mut self, chain: ChainId, number: u64, block: Option<Arc<Block>>) {
         let is_damaged = self.fetching.is_damaged(&chain, number);
         let requested = self.fetching.requested.extract_if(.., |(_, other, of, _)| (&*other, *of) == (&chain, number));
         for (to, _, _, offset) in requested {
@@ -411,13 +428,13 @@ impl History {
     }
 }
 
-fn follows(block: &Block, chain: &Voter, number: u64, parent: Hash) -> bool {
+fn follows(block: &Block, chain: &ChainId, number: u64, parent: Hash) -> bool {
     let header = &block.header;
     block.chain() == *chain && header.number == number && header.parent == parent && header.len <= PAYLOAD_BYTES_MAX
 }
 
 pub(super) fn chunk(
-    chain: &Voter,
+    chain: &ChainId,
     number: u64,
     offset: u64,
     block: Option<&Block>,

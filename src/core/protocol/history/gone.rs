@@ -3,7 +3,7 @@
 //! They are blocks of a further chain in that gateway's name, to which only the correcting store appends. So they are copied,
 //! proved and backed up together with the readings that they correct.
 
-use crate::id::{NodeId, RequestId, StoreId, Voter};
+use crate::id::{ChainId, NodeId, RequestId, StoreId};
 use crate::interface::cx::Cx;
 use crate::interface::event::RefusedCommand;
 use crate::interface::keeping::TailPosition;
@@ -30,7 +30,7 @@ impl History {
         if node == self.me.node || self.steady.has(&node) || self.is_guest(&node) {
             return Err(RefusedCommand::NotGone(node));
         }
-        let chain = Voter { node, store: StoreId((PREFIX << 64) | (self.me.store.0 & u128::from(u64::MAX))) };
+        let chain = ChainId { node, store: StoreId((PREFIX << 64) | (self.me.store.0 & u128::from(u64::MAX))) };
         let number = self.number_of(&chain);
         if self.correcting.is_some() || self.fetching.newest_of(&chain).is_some_and(|newest| newest > number) {
             return Err(RefusedCommand::HistoryBehind);

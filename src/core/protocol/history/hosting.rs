@@ -5,7 +5,7 @@
 
 use crate::data::roster::Roster;
 use crate::data::system::Chains;
-use crate::id::{NodeId, Voter};
+use crate::id::{ChainId, NodeId};
 use crate::interface::cx::Cx;
 use crate::protocol::history::{History, REPLACED_AFTER};
 use crate::time::Mono;
@@ -31,13 +31,13 @@ impl History {
 
     /// Sends the newest segment to the host.
     pub(super) fn notify_host(&mut self) {
-        if let Some((host, piece)) = self.host.clone().zip(self.tail.back().cloned()) {
-            self.send_tail(host, self.me.clone(), vec![piece]);
+        if let Some((host, segment)) = self.host.clone().zip(self.tail.back().cloned()) {
+            self.send_tail(host, self.me.clone(), vec![segment]);
         }
     }
 
     /// The only gateway of a site announces its chains. Returns true if it is a new guest.
-    pub(crate) fn on_guest(&mut self, cx: &mut Cx<'_>, guest: Voter, mut chains: Chains) -> bool {
+    pub(crate) fn on_guest(&mut self, cx: &mut Cx<'_>, guest: ChainId, mut chains: Chains) -> bool {
         let node = guest.node.clone();
         let is_new = self.guests.insert(guest, Mono::NEVER) != Some(Mono::NEVER);
         if is_new {
@@ -50,7 +50,7 @@ impl History {
     }
 
     /// The link to a peer is gone. If that is a guest and stays offline, its tail goes into our own history.
-    pub(crate) fn on_guest_gone(&mut self, cx: &mut Cx<'_>, guest: &Voter) {
+    pub(crate) fn on_guest_gone(&mut self, cx: &mut Cx<'_>, guest: &ChainId) {
         if let Some(until) = self.guests.get_mut(guest) {
             *until = cx.now.mono + REPLACED_AFTER;
             self.on_chains(cx, &guest.node, &Chains::default());

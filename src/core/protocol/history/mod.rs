@@ -1,6 +1,6 @@
 //! History: a gateway's readings, stored locally and on two replicas.
 //!
-//! Readings are collected in *segments* (`Segment`) of about a second. The replicas ([`keepers`]) get each segment
+//! Readings are collected in *segments* (`Segment`) of about a second. The [`replicas`] get each segment
 //! immediately, and [write](storing) it to disk within a minute, or at once for waiting [`writers`]. Each hour the
 //! segments are [sealed](seal) into the next block of the gateway's chain, which replicas [`fetch`] in the background.
 //! A replica [`returns`] what the gateway has lost, or adopts it into its own history: see [`copies`].
@@ -17,7 +17,7 @@ mod copies;
 mod fetch;
 mod gone;
 mod hosting;
-mod keepers;
+mod replicas;
 mod lag;
 mod returns;
 mod seal;
@@ -35,7 +35,7 @@ use crate::data::congestion::CongestedPeers;
 use crate::data::fusion::params::Rules;
 use crate::data::hlc::Hlc;
 use crate::data::system::{Chain, Chains};
-use crate::id::{Channel, NodeId, RegionId, RequestId, Voter};
+use crate::id::{ChainId, Channel, NodeId, RegionId, RequestId};
 use crate::interface::cx::Cx;
 use crate::interface::keeping::{
     Block, Head, Inventory, RecoveredHistory, Segment, TailPosition, Watermarks, missing_segments,
@@ -51,15 +51,15 @@ use crate::vec_map::{VecMap, VecSet};
 
 use copies::TailCopy;
 use fetch::Fetching;
-use keepers::{COPIES, Ring};
 use lag::Lagging;
+use replicas::{COPIES, Ring};
 use returns::Returns;
 use seal::until_next_hour;
 use storing::Storing;
 #[doc(hidden)]
 pub use writers::Safety;
 use writers::Writers;
-pub(crate) use {gone::is_correction_chain, keepers::keepers_among};
+pub(crate) use {gone::is_correction_chain, replicas::replicas_among};
 
 /// Readings gather for this long before they go to the replicas.
 const SEGMENT_INTERVAL: Duration = Duration::from_secs(1);
@@ -98,7 +98,8 @@ pub enum Fact {
 /// The history that a node takes part in.
 #[derive(Debug)]
 pub struct History {
-    me: Voter,
+    /// This gateway's own chain.
+    me: ChainId,
     params: HistoryParams,
     /// The newest samples, in no segment yet.
     fresh: Series,
@@ -141,9 +142,9 @@ pub struct History {
     pending_blocks: VecMap<u64, Vec<Arc<Block>>>,
     seq: u64,
     /// The heads of all chains that are durable here.
-    heads: BTreeMap<Voter, Head>,
+    heads: BTreeMap<ChainId, Head>,
     /// Tails of other gateways.
-    copies: VecMap<Voter, TailCopy>,
+    copies: VecMap<ChainId, TailCopy>,
     /// When each gateway has last sent its tail, if nothing of it was missing here then.
     synced: BTreeMap<NodeId, Wall>,
     watermarks: Watermarks,
@@ -163,10 +164,10 @@ pub struct History {
     /// The gateway of the hub that keeps our history, if we are alone in a site (M6).
     host: Option<NodeId>,
     /// Gateways whose history we host, and until when their tails are retained after a disconnect.
-    guests: VecMap<Voter, Mono>,
+    guests: VecMap<ChainId, Mono>,
     catch_up_due: Mono,
     /// When each other replica was last asked for the tail of a dead gateway's chain.
-    catch_up_asked: VecMap<(Voter, NodeId), Mono>,
+    catch_up_asked: VecMap<(ChainId, NodeId), Mono>,
     fetching: Fetching,
     lagging: Lagging,
     /// Peers to which nothing is sent a second time, since the first copy or its answer is still on its way.
@@ -180,7 +181,7 @@ pub struct History {
 
 impl History {
     /// Resumes from what the driver has stored.
-    pub fn recover(me: &Voter, params: HistoryParams, found: RecoveredHistory) -> Self {
+    pub fn recover(me: &ChainId, params: HistoryParams, found: RecoveredHistory) -> Self {
         let covered = found.heads.get(me).map(|head| head.covers).unwrap_or_default();
         let mut tail = VecDeque::from(found.tail);
         // A tail that was on its way to the disk may have been written after its block.
@@ -408,15 +409,15 @@ impl History {
     /// tells them of the segment.
     fn send_newest(&mut self, cx: &Cx<'_>, again_after: Duration) {
         self.resend_due = Mono::NEVER;
-        let Some(piece) = self.tail.back().cloned() else { return };
-        let keepers: Vec<NodeId> = self.keepers().cloned().collect();
-        for to in keepers {
-            self.send_tail(to, self.me.clone(), vec![Arc::clone(&piece)]);
+        let Some(segment) = self.tail.back().cloned() else { return };
+        let replicas: Vec<NodeId> = self.replicas().cloned().collect();
+        for to in replicas {
+            self.send_tail(to, self.me.clone(), vec![Arc::clone(&segment)]);
         }
         self.resend_due = cx.now.mono + again_after;
     }
 
-    fn send_tail(&mut self, to: NodeId, chain: Voter, segments: Vec<Arc<Segment>>) {
+    fn send_tail(&mut self, to: NodeId, chain: ChainId, segments: Vec<Arc<Segment>>) {
         let before = if chain == self.me { self.before } else { TailPosition::default() };
         let has_newest = chain == self.me && segments.last().is_some_and(|segment| segment.place == self.newest());
         let tail = HistoryTail { chain, before, pieces: segments, confirm: None, last: self.is_leaving && has_newest };
@@ -436,16 +437,16 @@ impl History {
     }
 
     /// True if this block is durable here and whole.
-    fn has(&self, chain: &Voter, number: u64) -> bool {
+    fn has(&self, chain: &ChainId, number: u64) -> bool {
         self.number_of(chain) >= number && !self.fetching.is_damaged(chain, number)
     }
 
-    fn number_of(&self, chain: &Voter) -> u64 {
+    fn number_of(&self, chain: &ChainId) -> u64 {
         self.heads.get(chain).map_or(0, |head| head.number)
     }
 
     /// The last segment that the durable blocks of a chain cover.
-    fn covered_by_blocks(&self, chain: &Voter) -> TailPosition {
+    fn covered_by_blocks(&self, chain: &ChainId) -> TailPosition {
         self.heads.get(chain).map(|head| head.covers).unwrap_or_default()
     }
 
@@ -467,18 +468,21 @@ impl History {
 
     /// Everything that is in no block yet: segments of all tails, and the newest samples of our own.
     pub fn recent(&self) -> (Vec<Arc<Segment>>, &Series) {
-        let copies =
-            self.copies.values().flat_map(TailCopy::segments).chain(self.returns.pieces().map(|(_, segment)| segment));
+        let copies = self
+            .copies
+            .values()
+            .flat_map(TailCopy::segments)
+            .chain(self.returns.segments().map(|(_, segment)| segment));
         (self.tail.iter().chain(copies).cloned().collect(), &self.fresh)
     }
 
     /// The heads of the locally stored chains.
-    pub fn heads(&self) -> &BTreeMap<Voter, Head> {
+    pub fn heads(&self) -> &BTreeMap<ChainId, Head> {
         &self.heads
     }
 
     /// True if this node is to hold that chain.
-    fn replicates_chain(&self, chain: &Voter) -> bool {
+    fn replicates_chain(&self, chain: &ChainId) -> bool {
         let node = &chain.node;
         if *node == self.me.node || self.is_guest(node) {
             return true;
@@ -539,10 +543,10 @@ impl History {
         cx: &mut Cx<'_>,
         alive: BTreeSet<NodeId>,
         steady: BTreeSet<NodeId>,
-        is_lost: impl Fn(&Voter) -> bool,
+        is_lost: impl Fn(&ChainId) -> bool,
     ) {
         self.members_due = Mono::NEVER;
-        let before: VecSet<NodeId> = self.keepers().cloned().collect();
+        let before: VecSet<NodeId> = self.replicas().cloned().collect();
         let alive = Ring::new(alive);
         let steady = Ring::new(steady);
         if alive != self.ring || steady != self.steady {
@@ -557,14 +561,14 @@ impl History {
         }
 
         // A new replica gets the whole tail.
-        let new: Vec<NodeId> = self.keepers().filter(|keeper| !before.contains(*keeper)).cloned().collect();
-        for keeper in &new {
-            self.on_tail_request(keeper, TailPosition::default());
+        let new: Vec<NodeId> = self.replicas().filter(|replica| !before.contains(*replica)).cloned().collect();
+        for replica in &new {
+            self.on_tail_request(replica, TailPosition::default());
         }
         self.remind_replicas(cx, !new.is_empty());
 
         self.guests.retain(|_, until| cx.now.mono < *until);
-        let guests: VecSet<Voter> = self.guests.keys().cloned().collect();
+        let guests: VecSet<ChainId> = self.guests.keys().cloned().collect();
         self.adopt_lost_copies(cx, |chain| !guests.contains(chain) && is_lost(chain));
         self.catch_up(cx.now.mono);
         self.query_former_origins(cx.now.mono);
@@ -581,7 +585,7 @@ impl History {
 
         let mut stored = self.heads.keys().chain(self.copies.keys());
         stored.any(|chain| chain.node == *node)
-            && self.keepers_of(node).any(|keeper| *keeper == self.me.node)
+            && self.replicas_of(node).any(|replica| *replica == self.me.node)
             && self.fetching.chains_of(node).all(|(chain, newest)| self.has(chain, newest))
             && self.has_whole_copies(node)
     }
@@ -593,8 +597,8 @@ impl History {
     }
 
     /// The gateways of this region that are to hold everything that another one of it has measured.
-    pub fn keepers_of(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
-        self.ring.keepers_of(node)
+    pub fn replicas_of(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
+        self.ring.replicas_of(node)
     }
 
     /// The gateways of this region that are alive and keep a history.
@@ -608,8 +612,8 @@ impl History {
     }
 
     /// The gateways that keep what this one measures.
-    pub fn keepers(&self) -> impl Iterator<Item = &NodeId> {
-        self.keepers_of(&self.me.node)
+    pub fn replicas(&self) -> impl Iterator<Item = &NodeId> {
+        self.replicas_of(&self.me.node)
     }
 
     /// Why writes to disk currently fail, if they do.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::id::{Channel, NodeId, Voter};
+use crate::id::{ChainId, Channel, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::keeping::{Segment, TailPosition};
 use crate::interface::message::HistoryMessage;
@@ -29,7 +29,7 @@ const CORRECTION_BYTES_MAX: usize = 1 << 20;
 /// Segments being returned to their gateways.
 #[derive(Debug)]
 pub(super) struct Returns {
-    chains: BTreeMap<Voter, Pending>,
+    chains: BTreeMap<ChainId, Pending>,
     /// Our newest segments with corrections, which may be sealed before the readings that they correct return.
     corrections: VecDeque<Arc<Segment>>,
     pub due: Mono,
@@ -37,7 +37,7 @@ pub(super) struct Returns {
 
 #[derive(Debug)]
 struct Pending {
-    pieces: BTreeMap<TailPosition, Arc<Segment>>,
+    segments: BTreeMap<TailPosition, Arc<Segment>>,
     since: Mono,
     /// The first segment of the last message, and when that was sent.
     sent: Option<(TailPosition, Mono)>,
@@ -51,19 +51,22 @@ impl Default for Returns {
 
 impl Returns {
     /// True while segments of this chain are on their way.
-    pub(super) fn has(&self, chain: &Voter) -> bool {
+    pub(super) fn has(&self, chain: &ChainId) -> bool {
         self.chains.contains_key(chain)
     }
 
-    pub(super) fn pieces(&self) -> impl Iterator<Item = (&Voter, &Arc<Segment>)> {
-        self.chains.iter().flat_map(|(chain, pending)| pending.pieces.values().map(move |segment| (chain, segment)))
+    pub(super) fn segments(&self) -> impl Iterator<Item = (&ChainId, &Arc<Segment>)> {
+        self.chains.iter().flat_map(|(chain, pending)| pending.segments.values().map(move |segment| (chain, segment)))
     }
 
-    pub(super) fn add(&mut self, now: Mono, chain: &Voter, segments: &[Arc<Segment>]) {
+    pub(super) fn add(&mut self, now: Mono, chain: &ChainId, segments: &[Arc<Segment>]) {
         for segment in segments.iter().filter(|segment| series::count(&segment.samples) > 0) {
-            let pending =
-                self.chains.entry(chain.clone()).or_insert(Pending { pieces: BTreeMap::new(), since: now, sent: None });
-            pending.pieces.insert(segment.place, Arc::clone(segment));
+            let pending = self.chains.entry(chain.clone()).or_insert(Pending {
+                segments: BTreeMap::new(),
+                since: now,
+                sent: None,
+            });
+            pending.segments.insert(segment.place, Arc::clone(segment));
             self.due = Mono::ZERO;
         }
     }
@@ -80,7 +83,7 @@ impl History {
         for (chain, pending) in &mut self.returns.chains {
             let node = &chain.node;
             let can_take = *node != self.me.node && self.ring.has(node) && self.writers.confirming.contains(node);
-            let first = pending.pieces.keys().next().copied();
+            let first = pending.segments.keys().next().copied();
             let is_on_its_way = pending
                 .sent
                 .is_some_and(|(position, at)| Some(position) == first && self.congested.delays(cx.now.mono, node, at));
@@ -90,7 +93,7 @@ impl History {
             pending.sent = first.map(|position| (position, cx.now.mono));
 
             let mut bytes = 0;
-            let fitting = pending.pieces.values().take_while(|segment| {
+            let fitting = pending.segments.values().take_while(|segment| {
                 let fits = bytes < MESSAGE_BYTES;
                 bytes += segment.samples.len();
                 fits
@@ -107,7 +110,7 @@ impl History {
             let is_gone = !self.writers.confirming.contains(&chain.node) && waited >= ADOPT_UNKNOWN_AFTER;
             let is_final = is_gone || chain.node == self.me.node;
             if is_final || waited >= ADOPT_AFTER {
-                self.take_pieces(cx, &chain, pending.pieces.values(), None);
+                self.take_segments(cx, &chain, pending.segments.values(), None);
                 self.delay_releases(&chain);
             }
             if !is_final {
@@ -118,10 +121,10 @@ impl History {
 
     /// Appends those of these segments of `chain` to the own tail that our chain lacks. They go to our replicas, and to
     /// the `sender`, which is about to drop its copy.
-    fn take_pieces<'a>(
+    fn take_segments<'a>(
         &mut self,
         cx: &mut Cx<'_>,
-        chain: &Voter,
+        chain: &ChainId,
         segments: impl IntoIterator<Item = &'a Arc<Segment>>,
         sender: Option<&NodeId>,
     ) {
@@ -148,8 +151,8 @@ impl History {
             self.cut_unsent(cx);
         }
 
-        for keeper in self.keepers().chain(sender).cloned().collect::<BTreeSet<_>>() {
-            self.on_tail_request(&keeper, before);
+        for replica in self.replicas().chain(sender).cloned().collect::<BTreeSet<_>>() {
+            self.on_tail_request(&replica, before);
         }
     }
 
@@ -211,24 +214,24 @@ impl History {
 
     /// A replica gives back what this gateway has lost.
     pub(super) fn on_returned(&mut self, cx: &mut Cx<'_>, from: &NodeId, returned: HistoryReturn) {
-        let HistoryReturn { chain, pieces } = returned;
+        let HistoryReturn { chain, pieces: segments } = returned;
         if chain.node != self.me.node || !self.has_begun {
             return;
         }
-        self.take_pieces(cx, &chain, &pieces, Some(from));
-        let positions = pieces.iter().map(|segment| segment.place).collect();
+        self.take_segments(cx, &chain, &segments, Some(from));
+        let positions = segments.iter().map(|segment| segment.place).collect();
         self.store_own(cx, Some((from.clone(), HistoryConfirm { chain, places: positions, medium: Medium::Disk })));
     }
 
     /// A gateway confirms that the returned segments are on its disk.
     pub(super) fn on_return_confirmed(&mut self, cx: &mut Cx<'_>, confirm: &HistoryConfirm) {
-        let Some(Pending { pieces, .. }) = self.returns.chains.get_mut(&confirm.chain) else { return };
-        let before = pieces.len();
+        let Some(Pending { segments, .. }) = self.returns.chains.get_mut(&confirm.chain) else { return };
+        let before = segments.len();
         for position in &confirm.places {
-            pieces.remove(position);
+            segments.remove(position);
         }
-        if pieces.len() < before {
-            self.returns.chains.retain(|_, pending| !pending.pieces.is_empty());
+        if segments.len() < before {
+            self.returns.chains.retain(|_, pending| !pending.segments.is_empty());
             self.return_segments(cx);
         }
     }

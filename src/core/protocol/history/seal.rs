@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::data::fusion::params::Rules;
-use crate::id::{Hash, RegionId, Voter};
+use crate::id::{ChainId, Hash, RegionId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::keeping::{Block, Inventory, TailPosition};
@@ -133,7 +133,7 @@ impl History {
     }
 
     /// The blocks with these payloads that follow the head of a chain.
-    pub(super) fn next_blocks(&self, chain: &Voter, blocks: Vec<Sealed>, up_to: TailPosition) -> Vec<Arc<Block>> {
+    pub(super) fn next_blocks(&self, chain: &ChainId, blocks: Vec<Sealed>, up_to: TailPosition) -> Vec<Arc<Block>> {
         let head = self.heads.get(chain).copied();
         let mut next = Vec::new();
         let (mut number, mut parent) = head.map_or((0, Header::no_parent()), |head| (head.number, head.id));

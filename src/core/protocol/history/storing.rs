@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::id::{NodeId, Voter};
+use crate::id::{ChainId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::keeping::{Block, Inventory, Keep, Segment, TailPosition};
@@ -43,7 +43,7 @@ struct Write {
 #[derive(Debug)]
 struct Release {
     after: TailPosition,
-    chain: Voter,
+    chain: ChainId,
     places: Vec<TailPosition>,
 }
 
@@ -94,7 +94,7 @@ impl History {
     }
 
     /// Writes segments that leave a copy in order to be returned or adopted. No later write of the copies has them.
-    pub(super) fn store_returning(&mut self, cx: &mut Cx<'_>, chain: &Voter, segments: Vec<Arc<Segment>>) {
+    pub(super) fn store_returning(&mut self, cx: &mut Cx<'_>, chain: &ChainId, segments: Vec<Arc<Segment>>) {
         if !segments.is_empty() {
             self.write(cx, vec![Keep::Copy { chain: chain.clone(), pieces: segments }], None);
         }
@@ -111,7 +111,7 @@ impl History {
     }
 
     /// These copies are no longer needed, once all that was taken into the own history so far is durable.
-    pub(super) fn release(&mut self, cx: &Cx<'_>, chain: &Voter, positions: Vec<TailPosition>) {
+    pub(super) fn release(&mut self, cx: &Cx<'_>, chain: &ChainId, positions: Vec<TailPosition>) {
         if !positions.is_empty() {
             self.storing.releases.push(Release { after: self.newest(), chain: chain.clone(), places: positions });
             self.schedule_store(cx);
@@ -119,7 +119,7 @@ impl History {
     }
 
     /// Defers deleting copies of this chain until the current own tail is durable.
-    pub(super) fn delay_releases(&mut self, chain: &Voter) {
+    pub(super) fn delay_releases(&mut self, chain: &ChainId) {
         for release in self.storing.releases.iter_mut().filter(|release| release.chain == *chain) {
             release.after = self.last;
         }
@@ -229,7 +229,7 @@ impl History {
         self.facts.push(Fact::Grown);
     }
 
-    fn advance_head(&mut self, cx: &mut Cx<'_>, chain: &Voter, block: &Block) {
+    fn advance_head(&mut self, cx: &mut Cx<'_>, chain: &ChainId, block: &Block) {
         let head = block.head();
         self.heads.insert(chain.clone(), head);
         if *chain == self.me {

@@ -103,8 +103,8 @@ fn name(node: &str) -> NodeId {
     NodeId::new(node).unwrap()
 }
 
-fn chain(node: &str) -> Voter {
-    Voter { node: name(node), store: StoreId(1) }
+fn chain(node: &str) -> ChainId {
+    ChainId { node: name(node), store: StoreId(1) }
 }
 
 fn at(life: u64, number: u64) -> TailPosition {
@@ -113,7 +113,7 @@ fn at(life: u64, number: u64) -> TailPosition {
 
 /// The first blocks of a gateway's chain, with payloads of this length. Each covers one segment.
 fn blocks(node: &str, count: u64, payload_bytes: usize) -> Vec<Block> {
-    let Voter { node, store } = chain(node);
+    let ChainId { node, store } = chain(node);
     let mut parent = Header::no_parent();
     let blocks = (1..=count).map(|number| {
         let payload = vec![number as u8; payload_bytes];

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::data::hlc::Hlc;
-use crate::id::{NodeId, Voter};
+use crate::id::{ChainId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::keeping::{Keep, StoredWatermark, TailPosition, Watermark, Watermarks, missing_segments};
 use crate::protocol::history::History;
@@ -28,9 +28,9 @@ impl History {
             if watermark.is_adopted {
                 return is_tail_intact;
             }
-            let chain = Voter { node: node.clone(), store: watermark.store };
+            let chain = ChainId { node: node.clone(), store: watermark.store };
             let covered = self.covered_by_blocks(&chain);
-            let mut segments = self.pieces_after(&chain, covered);
+            let mut segments = self.segments_after(&chain, covered);
             segments.retain(|segment| segment.place <= watermark.position);
             let last = segments.last().map_or(covered, |segment| segment.place);
             last >= watermark.position && missing_segments(covered, &segments).next().is_none()
@@ -39,7 +39,7 @@ impl History {
     }
 
     /// A gateway has sent its tail up to `position`, and nothing of it is missing here. `is_last` if it is stopping.
-    pub(super) fn advance_watermark(&mut self, cx: &Cx<'_>, chain: &Voter, position: TailPosition, is_last: bool) {
+    pub(super) fn advance_watermark(&mut self, cx: &Cx<'_>, chain: &ChainId, position: TailPosition, is_last: bool) {
         let before = self.watermarks.get(&chain.node).copied();
         if let Some(known) = before.filter(|known| known.store == chain.store) {
             // A request for a confirmation repeats segments, also the last one.
@@ -70,7 +70,7 @@ impl History {
     }
 
     /// The copy of this chain leaves the file of copies, and its readings stay in a chain that is stored here.
-    pub(super) fn on_copy_adopted(&mut self, now: Mono, chain: &Voter) {
+    pub(super) fn on_copy_adopted(&mut self, now: Mono, chain: &ChainId) {
         if let Some(stored) = self.watermarks.get_mut(&chain.node).filter(|stored| stored.store == chain.store) {
             stored.is_adopted = true;
             self.schedule_watermarks(now);

@@ -11,7 +11,7 @@ use crate::interface::cx::Cx;
 use crate::interface::keeping::{Segment, TailPosition};
 use crate::interface::message::HistoryMessage;
 use crate::interface::message::history::{HistoryConfirm, HistoryTail, Medium};
-use crate::protocol::history::keepers::COPIES;
+use crate::protocol::history::replicas::COPIES;
 use crate::protocol::history::{Fact, History};
 use crate::time::Mono;
 
@@ -45,7 +45,7 @@ pub(super) struct Writers {
 #[derive(Debug)]
 struct Writer {
     safety: Safety,
-    pieces: Vec<Arc<Segment>>,
+    segments: Vec<Arc<Segment>>,
     /// Position of its last segment.
     last: TailPosition,
     confirmed: BTreeMap<NodeId, BTreeSet<TailPosition>>,
@@ -56,15 +56,15 @@ struct Writer {
 }
 
 impl Writer {
-    fn is_confirmed_by(&self, keeper: &NodeId) -> bool {
-        self.confirmed.get(keeper).is_some_and(|positions| positions.len() == self.pieces.len())
+    fn is_confirmed_by(&self, replica: &NodeId) -> bool {
+        self.confirmed.get(replica).is_some_and(|positions| positions.len() == self.segments.len())
     }
 
     fn copies(&self) -> usize {
-        if self.pieces.is_empty() {
+        if self.segments.is_empty() {
             COPIES
         } else {
-            self.confirmed.keys().filter(|keeper| self.is_confirmed_by(keeper)).count()
+            self.confirmed.keys().filter(|replica| self.is_confirmed_by(replica)).count()
         }
     }
 }
@@ -95,15 +95,8 @@ impl History {
         let segments = if safety.copies > 0 { self.tail.range(first..).cloned().collect() } else { Vec::new() };
         let began = cx.now.mono;
         let confirmed = BTreeMap::new();
-        let writer = Writer {
-            safety,
-            pieces: segments,
-            last: self.last,
-            confirmed,
-            asked: BTreeMap::new(),
-            began,
-            ask_due: began,
-        };
+        let writer =
+            Writer { safety, segments, last: self.last, confirmed, asked: BTreeMap::new(), began, ask_due: began };
         self.writers.waiting.insert(request, writer);
 
         self.request_confirmations(cx, request);
@@ -134,15 +127,15 @@ impl History {
             return;
         }
 
-        let mut keepers: Vec<&NodeId> = self.ring.keepers_of(&self.me.node).collect();
-        keepers.retain(|keeper| !writer.is_confirmed_by(keeper));
-        for to in keepers {
+        let mut replicas: Vec<&NodeId> = self.ring.replicas_of(&self.me.node).collect();
+        replicas.retain(|replica| !writer.is_confirmed_by(replica));
+        for to in replicas {
             if writer.asked.get(to).is_some_and(|sent| self.congested.delays(cx.now.mono, to, *sent)) {
                 continue;
             }
             writer.asked.insert(to.clone(), cx.now.mono);
 
-            let segments = writer.pieces.clone();
+            let segments = writer.segments.clone();
             let confirm = Some(writer.safety.medium);
             let tail =
                 HistoryTail { chain: self.me.clone(), before: self.before, pieces: segments, confirm, last: false };
@@ -153,7 +146,7 @@ impl History {
     /// A replica holds segments of our tail.
     pub(super) fn on_confirmed(&mut self, cx: &mut Cx<'_>, from: &NodeId, confirm: &HistoryConfirm) {
         for writer in self.writers.waiting.values_mut().filter(|writer| writer.safety.medium <= confirm.medium) {
-            for segment in writer.pieces.iter().filter(|segment| confirm.places.contains(&segment.place)) {
+            for segment in writer.segments.iter().filter(|segment| confirm.places.contains(&segment.place)) {
                 writer.confirmed.entry(from.clone()).or_default().insert(segment.place);
             }
         }
@@ -162,8 +155,8 @@ impl History {
 
     /// Number of replicas whose confirmation is worth waiting for.
     fn copies_possible(&self) -> usize {
-        let confirming = self.keepers().filter(|keeper| self.writers.confirming.contains(*keeper)).count();
-        confirming + self.writers.absent.min(COPIES - self.keepers().count())
+        let confirming = self.replicas().filter(|replica| self.writers.confirming.contains(*replica)).count();
+        confirming + self.writers.absent.min(COPIES - self.replicas().count())
     }
 
     pub(super) fn answer_writers(&mut self, cx: &mut Cx<'_>) {

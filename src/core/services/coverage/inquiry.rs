@@ -10,7 +10,7 @@ use crate::interface::keeping::Watermark;
 use crate::interface::view::Liveness;
 use crate::node::Node;
 use crate::pattern::Pattern;
-use crate::protocol::history::keepers_among;
+use crate::protocol::history::replicas_among;
 use crate::services::coverage::{self, Answered, Holders};
 use crate::time::Wall;
 use crate::vec_map::VecSet;
@@ -24,7 +24,7 @@ const HANDED_OVER_WITHIN: Duration = Duration::from_secs(15);
 pub struct Source {
     pub origin: NodeId,
     /// Other gateways that store its history. Those that should have all of it come first.
-    keepers: Vec<NodeId>,
+    replicas: Vec<NodeId>,
     holders: Holders,
     pub info: Option<NodeInfo>,
     /// The time up to which the local gateway has the source's tail.
@@ -97,7 +97,7 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
         .into_iter()
         .filter(|origin| coverage::is_near(node, origin) && pattern.matches_node(home.as_str(), origin.as_str()))
         .collect();
-    let usual_keepers = keepers_among(members.iter().cloned(), &origins);
+    let usual_replicas = replicas_among(members.iter().cloned(), &origins);
 
     let mut last_seen = BTreeMap::<&NodeId, Wall>::new();
     let mut last_reading = BTreeMap::<&NodeId, Wall>::new();
@@ -115,35 +115,35 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
     // Other removed gateways count as stopped.
     disk_losses.retain(|origin, _| forgotten.contains(origin) || !removed.contains(origin));
 
-    let sources = origins.into_iter().zip(usual_keepers).map(|(origin, default_keepers)| {
-        let mut keepers: Vec<NodeId> = Vec::new();
-        for keeper in history.keepers_of(&origin).cloned().chain(history.holders_of(&origin)) {
-            if keeper != *me && keeper != origin && !keepers.contains(&keeper) {
-                keepers.push(keeper);
+    let sources = origins.into_iter().zip(usual_replicas).map(|(origin, default_replicas)| {
+        let mut replicas: Vec<NodeId> = Vec::new();
+        for replica in history.replicas_of(&origin).cloned().chain(history.holders_of(&origin)) {
+            if replica != *me && replica != origin && !replicas.contains(&replica) {
+                replicas.push(replica);
             }
         }
 
         let liveness = node.liveness_of(&origin);
-        let is_kept = history.keepers_of(&origin).any(|keeper| keeper == me);
+        let is_kept = history.replicas_of(&origin).any(|replica| replica == me);
         let info = node.replica().member(&origin).cloned();
         let lost_disk = disk_losses.get(&origin).map(|&at| {
-            let unseen = default_keepers.iter().filter(|keeper| {
-                let seen = last_seen.get(keeper).copied().max(watermarks.get(*keeper).map(|mark| mark.time));
+            let unseen = default_replicas.iter().filter(|replica| {
+                let seen = last_seen.get(replica).copied().max(watermarks.get(*replica).map(|mark| mark.time));
                 seen.is_none_or(|seen| seen < at + HANDED_OVER_WITHIN)
             });
-            let running = default_keepers
+            let running = default_replicas
                 .iter()
-                .filter(|keeper| keepers.contains(keeper) && node.liveness_of(keeper) == Some(Liveness::Alive));
+                .filter(|replica| replicas.contains(replica) && node.liveness_of(replica) == Some(Liveness::Alive));
             LostDisk { at, unseen: unseen.cloned().collect(), running: running.cloned().collect() }
         });
 
         Source {
-            keepers,
+            replicas,
             last_reading: last_reading.get(&origin).copied(),
             lost_disk,
             is_forgotten: forgotten.contains(&origin),
             is_linked: node.has_link_to(&origin),
-            holders: Holders::new(stored.get(&origin).map_or(&[], Vec::as_slice), default_keepers),
+            holders: Holders::new(stored.get(&origin).map_or(&[], Vec::as_slice), default_replicas),
             synced: history.synced().get(&origin).copied(),
             watermark: watermarks.get(&origin).copied(),
             last_seen: last_seen.get(&origin).copied(),
@@ -252,7 +252,8 @@ impl<'a> Inquiry<'a> {
     pub fn new(source: &'a Source, me: &'a NodeId, times: Range<Wall>, is_damaged: bool) -> Self {
         let Source { origin, holders, .. } = source;
         let is_usable = !is_damaged && holders.is_corrected_at(me);
-        let mut unasked: VecDeque<_> = source.keepers.iter().filter(|keeper| holders.is_corrected_at(keeper)).collect();
+        let mut unasked: VecDeque<_> =
+            source.replicas.iter().filter(|replica| holders.is_corrected_at(replica)).collect();
         // A suspect would delay the answer by the whole timeout.
         if origin != me && (source.is_alive || !source.is_held) {
             unasked.push_front(origin);
@@ -328,9 +329,9 @@ impl<'a> Inquiry<'a> {
         // Two replicas get the last segment at slightly different times.
         self.watermark = all.max_by_key(|mark| (self.is_final(mark), mark.time));
         let Some(disk) = &self.source.lost_disk else { return };
-        for keeper in &disk.unseen {
-            if watermarks.get(keeper).is_some_and(|mark| mark.time >= disk.at + HANDED_OVER_WITHIN) {
-                self.handed_over.insert(keeper.clone());
+        for replica in &disk.unseen {
+            if watermarks.get(replica).is_some_and(|mark| mark.time >= disk.at + HANDED_OVER_WITHIN) {
+                self.handed_over.insert(replica.clone());
             }
         }
     }
@@ -426,8 +427,8 @@ impl<'a> Inquiry<'a> {
     /// Whether a replica that may have the only copy of a lost disk's tail has not answered.
     fn lacks_lost_tail(&self) -> bool {
         let Some(disk) = self.lost_disk() else { return false };
-        let unseen = disk.unseen.iter().filter(|keeper| !self.handed_over.contains(*keeper));
-        unseen.chain(&disk.running).any(|keeper| !self.answered.contains_key(keeper))
+        let unseen = disk.unseen.iter().filter(|replica| !self.handed_over.contains(*replica));
+        unseen.chain(&disk.running).any(|replica| !self.answered.contains_key(replica))
     }
 
     fn has_blocks(&self, answered: &Answered) -> bool {

@@ -20,7 +20,7 @@ pub struct Holders {
     /// For each of its chains, the gateways that have the newest block.
     chains: BTreeMap<StoreId, BTreeSet<NodeId>>,
     /// The gateways that get its tail while all are alive.
-    keepers: Vec<NodeId>,
+    replicas: Vec<NodeId>,
 }
 
 /// The gateways that have answered, each with the time until which it is known to have the tail.
@@ -28,14 +28,14 @@ pub type Answered = BTreeMap<NodeId, Option<Wall>>;
 
 impl Holders {
     /// `stored` says who holds which chains of the gateway.
-    pub fn new(stored: &[(NodeId, Chain)], keepers: Vec<NodeId>) -> Self {
+    pub fn new(stored: &[(NodeId, Chain)], replicas: Vec<NodeId>) -> Self {
         let mut chains = BTreeMap::<_, BTreeSet<_>>::new();
         for (holder, chain) in stored {
             if stored.iter().all(|(_, other)| other.store != chain.store || other.number <= chain.number) {
                 chains.entry(chain.store).or_default().insert(holder.clone());
             }
         }
-        Self { chains, keepers }
+        Self { chains, replicas }
     }
 
     /// True if the responders have all blocks, ignoring the chain `except`.
@@ -48,8 +48,8 @@ impl Holders {
     /// True if the responders have all of the tail that its gateway has sent. A replica that has restarted since may
     /// lack a part.
     pub(crate) fn has_tail(&self, answered: &Answered) -> bool {
-        self.keepers.iter().all(|keeper| answered.contains_key(keeper))
-            || self.keepers.iter().any(|keeper| answered.get(keeper).is_some_and(Option::is_some))
+        self.replicas.iter().all(|replica| answered.contains_key(replica))
+            || self.replicas.iter().any(|replica| answered.get(replica).is_some_and(Option::is_some))
     }
 
     /// False if this gateway lacks corrections, and would show readings that are struck out.

@@ -61,7 +61,7 @@ impl Batch {
 
         let mut count = 0;
         let sealed = batch.covers;
-        for segment in task.pieces.iter().filter(|segment| position(segment.place) > sealed) {
+        for segment in task.segments.iter().filter(|segment| position(segment.place) > sealed) {
             if count >= BATCH_READINGS {
                 return batch;
             }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use crate::data::system::ChainProgress;
-use crate::id::Voter;
+use crate::id::ChainId;
 use crate::interface::keeping::{Block, TailPosition};
 use crate::series::Kind;
 use crate::services::delivery::chains::{ChainTask, Position, position};
@@ -13,10 +13,10 @@ use crate::time::Wall;
 /// Where blocks are read from. Its methods may block.
 pub trait BlockStore {
     /// A block, with or without its payload.
-    fn header(&self, chain: &Voter, number: u64) -> Result<Block, Unavailable>;
+    fn header(&self, chain: &ChainId, number: u64) -> Result<Block, Unavailable>;
 
     /// The payload of a block.
-    fn payload(&self, chain: &Voter, number: u64) -> Result<Vec<u8>, Unavailable>;
+    fn payload(&self, chain: &ChainId, number: u64) -> Result<Vec<u8>, Unavailable>;
 }
 
 /// Why a block cannot be read.
@@ -122,12 +122,12 @@ impl PendingBlocks {
 
 #[cfg(test)]
 impl BlockStore for crate::interface::keeping::MemoryHistory {
-    fn header(&self, chain: &Voter, number: u64) -> Result<Block, Unavailable> {
+    fn header(&self, chain: &ChainId, number: u64) -> Result<Block, Unavailable> {
         let block = self.blocks.get(&(chain.clone(), number)).ok_or(Unavailable::Gone)?;
         Ok(Block { header: block.header.clone(), covers: block.covers, payload: None })
     }
 
-    fn payload(&self, chain: &Voter, number: u64) -> Result<Vec<u8>, Unavailable> {
+    fn payload(&self, chain: &ChainId, number: u64) -> Result<Vec<u8>, Unavailable> {
         self.blocks.get(&(chain.clone(), number)).and_then(|block| block.payload.clone()).ok_or(Unavailable::Gone)
     }
 }

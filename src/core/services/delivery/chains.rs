@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::data::hlc::Hlc;
 use crate::data::system::{ChainProgress, SenderState};
-use crate::id::{NodeId, Voter};
+use crate::id::{ChainId, NodeId};
 use crate::interface::keeping::{Segment, TailPosition};
 use crate::interface::view::Liveness;
 use crate::node::Node;
@@ -40,7 +40,7 @@ pub struct ChainTask {
     /// The newest block.
     pub(super) head: u64,
     /// The segments after all blocks that the target may lack.
-    pub(super) pieces: Vec<Arc<Segment>>,
+    pub(super) segments: Vec<Arc<Segment>>,
     /// Segments that were sealed while the target had only some of them. Blocks do not record which segment a reading
     /// was in.
     pub(super) sealed: Vec<Arc<Segment>>,
@@ -60,7 +60,7 @@ impl ChainTask {
     }
 
     fn with_originals(mut self, table: &Table, of_sites: &Incarnations) -> Self {
-        let copies = self.pieces.iter().chain(&self.sealed).filter(|segment| segment.is_copy());
+        let copies = self.segments.iter().chain(&self.sealed).filter(|segment| segment.is_copy());
         let stores: VecSet<_> = copies.map(|segment| segment.id(self.progress.store).0).collect();
         let known = table.readings.values().chain(of_sites.iter());
         self.originals = known.filter(|progress| stores.contains(&progress.store)).cloned().collect();
@@ -72,15 +72,15 @@ impl ChainTask {
         let chain = progress.chain();
         let (head, covers) = history.heads().get(&chain).map(|head| (head.number, head.covers)).unwrap_or_default();
         let sent = TailPosition { life: progress.life, number: progress.piece };
-        let segments = history.pieces_following(&chain, covers.max(sent));
-        Self { progress, sensors: None, head, pieces: segments, sealed: Vec::new(), originals: Vec::new() }
+        let segments = history.segments_following(&chain, covers.max(sent));
+        Self { progress, sensors: None, head, segments, sealed: Vec::new(), originals: Vec::new() }
     }
 
     /// The task of sending a chain again, from its beginning or from `progress` on. A gap in a copy does not block it.
-    pub fn again(history: &History, chain: &Voter, progress: Option<ChainProgress>) -> Self {
+    pub fn again(history: &History, chain: &ChainId, progress: Option<ChainProgress>) -> Self {
         let progress = progress.unwrap_or_else(|| ChainProgress::at(chain, Position::default()));
-        let segments = history.pieces_after(chain, TailPosition { life: progress.life, number: progress.piece });
-        Self { pieces: segments, ..Self::after(history, progress) }
+        let segments = history.segments_after(chain, TailPosition { life: progress.life, number: progress.piece });
+        Self { segments, ..Self::after(history, progress) }
     }
 
     /// True if the chain has blocks after those that the target has.
@@ -90,14 +90,14 @@ impl ChainTask {
 
     /// True if the target has the whole chain.
     pub fn is_done(&self) -> bool {
-        !self.has_blocks() && self.pieces.is_empty()
+        !self.has_blocks() && self.segments.is_empty()
     }
 }
 
 /// What a gateway remembers of the chains that it holds, from one plan to the next.
 #[derive(Debug, Default)]
 pub(super) struct Chains {
-    states: BTreeMap<Voter, ChainState>,
+    states: BTreeMap<ChainId, ChainState>,
     incarnations: Incarnations,
 }
 
@@ -124,7 +124,7 @@ impl Chains {
             let owner = &chain.node;
             let state = self.states.entry(chain.clone()).or_default();
             let progress = table.readings.get(chain).cloned().unwrap_or_else(|| begin(history, table, chain));
-            state.remember_pieces(history, &progress);
+            state.remember_segments(history, &progress);
             state.restarting = may_be_restarting(node, table, owner).then(|| state.restarting.unwrap_or(now));
             // If all gateways were down, only the owner may know what it has sent last.
             let is_unknown = !table.entries.contains_key(owner) && node.replica().member(owner).is_none();
@@ -135,7 +135,7 @@ impl Chains {
                 self.incarnations.note(&progress);
                 history.is_host_of(owner) || sites::stands_in(history, table, me, owner, state.claimed.is_some())
             } else {
-                let mut candidates = [owner].into_iter().chain(history.keepers_of(owner));
+                let mut candidates = [owner].into_iter().chain(history.replicas_of(owner));
                 let is_first =
                     owner == me || candidates.find(|candidate| table.reaching.contains(*candidate)) == Some(me);
                 is_first && !is_reserved
@@ -166,7 +166,7 @@ impl Chains {
 }
 
 impl ChainState {
-    fn remember_pieces(&mut self, history: &History, progress: &ChainProgress) {
+    fn remember_segments(&mut self, history: &History, progress: &ChainProgress) {
         let chain = progress.chain();
         let covers = history.heads().get(&chain).map(|head| head.covers).unwrap_or_default();
         let sealed = self.unsealed.partition_point(|segment| segment.place <= covers);
@@ -175,7 +175,7 @@ impl ChainState {
         }
 
         let last = self.unsealed.last().map_or(covers, |segment| segment.place);
-        self.unsealed.extend(history.pieces_after(&chain, last));
+        self.unsealed.extend(history.segments_after(&chain, last));
 
         let recent = self.seals.iter().rev().take(RECENT_SEALS).map(|(end, _)| *end).min().unwrap_or_default();
         self.seals.retain(|(end, segments)| {
@@ -196,9 +196,9 @@ fn may_be_restarting(node: &Node, table: &Table, gateway: &NodeId) -> bool {
 
 /// The start position for a chain with no progress: its gateway's first start since the target was configured, or now
 /// if the gateway was already running then.
-fn begin(history: &History, table: &Table, chain: &Voter) -> ChainProgress {
+fn begin(history: &History, table: &Table, chain: &ChainId) -> ChainProgress {
     let covered = history.heads().get(chain).map(|head| head.covers).unwrap_or_default();
-    let newest = history.pieces_after(chain, covered).last().map_or(covered, |segment| segment.place);
+    let newest = history.segments_after(chain, covered).last().map_or(covered, |segment| segment.place);
     let start = table.since.map_or(newest, |incarnation| newest.min(TailPosition { life: incarnation, number: 0 }));
     ChainProgress::at(chain, position(start))
 }
@@ -212,7 +212,7 @@ pub fn unsent(node: &Node, table: &Table, wanted: &Pattern) -> Vec<NodeId> {
     let origins: VecSet<&NodeId> = matching.map(|key| key.origin).collect();
 
     let unsent = history.members().filter(|member| origins.contains(member)).filter(|member| {
-        let mut senders = [*member].into_iter().chain(history.keepers_of(member));
+        let mut senders = [*member].into_iter().chain(history.replicas_of(member));
         !senders.any(|sender| table.entries.contains_key(sender))
     });
     unsent.cloned().collect()

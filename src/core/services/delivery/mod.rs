@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::data::system::{ChainProgress, OutputProgress, OutputSettings, SenderState};
-use crate::id::{Channel, Index, NodeId, Voter};
+use crate::id::{ChainId, Channel, Index, NodeId};
 use crate::node::Node;
 use crate::time::{Mono, Now, Wall};
 use chains::Chains;
@@ -56,7 +56,7 @@ pub struct Delivery {
     /// The last checkpoint that the target has accepted from this gateway.
     taken: Option<Index>,
     /// Delivery progress for the locally stored chains.
-    progress: BTreeMap<Voter, ChainProgress>,
+    progress: BTreeMap<ChainId, ChainProgress>,
     chains: Chains,
     /// See [`OutputProgress::lacks_after`].
     lacks_after: Option<Index>,

@@ -63,7 +63,7 @@ pub(super) fn stands_in(history: &History, table: &Table, me: &NodeId, owner: &N
 
     // The last host has the tail, and knows which of its readings were sent.
     let is_last_host = has_claim && history.is_guest(owner);
-    is_last_host || history.keepers_of(owner).find(|keeper| table.reaching.contains(*keeper)) == Some(me)
+    is_last_host || history.replicas_of(owner).find(|replica| table.reaching.contains(*replica)) == Some(me)
 }
 
 /// The running sites with wanted readings that the target lacks, and for whose host this gateway stands in.

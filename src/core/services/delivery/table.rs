@@ -9,7 +9,7 @@ use crate::data::hlc::Hlc;
 use crate::data::state::entry::KeyRef;
 use crate::data::system;
 use crate::data::system::{ChainProgress, NodeInfo, OutputProgress, OutputSettings, SenderState};
-use crate::id::{Channel, ClusterId, Hash, Index, NodeId, RegionId, Voter};
+use crate::id::{ChainId, Channel, ClusterId, Hash, Index, NodeId, RegionId};
 use crate::interface::view::Liveness;
 use crate::node::Node;
 
@@ -36,7 +36,7 @@ pub struct Table {
     /// The gateways that reach the target.
     pub reaching: BTreeSet<NodeId>,
     /// Delivery progress for each chain.
-    pub readings: BTreeMap<Voter, ChainProgress>,
+    pub readings: BTreeMap<ChainId, ChainProgress>,
     /// The start of the first gateway that was configured to send.
     pub since: Option<Hlc>,
     /// True if the target has acknowledged something to any of them.
@@ -212,8 +212,11 @@ mod tests {
         OutputProgress { reaches: true, began: Index(5), ..OutputProgress::default() }
     }
 
-    fn passed(piece: u64) -> ChainProgress {
-        ChainProgress::at(&Voter { node: NodeId::new("gw-1").unwrap(), store: StoreId(1) }, (Hlc::from_bits(1), piece))
+    fn passed(segment: u64) -> ChainProgress {
+        ChainProgress::at(
+            &ChainId { node: NodeId::new("gw-1").unwrap(), store: StoreId(1) },
+            (Hlc::from_bits(1), segment),
+        )
     }
 
     fn table(entries: &[(&str, bool, u64, Option<u64>, bool)]) -> Table {

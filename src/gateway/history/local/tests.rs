@@ -4,7 +4,7 @@ use super::*;
 use crate::api::model::HistoryRow;
 use crate::api::rfc3339;
 use sensorctl_core::fusion::params::{FusionParams, Rules};
-use sensorctl_core::id::{Hash, RegionId, StoreId, Voter};
+use sensorctl_core::id::{ChainId, Hash, RegionId, StoreId};
 use sensorctl_core::keeping::{Block, Keep, Segment, TailPosition};
 use sensorctl_core::reading::{Quality, SeriesKind};
 use sensorctl_core::series::{Declared, Header, Sample, Sealed, pack};
@@ -16,7 +16,7 @@ pub(in crate::history) const START: u64 = 20_000 * DAY;
 
 pub(in crate::history) struct Past {
     store: History,
-    chain: Voter,
+    chain: ChainId,
     blocks: u64,
     tail: Vec<Arc<Segment>>,
     since: Wall,
@@ -43,7 +43,7 @@ pub(in crate::history) fn samples(channel: &str, unit: &str, values: impl Iterat
 
 impl Past {
     pub(in crate::history) fn new() -> Self {
-        let chain = Voter { node: "gw-1".parse().unwrap(), store: StoreId(1) };
+        let chain = ChainId { node: "gw-1".parse().unwrap(), store: StoreId(1) };
         let (store, _) = History::open(None, &chain, 1 << 30, Depth::System);
         store.follow(LiveRules::default(), RegionId::new("main").unwrap());
         Self {
@@ -60,7 +60,7 @@ impl Past {
 
     fn keep(&mut self, Sealed { kind, payload, from, to, count }: Sealed) {
         self.blocks += 1;
-        let (Voter { node, store }, len, hash) = (self.chain.clone(), payload.len() as u64, Hash::of(&payload));
+        let (ChainId { node, store }, len, hash) = (self.chain.clone(), payload.len() as u64, Hash::of(&payload));
         let header =
             Header { node, store, number: self.blocks, parent: hash, kind, from, to, count, len, payload: hash };
         let block = Block { header, covers: TailPosition::default(), payload: Some(payload) };

@@ -21,7 +21,7 @@ use crate::http::remote;
 use crate::http::state::Api;
 use sensorctl_core::coverage::held;
 use sensorctl_core::history::History;
-use sensorctl_core::id::{NodeId, StoreId, Voter};
+use sensorctl_core::id::{ChainId, NodeId, StoreId};
 use sensorctl_core::node::Node;
 use sensorctl_core::system::Chain;
 use sensorctl_runtime::history::Damage;
@@ -166,7 +166,7 @@ struct Holder {
     other: Option<NodeId>,
 }
 
-async fn holders(api: &Api, chain: &Voter, here: bool) -> Result<Vec<Holder>, Failure> {
+async fn holders(api: &Api, chain: &ChainId, here: bool) -> Result<Vec<Holder>, Failure> {
     let wanted = chain.clone();
     let me = api.node.params().node.clone();
     let holders = api.node.inspect(move |node: &Node, _| {
@@ -190,13 +190,13 @@ async fn holders(api: &Api, chain: &Voter, here: bool) -> Result<Vec<Holder>, Fa
     Ok(holders)
 }
 
-fn chain(node: &str, store: &str) -> Result<Voter, Failure> {
+fn chain(node: &str, store: &str) -> Result<ChainId, Failure> {
     let node = NodeId::new(node).map_err(Failure::bad_request)?;
     let store: StoreId = store.parse().map_err(|_| Failure::bad_request(format!("{store:?} is not a store id")))?;
-    Ok(Voter { node, store })
+    Ok(ChainId { node, store })
 }
 
-fn no_replica_answers(chain: &Voter) -> Failure {
+fn no_replica_answers(chain: &ChainId) -> Failure {
     let message = format!("no gateway that stores the blocks of {} answers", chain.node);
     Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", message)
 }

@@ -117,7 +117,7 @@ async fn copied(api: &Api, gone: &NodeId) -> Result<(), Failure> {
             let chains: Vec<_> = held(node).into_iter().filter(|(_, chain)| chain.node == gone).collect();
             let holders = Holders::new(&chains, Vec::new());
             node.history()
-                .is_none_or(|history| history.keepers_of(&gone).all(|replica| holders.is_corrected_at(replica)))
+                .is_none_or(|history| history.replicas_of(&gone).all(|replica| holders.is_corrected_at(replica)))
         });
         if is_copied.await? {
             return Ok(());

@@ -112,6 +112,6 @@ fn a_history_that_began_empty_is_filling_after_restarts_until_it_has_caught_up()
 #[test]
 fn a_history_with_only_a_tail_is_not_empty() {
     let dir = TempDir::new().unwrap();
-    open(&dir, LARGE).0.keep(&[Keep::Tail(vec![piece(1)]), Keep::Filled]).unwrap();
+    open(&dir, LARGE).0.keep(&[Keep::Tail(vec![segment(1)]), Keep::Filled]).unwrap();
     assert!(!open(&dir, LARGE).1.is_filling);
 }

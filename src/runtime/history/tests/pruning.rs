@@ -9,7 +9,7 @@ const AT: u64 = 30;
 /// A small history that stores its rollups as a gateway does.
 struct Gateway {
     history: History,
-    own: Voter,
+    own: ChainId,
     number: u64,
     /// The next hour to fill.
     hour: u64,
@@ -23,7 +23,7 @@ impl Gateway {
 
     fn named(node: &str, store: u128) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let own = Voter { store: StoreId(store), ..super::store(node) };
+        let own = ChainId { store: StoreId(store), ..super::store(node) };
         let (history, _) = History::open(Some(dir.path()), &own, 400_000, Depth::System);
         history.await_rollups();
         Self { history, own, number: 0, hour: 2 * AT, dir }

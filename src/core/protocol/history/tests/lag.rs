@@ -99,13 +99,13 @@ fn a_stand_in_does_not_lack_the_blocks_of_the_gateway_whose_tail_it_keeps() {
     let ring = Ring::new(others.iter().chain(&["gw-1"]).map(|node| name(node)));
     let is_third = |node: &&str| ring.successors(&name(node)).nth(COPIES) == Some(&name("gw-1"));
     let origin = others.into_iter().find(is_third).unwrap();
-    let keeper = ring.keepers_of(&name(origin)).next().unwrap().to_string();
-    let alive: Vec<&str> = others.into_iter().filter(|node| *node != keeper).collect();
+    let replica = ring.replicas_of(&name(origin)).next().unwrap().to_string();
+    let alive: Vec<&str> = others.into_iter().filter(|node| *node != replica).collect();
 
     let mut gateway = start(true);
     gateway.announce(origin, &blocks(origin, 5, 1));
-    tick(&mut gateway, &alive, &[&keeper]);
+    tick(&mut gateway, &alive, &[&replica]);
 
-    assert!(gateway.history.keepers_of(&name(origin)).any(|keeper| *keeper == name("gw-1")));
+    assert!(gateway.history.replicas_of(&name(origin)).any(|replica| *replica == name("gw-1")));
     assert_eq!(gateway.history.lag(), None);
 }

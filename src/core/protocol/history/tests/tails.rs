@@ -15,14 +15,14 @@ fn segment(place: TailPosition) -> Arc<Segment> {
 fn replica(alive: &[&str]) -> Gateway {
     let mut gateway = Gateway::start(RecoveredHistory::default());
     gateway.meet(alive, &[]);
-    let pieces = [at(1, 1), at(1, 2), at(2, 1), at(2, 2)].map(segment).to_vec();
-    let tail = HistoryTail { chain: chain("gw-2"), before: at(1, 2), pieces, confirm: None, last: false };
+    let segments = [at(1, 1), at(1, 2), at(2, 1), at(2, 2)].map(segment).to_vec();
+    let tail = HistoryTail { chain: chain("gw-2"), before: at(1, 2), pieces: segments, confirm: None, last: false };
     gateway.receive("gw-2", HistoryMessage::HistoryTail(tail));
     gateway
 }
 
 fn following(gateway: &Gateway, after: TailPosition) -> Vec<TailPosition> {
-    gateway.history.pieces_following(&chain("gw-2"), after).iter().map(|segment| segment.place).collect()
+    gateway.history.segments_following(&chain("gw-2"), after).iter().map(|segment| segment.place).collect()
 }
 
 #[test]

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::data::hlc::Hlc;
-use crate::id::{Hash, StoreId, Voter};
+use crate::id::{ChainId, Hash, StoreId};
 use crate::interface::keeping::{Block, MemoryHistory, Segment, TailPosition};
 use crate::reading::Reading;
 use crate::series::{Header, Kind, Sample};
@@ -54,15 +54,15 @@ fn readings_that_the_history_has_deleted_are_counted() {
 
 #[test]
 fn adopted_segments_are_sent_only_if_the_target_may_lack_them() {
-    let lost = Voter { node: "gw-2".parse().unwrap(), store: StoreId(2) };
+    let lost = ChainId { node: "gw-2".parse().unwrap(), store: StoreId(2) };
     for is_sealed in [false, true] {
         let mut sender = Sender::new();
         sender.originals = vec![ChainProgress::at(&lost, (Hlc::from_bits(7), 2))];
         for (life, number) in [(6, 1), (7, 1), (7, 2), (7, 3)] {
             let place = TailPosition { life: Hlc::from_bits(life), number };
-            let piece = Segment { place, samples: sender.pack([life * 10 + number]) };
+            let segment = Segment { place, samples: sender.pack([life * 10 + number]) };
             sender.last = sender.last.next();
-            sender.tail.push(Arc::new(piece.copied_to(sender.last, lost.store)));
+            sender.tail.push(Arc::new(segment.copied_to(sender.last, lost.store)));
         }
         if is_sealed {
             sender.seal();
@@ -74,7 +74,7 @@ fn adopted_segments_are_sent_only_if_the_target_may_lack_them() {
 
 proptest! {
     #[test]
-    fn each_reading_arrives_once_whenever_pieces_are_sealed_and_senders_change(
+    fn each_reading_arrives_once_whenever_segments_are_sealed_and_senders_change(
         times in Just((0..120u64).map(|it| it * 10).collect::<Vec<_>>()).prop_shuffle(),
         actions in prop::collection::vec(0..6u8, 0..60),
     ) {
@@ -111,7 +111,7 @@ struct Sender {
 
 impl Sender {
     fn new() -> Self {
-        let chain = Voter { node: "gw-1".parse().unwrap(), store: StoreId(1) };
+        let chain = ChainId { node: "gw-1".parse().unwrap(), store: StoreId(1) };
         Self {
             store: MemoryHistory::default(),
             tail: Vec::new(),
@@ -137,8 +137,8 @@ impl Sender {
 
     fn seal(&mut self) {
         let mut blocks = BTreeMap::<u64, Vec<u64>>::new();
-        for piece in &self.tail {
-            for sample in series::unpack(&piece.samples, |_, _| true).unwrap().into_values().flatten() {
+        for segment in &self.tail {
+            for sample in series::unpack(&segment.samples, |_, _| true).unwrap().into_values().flatten() {
                 blocks.entry(sample.time.as_millis() / BLOCK_MS).or_default().push(sample.time.as_millis());
             }
         }
@@ -169,7 +169,7 @@ impl Sender {
             progress: self.progress.clone(),
             sensors: None,
             head: self.store.blocks.len() as u64,
-            pieces: self.tail.clone(),
+            segments: self.tail.clone(),
             sealed: self.sealed.clone(),
             originals: self.originals.clone(),
         };

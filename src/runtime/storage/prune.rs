@@ -21,12 +21,12 @@ use sensorctl_core::ledger::document::Document;
 const SCANNED_MAX: u64 = 1000;
 
 /// The index up to which each ledger has been pruned.
-pub(super) type Thinned = BTreeMap<String, u64>;
+pub(super) type PrunedUpTo = BTreeMap<String, u64>;
 
 impl Storage {
     /// The changes that remove expired documents in one pass.
-    pub(super) fn thinning(&self, retention: Duration) -> Result<Vec<Change<'static>>, ReadError> {
-        let mut thinned = self.thinned()?;
+    pub(super) fn pruning_changes(&self, retention: Duration) -> Result<Vec<Change<'static>>, ReadError> {
+        let mut pruned = self.pruned_up_to()?;
         let firsts = self.firsts()?;
         let accepted = self.accepted()?;
         let mut changes = Vec::new();
@@ -37,7 +37,7 @@ impl Storage {
             let Some(newest_taken) = self.document(&newest.hash)?.map(|newest| taken_ms(&newest)) else { continue };
 
             let name = group.to_string();
-            let from = match thinned.get(&name) {
+            let from = match pruned.get(&name) {
                 Some(done) => done + 1,
                 None => self.first_with_anchor(group, newest.index)?,
             };
@@ -66,13 +66,13 @@ impl Storage {
             }
 
             if end > from {
-                thinned.insert(name, end - 1);
+                pruned.insert(name, end - 1);
                 has_advanced = true;
             }
         }
 
         if has_advanced {
-            changes.push(Change::put(TableId::Meta, tables::THINNED.as_bytes(), seal(&thinned)));
+            changes.push(Change::put(TableId::Meta, tables::PRUNED_UP_TO.as_bytes(), seal(&pruned)));
         }
         Ok(changes)
     }
@@ -95,12 +95,12 @@ impl Storage {
     }
 
     /// How far each ledger has been pruned.
-    pub(super) fn thinned(&self) -> Result<Thinned, ReadError> {
+    pub(super) fn pruned_up_to(&self) -> Result<PrunedUpTo, ReadError> {
         let read = self.db().begin_read().map_err(store)?;
         let meta = read.open_table(tables::META).map_err(store)?;
-        let thinned = meta.get(tables::THINNED).map_err(store)?;
+        let pruned = meta.get(tables::PRUNED_UP_TO).map_err(store)?;
         // If it is unreadable, pruning starts over.
-        Ok(thinned.and_then(|v| unseal("thinned", v.value()).ok()).unwrap_or_default())
+        Ok(pruned.and_then(|v| unseal(tables::PRUNED_UP_TO, v.value()).ok()).unwrap_or_default())
     }
 
     /// The documents that the hard states have accepted, without which the store does not open. An observer's may be very old.
@@ -184,7 +184,7 @@ mod tests {
             opened.storage.commit(vec![(PersistSeq(1), records)]).unwrap();
         }
         for _ in 0..=ledger.len() as u64 / SCANNED_MAX {
-            let changes = opened.storage.thinning(Duration::from_millis(kept_hours * HOUR_MS)).unwrap();
+            let changes = opened.storage.pruning_changes(Duration::from_millis(kept_hours * HOUR_MS)).unwrap();
             let mut writing = opened.storage.writing.lock().unwrap();
             opened.storage.apply_and_restart(writing.journal.as_mut().unwrap(), changes).unwrap();
         }
@@ -220,7 +220,7 @@ mod tests {
             records.push(Record::Document(document));
         }
         storage.commit(vec![(PersistSeq(1), records)]).unwrap();
-        let changes = storage.thinning(Duration::from_millis(48 * HOUR_MS)).unwrap();
+        let changes = storage.pruning_changes(Duration::from_millis(48 * HOUR_MS)).unwrap();
         storage.apply_and_restart(storage.writing.lock().unwrap().journal.as_mut().unwrap(), changes).unwrap();
         assert_eq!(storage.position(&GroupId::Top, Index(6)).unwrap(), None);
         drop(storage);

@@ -34,7 +34,7 @@ impl Ring {
     }
 
     /// The replicas of what `node` measures. It need not be on the ring itself.
-    pub(super) fn keepers_of(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
+    pub(super) fn replicas_of(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
         self.successors(node).take(COPIES)
     }
 
@@ -48,9 +48,9 @@ impl Ring {
 }
 
 /// For each of `origins`, its replicas while all of `members` are alive.
-pub(crate) fn keepers_among(members: impl IntoIterator<Item = NodeId>, origins: &[NodeId]) -> Vec<Vec<NodeId>> {
+pub(crate) fn replicas_among(members: impl IntoIterator<Item = NodeId>, origins: &[NodeId]) -> Vec<Vec<NodeId>> {
     let ring = Ring::new(members);
-    origins.iter().map(|origin| ring.keepers_of(origin).cloned().collect()).collect()
+    origins.iter().map(|origin| ring.replicas_of(origin).cloned().collect()).collect()
 }
 
 fn ring_position(node: &NodeId) -> u64 {
@@ -71,12 +71,12 @@ mod tests {
         let lost = Ring::new((0..50).map(name).filter(|node| *node != name(7)));
         let mut moved = 0;
         for node in (0..50).map(name).filter(|node| *node != name(7)) {
-            let [before, after] = [&whole, &lost].map(|ring| ring.keepers_of(&node).cloned().collect::<Vec<_>>());
+            let [before, after] = [&whole, &lost].map(|ring| ring.replicas_of(&node).cloned().collect::<Vec<_>>());
             assert!(before.len() == COPIES && !before.contains(&node));
             assert_eq!(before != after, before.contains(&name(7)));
             moved += usize::from(before != after);
         }
         assert_eq!(moved, COPIES);
-        assert_eq!(Ring::new([name(1)]).keepers_of(&name(1)).count(), 0);
+        assert_eq!(Ring::new([name(1)]).replicas_of(&name(1)).count(), 0);
     }
 }
