@@ -119,7 +119,8 @@ async fn a_bad_opcua_status_hides_no_later_value_and_a_backlog_keeps_its_times()
 
     for format in [line, json] {
         let mut reader = Reader::new();
-        let start = 1_700_000_000_000;
+        // Recent, since a bad status does not follow a value that is six days old.
+        let start = reader.feed.now().as_millis() - 60_000;
         for (value, status, stated_ms, expected) in [
             (4.5, GOOD, 0, (Some(4.5), 0)),
             (4.5, BAD, 0, (None, 1)),
