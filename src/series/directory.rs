@@ -224,11 +224,13 @@ fn take_table<const N: usize>(bits: &mut Reader, max: usize) -> Result<Vec<[usiz
 }
 
 fn read_label([flags, unit, note]: [u64; 3], words: &[SmolStr]) -> Result<Label<SmolStr>, SeriesError> {
+    // A number may not fit into the `usize` of a 32-bit machine.
+    let index = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
     let text = |number: u64| match number {
         0 => Ok(None),
-        _ => words.get(number as usize - 1).cloned().map(Some).ok_or(SeriesError::Malformed("a text's number")),
+        _ => words.get(index(number - 1)).cloned().map(Some).ok_or(SeriesError::Malformed("a text's number")),
     };
-    let quality = *QUALITIES.get(flags as usize >> 2).ok_or(SeriesError::Malformed("a quality"))?;
+    let quality = *QUALITIES.get(index(flags >> 2)).ok_or(SeriesError::Malformed("a quality"))?;
     Ok(Label { unit: text(unit)?, note: text(note)?, quality, has_value: flags & 2 != 0, has_sigma: flags & 1 != 0 })
 }
 

@@ -50,8 +50,13 @@ fn kernel_time() -> Option<Wall> {
     let mut timex: libc::timex = unsafe { std::mem::zeroed() };
     // SAFETY: the pointer is valid for the call. With `modes` at zero, the call changes nothing.
     let state = unsafe { libc::adjtimex(&raw mut timex) };
-    let seconds = u64::try_from(timex.time.tv_sec).ok()?;
-    (state != -1 && state != libc::TIME_ERROR).then(|| Wall::from_millis(seconds * 1000))
+    if state == -1 || state == libc::TIME_ERROR {
+        return None;
+    }
+
+    // Not `timex.time`: on 32-bit ARM its seconds end in 2038. This call has 64 bits there, and bypasses the C library too.
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::Realtime);
+    Some(Wall::from_millis(u64::try_from(time.tv_sec).ok()? * 1000))
 }
 
 #[cfg(not(target_os = "linux"))]
