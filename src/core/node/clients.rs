@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::data::congestion::CongestedPeers;
+use crate::data::congestion::Congestion;
 use crate::data::hlc::Hlc;
 use crate::data::ledger::document::Document;
 use crate::id::{Channel, Index, NodeId, PersistSeq, RegionId, RequestId};
@@ -31,8 +31,8 @@ pub(super) struct Clients {
     history: BTreeMap<RequestId, Option<Reply>>,
     peers: BTreeMap<RequestId, PeersAck>,
     confirm_due: Mono,
-    /// Peers that are not asked again, since the first request is still on its way.
-    pub(super) congested: CongestedPeers,
+    /// A peer behind a congested link is not asked again, since the first request is still on its way.
+    congestion: Congestion,
     /// When all peers were last asked for the confirmations that are missing.
     all_asked: Mono,
     checkpoint: Vec<(RequestId, Stamped)>,
@@ -93,14 +93,14 @@ impl Voting {
     }
 }
 
-impl Default for Clients {
-    fn default() -> Self {
+impl Clients {
+    pub(super) fn new(congestion: &Congestion) -> Self {
         Self {
             disk: Vec::new(),
             history: BTreeMap::new(),
             peers: BTreeMap::new(),
             confirm_due: Mono::NEVER,
-            congested: CongestedPeers::default(),
+            congestion: congestion.clone(),
             all_asked: Mono::ZERO,
             checkpoint: Vec::new(),
             voting: Vec::new(),
@@ -231,7 +231,7 @@ impl Clients {
         self.confirm_due = cx.now.mono + CONFIRM_RETRY;
         let now = cx.now.mono;
         let (delayed, asked): (Vec<NodeId>, Vec<NodeId>) =
-            sessions.peers().into_iter().partition(|peer| self.congested.delays(now, peer, self.all_asked));
+            sessions.peers().into_iter().partition(|peer| self.congestion.delays(now, peer, self.all_asked));
         if delayed.is_empty() {
             self.all_asked = now;
         }

@@ -1,4 +1,4 @@
-//! Tells the parts that wait for a peer when its link is congested, so that they wait instead of asking again (L11).
+//! Records which links are congested, so that the parts that wait for a peer go on waiting instead of asking again (L11).
 
 use crate::data::congestion::Direction;
 use crate::id::{LinkId, NodeId, Voter};
@@ -32,22 +32,26 @@ impl Node {
         let Some(peer) = self.sessions.name_on(link).cloned() else { return };
         let now = cx.now.mono;
 
-        self.replication.on_congested(now, link, direction);
+        self.congestion.record(now, link, &peer, direction);
+        self.congestion.forget_closed(now, |link| self.sessions.name_on(link).is_some());
+
+        // What is already waiting for this peer gets a later timeout.
         self.archive.on_congested(now, &peer);
-        self.clients.congested.note(now, &peer);
         if let Some(history) = &mut self.history {
             history.on_congested(now, &peer);
         }
 
-        let is_needed = is_needed_for_quorum(self.topology(), &peer);
-        if let Some(group) = self.region.group_mut() {
-            group.on_congested(now, &peer, is_needed);
+        // If other voters can decide, a campaign does not wait for this one: their votes may be split.
+        if is_needed_for_quorum(self.topology(), &peer)
+            && let Some(group) = self.region.group_mut()
+        {
+            group.on_needed_voter_congested(now);
         }
-        self.give_way_if_slow(cx, &peer);
+        self.give_way_if_slow(cx);
     }
 
     /// Gives up the leadership of the region or of the top, if others would lead better (C15).
-    fn give_way_if_slow(&mut self, cx: &mut Cx<'_>, congested_peer: &NodeId) {
+    fn give_way_if_slow(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         if let Some(group) = self.region.group_mut() {
             let was_heard = |node: &NodeId, within| {
@@ -59,7 +63,6 @@ impl Node {
 
         if let Some(hierarchy) = &mut self.hierarchy {
             let top = hierarchy.group_mut(cx, self.region.lead());
-            top.on_congested(now, congested_peer, false);
             // Most voters of the top have no link to its leader.
             top.give_way_if_slow(cx, |node, _| self.replication.liveness_of(node) == Some(Liveness::Alive));
         }

@@ -353,7 +353,8 @@ impl Node {
             let region = self.params.region.clone();
             let params = self.params.top.clone();
             let is_added_region = self.access.roster().is_closed() && !self.params.initial_voters.contains_key(&region);
-            let mut hierarchy = Hierarchy::recover(cx, me, region, params, hard, accepted, committed);
+            let mut hierarchy =
+                Hierarchy::recover(cx, me, region, params, hard, accepted, committed).with_congestion(&self.congestion);
             if is_added_region {
                 hierarchy.yield_to_first_regions();
             }
@@ -361,7 +362,8 @@ impl Node {
             self.replay_region_entries(cx);
         } else {
             let params = self.params.consensus.clone();
-            self.region.take_up(Group::recover(cx, id, me, params, hard, accepted, committed));
+            let group = Group::recover(cx, id, me, params, hard, accepted, committed);
+            self.region.take_up(group.with_congestion(&self.congestion));
         }
     }
 

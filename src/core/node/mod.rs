@@ -59,7 +59,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::data::congestion::Direction;
+use crate::data::congestion::{Congestion, Direction};
 use crate::data::fusion::document::Summary;
 use crate::data::hlc::Hlc;
 use crate::data::ledger::body::Body;
@@ -119,6 +119,7 @@ pub struct Node {
     writes: Writes,
     access: Access,
     sessions: Sessions,
+    congestion: Congestion,
     replication: Replication,
     archive: Archive,
     ledgers: Ledgers,
@@ -164,6 +165,7 @@ impl Node {
         let params = Arc::new(params);
         let me = Voter { node: params.node.clone(), store: identity.id };
         let sessions = Sessions::new(&params, identity.id, rng.bits() as u32, recovered.cluster);
+        let congestion = Congestion::default();
         let documents = &recovered.documents;
         let bodies = &recovered.bodies;
         let retained = params.consensus.bodies_kept;
@@ -173,7 +175,7 @@ impl Node {
             writes: Writes::default(),
             access: Access::new(recovered.roster, params.key),
             sessions,
-            replication: Replication::new(&params, &me, recovered.clock_mark, now, recovered.last_seen),
+            replication: Replication::new(&params, &me, recovered.clock_mark, now, recovered.last_seen, &congestion),
             archive: Archive::recover(
                 &params.region,
                 retained,
@@ -190,7 +192,7 @@ impl Node {
             reports: RegionReports::default(),
             metering: Metering::default(),
             joining: Joining::default(),
-            clients: Clients::default(),
+            clients: Clients::new(&congestion),
             alerting: Alerting::default(),
             last_event: None,
             resumed_at: Vec::new(),
@@ -202,9 +204,12 @@ impl Node {
             queries: Queries::default(),
             probes: Probes::new(&params),
             deliveries: Deliveries::recover(&recovered.own),
-            history: recovered.history.map(|found| History::recover(&me, params.history.clone(), found)),
+            history: recovered
+                .history
+                .map(|found| History::recover(&me, params.history.clone(), found).with_congestion(&congestion)),
             leave_due: Mono::NEVER,
             leaderless_since: Mono::NEVER,
+            congestion,
             me,
             params,
         };

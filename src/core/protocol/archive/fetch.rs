@@ -37,8 +37,8 @@ pub(super) struct Fetch {
     due: Mono,
     /// When the present chunk was asked for.
     asked: Mono,
-    /// True once the link to the peer has been congested.
-    is_slow: bool,
+    /// True once congestion has postponed `due`. The fetch then counts as slow until it ends or asks another peer.
+    is_postponed: bool,
     /// True if the peer has answered without the chunk.
     is_refused: bool,
     /// A timeout in place of [`FETCH_TIMEOUT`], which doubles with each failure.
@@ -104,7 +104,7 @@ impl Archive {
             bytes: Vec::new(),
             due,
             asked,
-            is_slow: false,
+            is_postponed: false,
             is_refused: false,
             timeout,
             attempts: 0,
@@ -143,7 +143,7 @@ impl Archive {
     fn try_next_peer(&mut self, cx: &mut Cx<'_>, key: Key, peers: &[NodeId]) {
         let Some(fetch) = self.fetches.get_mut(&key) else { return };
         fetch.attempts += 1;
-        fetch.is_slow = false;
+        fetch.is_postponed = false;
         if fetch.attempts >= FETCH_ATTEMPTS {
             cx.notice(Notice::FetchFailed { hash: key.1, peer: fetch.from.clone() });
             let last = self.fetches.remove(&key).map(|fetch| fetch.from);
@@ -169,13 +169,13 @@ impl Archive {
     pub(crate) fn on_congested(&mut self, now: Mono, peer: &NodeId) {
         for fetch in self.fetches.values_mut().filter(|fetch| fetch.is_from(peer) && !fetch.is_refused) {
             fetch.due = postponed(fetch.due, fetch.asked, now);
-            fetch.is_slow = true;
+            fetch.is_postponed = true;
         }
     }
 
     /// The bodies that are coming over congested links, each with the peer that sends it.
     pub(crate) fn slow_bodies(&self) -> impl Iterator<Item = (&Hash, &NodeId)> {
-        let slow = self.fetches.iter().filter(|((content, _), fetch)| *content == Content::Body && fetch.is_slow);
+        let slow = self.fetches.iter().filter(|((content, _), fetch)| *content == Content::Body && fetch.is_postponed);
         slow.map(|((_, hash), fetch)| (hash, &fetch.from))
     }
 
@@ -183,12 +183,12 @@ impl Archive {
     pub(crate) fn redirect_slow_body(&mut self, now: Mono, hash: Hash, peer: &NodeId) {
         let key = (Content::Body, hash);
         let Some(fetch) = self.fetches.get_mut(&key) else { return };
-        if !fetch.is_slow || fetch.is_from(peer) || fetch.checking.is_some() {
+        if !fetch.is_postponed || fetch.is_from(peer) || fetch.checking.is_some() {
             return;
         }
 
         fetch.from = peer.clone();
-        fetch.is_slow = false;
+        fetch.is_postponed = false;
         fetch.wait_from(now);
         self.ask(key);
     }

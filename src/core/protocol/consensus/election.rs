@@ -467,7 +467,7 @@ impl Group {
             // without this leader is decided by `give_way_if_slow`.
             *voter == self.me
                 || now.since(last_seen) < self.answer_timeout()
-                || self.congested.contains(now, &voter.node)
+                || self.congestion.affects_peer(now, &voter.node)
         };
         self.active_voter_sets().iter().all(|voters| voters.is_quorum(is_responsive))
     }

@@ -33,7 +33,7 @@ pub use membership::{Member, VoterChange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::data::congestion::CongestedPeers;
+use crate::data::congestion::Congestion;
 use crate::data::ledger::document::Document;
 use crate::data::voters::Voters;
 use crate::id::{GroupId, Hash, NodeId, PersistSeq, RegionId, RequestId, Round, Term, Voter};
@@ -122,7 +122,7 @@ pub struct Group {
     /// The newest term for which this node has granted a pre-vote (C14).
     awaited_term: Option<Term>,
     take_over_check: Option<TakeOverCheck>,
-    congested: CongestedPeers,
+    congestion: Congestion,
     /// When the leadership last changed because the leader's links were congested (C15).
     congestion_handover: Option<Mono>,
     /// When this node last sent its proposal to all voters that lack it.
@@ -284,7 +284,7 @@ impl Group {
             late_vote_delay: Duration::ZERO,
             awaited_term: None,
             take_over_check: None,
-            congested: CongestedPeers::default(),
+            congestion: Congestion::default(),
             congestion_handover: None,
             proposed_to_all: Mono::ZERO,
             term_write: PersistSeq(0),

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::data::congestion::postponed;
+use crate::data::congestion::{Congestion, postponed};
 use crate::id::{GroupId, NodeId, Round, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::notice::StepDown;
@@ -52,16 +52,18 @@ impl AnswerDelay {
 }
 
 impl Group {
-    /// The link to `peer` is congested. It `is_needed` if the other voters that can be reached are no quorum.
-    pub(crate) fn on_congested(&mut self, now: Mono, peer: &NodeId, is_needed: bool) {
-        self.congested.note(now, peer);
+    /// Lets the group wait for the voters whose links are congested.
+    pub(crate) fn with_congestion(self, congestion: &Congestion) -> Self {
+        Self { congestion: congestion.clone(), ..self }
+    }
 
-        // A new campaign would void the vote that is on its way, and its own request would be just as late. But if
-        // other voters can decide, or one has refused, the vote may be split, and waiting would only prolong that.
+    /// The link to a voter is congested, and the other voters that can be reached are no quorum.
+    pub(crate) fn on_needed_voter_congested(&mut self, now: Mono) {
+        // A new campaign would void the vote that is on its way, and its own request would be just as late. But if a
+        // voter has refused, the vote may be split, and waiting would only prolong that.
         let is_elected_soon = matches!(&self.role_state, RoleState::Candidate(campaign) if !campaign.pre);
         if let Some(began) = self.unrefused_campaign
             && is_elected_soon
-            && is_needed
         {
             self.election_due = postponed(self.election_due, began, now);
         }
@@ -90,7 +92,7 @@ impl Group {
 
     /// This node is about to replace its leader: notes if the link to that leader is congested.
     pub(super) fn note_congested_leader(&mut self, now: Mono) {
-        if self.leader.as_ref().is_some_and(|leader| self.congested.contains(now, leader)) {
+        if self.leader.as_ref().is_some_and(|leader| self.congestion.affects_peer(now, leader)) {
             self.congestion_handover = Some(now);
         }
     }
@@ -124,7 +126,7 @@ impl Group {
     pub(super) fn resend_overdue_proposal(&mut self, now: Mono) {
         let voters = self.electorate();
         let delayed: Vec<&Voter> =
-            voters.iter().filter(|voter| self.congested.delays(now, &voter.node, self.proposed_to_all)).collect();
+            voters.iter().filter(|voter| self.congestion.delays(now, &voter.node, self.proposed_to_all)).collect();
 
         // The time stays while a voter is skipped, so that `delays` runs out. A link may be congested for good, and its
         // voter may have dropped the first copy.

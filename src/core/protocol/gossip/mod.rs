@@ -21,7 +21,7 @@ mod uplink;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::data::congestion::Direction;
+use crate::data::congestion::Congestion;
 use crate::data::hlc::Hlc;
 use crate::data::replica::Replica;
 use crate::data::state::entry::{Entry, EntryRefusal, Key, KeyedEntry, Scope};
@@ -176,9 +176,10 @@ impl Gossip {
         self.behind = by;
     }
 
-    /// A frame on this link takes long to arrive.
-    pub(crate) fn on_congested(&mut self, now: Mono, link: LinkId, direction: Direction) {
-        self.repair.on_congested(now, link, direction);
+    /// Lets repairs wait for the links that are congested.
+    pub(crate) fn with_congestion(mut self, congestion: &Congestion) -> Self {
+        self.repair.congestion = congestion.clone();
+        self
     }
 
     /// True if a link is to have a first repair, and that has not ended yet.

@@ -20,7 +20,7 @@ mod stale;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use crate::data::congestion::{CONGESTED_FOR, Direction};
+use crate::data::congestion::{Congestion, Direction};
 use crate::data::hlc::Hlc;
 use crate::data::replica::{Cursor, Replica, Share};
 use crate::data::state::entry::{Entry, Key, KeyRef, KeyedEntry, Scope};
@@ -68,8 +68,6 @@ const SILENT_INTERVALS_MAX: u32 = 5;
 const DELAY_FACTOR: u32 = 128;
 /// Longest such delay.
 const DELAY_MAX: Duration = Duration::from_secs(4);
-/// A longer pause between two long frames ends a backlog, and leaves room for repairs.
-const BACKLOG_GAP_MAX: Duration = Duration::from_secs(1);
 /// Congestion holds off repairs for at most this long, since a link may stay congested.
 const HELD_OFF_MAX: Duration = Duration::from_secs(60);
 
@@ -88,6 +86,7 @@ pub(super) struct Repair {
     /// New links whose first repair is still to begin.
     awaiting_first: BTreeSet<LinkId>,
     suspects: Suspects,
+    pub(super) congestion: Congestion,
 }
 
 /// The repairs with one linked peer.
@@ -108,39 +107,6 @@ struct Partner {
     answers: VecDeque<Answer>,
     /// True while a chunk is on its way to the network.
     sending: bool,
-    /// The last report that the link is congested, in either direction.
-    congested_at: Option<Mono>,
-    /// Congestion towards us.
-    inbound: Backlog,
-    /// Congestion towards the peer.
-    outbound: Backlog,
-}
-
-impl Partner {
-    /// True if the peer's next message is late only because the link is congested. Its last one came at `last_seen`.
-    fn is_delayed(&self, now: Mono, last_seen: Mono) -> bool {
-        self.congested_at.is_some_and(|at| now.since(at) < CONGESTED_FOR) && now.since(last_seen) < HELD_OFF_MAX
-    }
-}
-
-/// The last stretch of time in which one long frame followed another on a link.
-#[derive(Debug, Default)]
-struct Backlog {
-    start: Mono,
-    end: Mono,
-}
-
-impl Backlog {
-    fn extend(&mut self, now: Mono) {
-        if self.end <= now {
-            self.start = now;
-        }
-        self.end = now + BACKLOG_GAP_MAX;
-    }
-
-    fn holds_off_repairs(&self, now: Mono) -> bool {
-        now < self.end.min(self.start + HELD_OFF_MAX)
-    }
 }
 
 /// An exchange from its opener's side.
@@ -223,6 +189,7 @@ impl Repair {
             cross_due: Mono::ZERO,
             awaiting_first: BTreeSet::new(),
             suspects: Suspects::default(),
+            congestion: Congestion::default(),
         }
     }
 
@@ -237,9 +204,6 @@ impl Repair {
             filling: None,
             answers: VecDeque::new(),
             sending: false,
-            congested_at: None,
-            inbound: Backlog::default(),
-            outbound: Backlog::default(),
         };
         self.partners.insert(peer.link, partner);
         // If both ends opened one, the same differences would be sent twice.
@@ -253,16 +217,6 @@ impl Repair {
         self.partners.remove(&link);
         self.awaiting_first.remove(&link);
         self.schedule_first_repair(cx);
-    }
-
-    /// A frame on `link` takes long to arrive. Its exchange is late, but has not been abandoned.
-    pub(super) fn on_congested(&mut self, now: Mono, link: LinkId, direction: Direction) {
-        let Some(partner) = self.partners.get_mut(&link) else { return };
-        partner.congested_at = Some(now);
-        match direction {
-            Direction::Inbound => partner.inbound.extend(now),
-            Direction::Outbound => partner.outbound.extend(now),
-        }
     }
 
     /// Opens an exchange with the peer on `link` that covers young entries as well, as soon as no other is under way.
@@ -680,37 +634,43 @@ impl Repair {
     /// True while an exchange that we have opened is under way with this peer, or the peer fills our replica.
     fn is_busy(&self, now: Mono, link: LinkId) -> bool {
         let Some(partner) = self.partners.get(&link) else { return false };
-        partner.open.as_ref().is_some_and(|open| self.is_recent(now, partner, open.last_seen))
-            || self.is_filled(now, link)
+        partner.open.as_ref().is_some_and(|open| self.is_recent(now, link, open.last_seen)) || self.is_filled(now, link)
     }
 
     fn is_filled(&self, now: Mono, link: LinkId) -> bool {
         let Some(partner) = self.partners.get(&link) else { return false };
-        let awaits_chunk = partner.filling.is_some_and(|last_seen| self.is_recent(now, partner, last_seen));
+        let awaits_chunk = partner.filling.is_some_and(|last_seen| self.is_recent(now, link, last_seen));
         // On a slow link, an exchange by symbols takes as long as one by filters does on a fast link.
         let is_in_exchange = partner.open.is_some() || partner.equal.is_none();
 
-        awaits_chunk || (is_in_exchange && partner.inbound.holds_off_repairs(now))
+        awaits_chunk || (is_in_exchange && self.is_held_off(now, link, Direction::Inbound))
     }
 
     /// True while much is arriving from some peer. Others would send the same entries, probably through the same
     /// bottleneck.
     fn has_backlog(&self, now: Mono) -> bool {
-        self.partners.values().any(|partner| partner.inbound.holds_off_repairs(now))
+        self.partners.keys().any(|link| self.is_held_off(now, *link, Direction::Inbound))
     }
 
     /// True while much is on its way to the peer on `link`, which a repair would find missing and send again.
     fn is_congested(&self, now: Mono, link: LinkId) -> bool {
-        self.partners.get(&link).is_some_and(|partner| partner.outbound.holds_off_repairs(now))
+        self.partners.contains_key(&link) && self.is_held_off(now, link, Direction::Outbound)
+    }
+
+    /// True while a backlog on `link` holds off repairs.
+    fn is_held_off(&self, now: Mono, link: LinkId, direction: Direction) -> bool {
+        self.congestion.backlog_since(now, link, direction).is_some_and(|start| now.since(start) < HELD_OFF_MAX)
     }
 
     fn is_filled_by_another(&self, now: Mono, link: LinkId) -> bool {
         self.partners.keys().any(|other| *other != link && self.is_filled(now, *other))
     }
 
-    fn is_recent(&self, now: Mono, partner: &Partner, last_seen: Mono) -> bool {
-        now.since(last_seen) < self.params.gossip.repair_interval * SILENT_INTERVALS_MAX
-            || partner.is_delayed(now, last_seen)
+    /// True if the peer on `link` has not abandoned its exchange, whose last message came at `last_seen`.
+    fn is_recent(&self, now: Mono, link: LinkId, last_seen: Mono) -> bool {
+        let silence = now.since(last_seen);
+        let is_only_delayed = || silence < HELD_OFF_MAX && self.congestion.affects_link(now, link);
+        silence < self.params.gossip.repair_interval * SILENT_INTERVALS_MAX || is_only_delayed()
     }
 
     /// When the next repair is due.
@@ -725,7 +685,8 @@ impl Repair {
 
     /// True if no exchange with the peer on `link` has ended, nor has a long frame been seen on its way.
     pub(super) fn awaits_first_result(&self, link: LinkId) -> bool {
-        self.partners.get(&link).is_some_and(|partner| partner.equal.is_none() && partner.congested_at.is_none())
+        self.partners.get(&link).is_some_and(|partner| partner.equal.is_none())
+            && !self.congestion.has_affected_link(link)
     }
 
     /// Share of peers with which the last exchange found no difference older than `settle_after`.

@@ -17,6 +17,7 @@ pub use regions::{Claim, Regions, total};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::data::congestion::Congestion;
 use crate::data::ledger::document::Document;
 use crate::id::{GroupId, NodeId, RegionId, Term, Voter};
 use crate::interface::cx::Cx;
@@ -121,6 +122,11 @@ impl Hierarchy {
     ) -> Self {
         let group = Group::recover(cx, GroupId::Top, me, params, hard, accepted, committed);
         Self::around(region, group)
+    }
+
+    /// See [`Group::with_congestion`].
+    pub(crate) fn with_congestion(self, congestion: &Congestion) -> Self {
+        Self { group: self.group.with_congestion(congestion), ..self }
     }
 
     /// Starts with a group and no requests in flight. A relay may lose those at any time.

@@ -43,7 +43,7 @@ impl History {
             for to in self.ring.replicas_of(&chain.node).filter(|replica| **replica != self.me.node) {
                 // The answer to the last request may still be on its way.
                 let request = (chain.clone(), to.clone());
-                if self.catch_up_asked.get(&request).is_some_and(|asked| self.congested.delays(now, to, *asked)) {
+                if self.catch_up_asked.get(&request).is_some_and(|asked| self.congestion.delays(now, to, *asked)) {
                     continue;
                 }
 

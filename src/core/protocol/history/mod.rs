@@ -31,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::data::congestion::CongestedPeers;
+use crate::data::congestion::Congestion;
 use crate::data::fusion::params::Rules;
 use crate::data::hlc::Hlc;
 use crate::data::system::{Chain, Chains};
@@ -171,7 +171,7 @@ pub struct History {
     fetching: Fetching,
     lagging: Lagging,
     /// Peers to which nothing is sent a second time, since the first copy or its answer is still on its way.
-    congested: CongestedPeers,
+    congestion: Congestion,
     /// When to recompute the replicas, after a new gateway has announced a history.
     members_due: Mono,
     /// The driver's storage error, if any.
@@ -248,7 +248,7 @@ impl History {
             catch_up_asked: VecMap::new(),
             fetching: Fetching::default(),
             lagging: Lagging::new(found.is_filling),
-            congested: CongestedPeers::default(),
+            congestion: Congestion::default(),
             members_due: Mono::NEVER,
             trouble: None,
             facts: Vec::new(),
@@ -314,9 +314,13 @@ impl History {
         own.into_iter().chain(parts).fold(Mono::NEVER, Mono::min)
     }
 
-    /// The link to `peer` is congested.
+    /// Lets the history wait for the replicas whose links are congested.
+    pub(crate) fn with_congestion(self, congestion: &Congestion) -> Self {
+        Self { congestion: congestion.clone(), ..self }
+    }
+
+    /// The link to `peer` is congested: what is awaited from it gets more time.
     pub(crate) fn on_congested(&mut self, now: Mono, peer: &NodeId) {
-        self.congested.note(now, peer);
         self.fetching.on_congested(now, peer);
         for (_, copy) in self.copies.iter_mut().filter(|(chain, _)| chain.node == *peer) {
             copy.on_congested(now);

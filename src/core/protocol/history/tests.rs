@@ -5,7 +5,8 @@ mod lag;
 mod tails;
 
 use super::*;
-use crate::id::{Hash, StoreId};
+use crate::data::congestion::Direction;
+use crate::id::{Hash, LinkId, StoreId};
 use crate::interface::cx::with_test_cx;
 use crate::interface::effect::Effect;
 use crate::interface::keeping::Keep;
@@ -34,6 +35,11 @@ impl Gateway {
     fn pass(&mut self, time: Duration) {
         self.now.mono = self.now.mono + time;
         self.now.wall = self.now.wall + time;
+    }
+
+    fn report_congestion(&mut self, peer: &str) {
+        self.history.congestion.record(self.now.mono, LinkId(1), &name(peer), Direction::Inbound);
+        self.history.on_congested(self.now.mono, &name(peer));
     }
 
     /// Sets the other gateways that are alive, and those that have just died.

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::data::alarm::notification::AlarmConfig;
-use crate::data::congestion::Direction;
+use crate::data::congestion::Congestion;
 use crate::data::hlc::Hlc;
 use crate::data::ledger::body::Body;
 use crate::data::replica::Replica;
@@ -109,11 +109,12 @@ impl Replication {
         mark: Hlc,
         now: Now,
         last_seen: BTreeMap<NodeId, Addr>,
+        congestion: &Congestion,
     ) -> Self {
         Self {
             clock: Timekeeper::recover(params, mark, now),
             replica: Replica::new(params.clock_skew_max, params.retain, params.gossip.sketch_symbols_max),
-            gossip: Gossip::new(params, last_seen),
+            gossip: Gossip::new(params, last_seen).with_congestion(congestion),
             liveness: Liveness::new(params),
             own: Own::default(),
             keeps_history: false,
@@ -247,11 +248,6 @@ impl Replication {
     /// There is room for more on a link.
     pub(crate) fn on_link_ready(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         self.gossip.on_link_ready(cx, &self.replica, link);
-    }
-
-    /// A frame on this link takes long to arrive.
-    pub(crate) fn on_congested(&mut self, now: Mono, link: LinkId, direction: Direction) {
-        self.gossip.on_congested(now, link, direction);
     }
 
     /// A link is ready for use. The peer is asked to confirm the `unconfirmed` channels, for which clients wait.

@@ -49,7 +49,7 @@ fn a_congested_link_carries_one_chunk_at_a_time_and_its_blocks_reach_the_disk_so
     while gateway.serve_chunk(&all) {
         chunks += 1;
         gateway.pass(OPEN_FOR);
-        gateway.history.on_congested(gateway.now.mono, &name("gw-2"));
+        gateway.report_congestion("gw-2");
     }
 
     assert_eq!((chunks, gateway.take_write().1), (4, vec![1, 2]));
