@@ -67,7 +67,7 @@ fn a_reading_enters_each_joined_region_once_and_on_the_shortest_way() {
         // Behind NAT, the shortest way leads through the hub.
         let shortest_us = fleet.sim.places.farthest_us(1).unwrap();
         let (_, p99_us) = fleet.measure(48, 10_000);
-        assert!(p99_us * 10 <= shortest_us * 14, "{p99_us} µs against {shortest_us}");
+        assert!(p99_us * 10 <= shortest_us * 13, "{p99_us} µs against {shortest_us}");
     }
 }
 
