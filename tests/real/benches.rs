@@ -134,7 +134,7 @@ fn the_running_cluster_is_measured_and_a_stopped_gateway_is_reported() {
 
     c.ok(&["cluster", "kill", "gw-3"]);
     let output = c.fails(4, &[&live[..], &["--timeout", "1s", "--threshold", "p99<100s"]].concat());
-    assert!(output.contains("gw-3 (10 of 10 probes)"), "{output}");
+    assert!(output.contains("gw-3 (10 of 10 test entries)"), "{output}");
     for wrong in [&["--live", "--nodes", "5"][..], &["--timeout", "1s"], &["--live", "--timeout", "1h"]] {
         c.fails(2, &[&["bench", "convergence"], wrong].concat());
     }

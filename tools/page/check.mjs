@@ -391,12 +391,12 @@ await check('the picture of the cluster has its leaders and links, and the path 
   await tab.until('document.querySelectorAll(".topology .edge.remote").length === 1 && document.querySelectorAll(".topology .edge:not(.remote)").length === 6');
   assert.match(await tab.sees('Proposed by'), /Term \d+\.[^]*Checkpoint\s+Taken[^]*\d\s+hamburg-\d\s+\d/i);
   await tab.get('document.querySelector(\'tr[data-key="porto-2"] a\').click()');
-  assert.match(await tab.sees('Send a probe'), /Neighbours[^]*porto-1[^]*Last anti-entropy\s+with /);
+  assert.match(await tab.sees('Send a test entry'), /Neighbours[^]*porto-1[^]*Last anti-entropy\s+with /);
   await tab.until('document.querySelectorAll(".topology .edge.spare").length > 0');
   assert.deepEqual(await tab.get(`(${crossedLabels})()`), []);
-  await tab.click('Send a probe');
-  await authorize(tab, harvest, 'No probe was sent');
-  assert.match(await tab.sees('The probe reached 5 gateways.'), /porto-2 → .*hamburg-\d\s+[\d.]+ ms/);
+  await tab.click('Send a test entry');
+  await authorize(tab, harvest, 'No test entry was sent');
+  assert.match(await tab.sees('The test entry reached 5 gateways.'), /porto-2 → .*hamburg-\d\s+[\d.]+ ms/);
   assert.equal(await tab.get('document.querySelectorAll(".topology .edge.marked").length'), 5);
   await inspect('probe', tab);
 });

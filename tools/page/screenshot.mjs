@@ -30,9 +30,9 @@ async function picture(name, options, prepare) {
 await picture('gateways.png', ['--regions', '3', '--open'], async (tab, cluster) => {
   await tab.open(`http://${cluster.api}/#/gateways/gw-2`);
   await tab.sees('global checkpoint 6', 120e3);
-  await tab.sees('Send a probe');
-  await tab.click('Send a probe');
-  await tab.sees('The probe reached 8 gateways.');
+  await tab.sees('Send a test entry');
+  await tab.click('Send a test entry');
+  await tab.sees('The test entry reached 8 gateways.');
   await tab.click('Dismiss');
 });
 

@@ -50,8 +50,8 @@ def a_killed_gateway_is_named(writer: fleet.Machine, victim: fleet.Machine) -> N
     probes = 80
     command = writer.command(*LIVE, "--writes", str(probes))
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as bench:
-        assert bench.stderr and f"plan: {probes} probes" in bench.stderr.readline()
-        assert "probing 5 gateways" in bench.stderr.readline()
+        assert bench.stderr and f"plan: {probes} test entries" in bench.stderr.readline()
+        assert "measuring 5 gateways" in bench.stderr.readline()
         victim.kill()
         out, said = bench.communicate(timeout=fleet.COMMAND_TIMEOUT)
     assert bench.returncode == UNREACHABLE and victim.name in said, f"ends with {bench.returncode}: {said}"

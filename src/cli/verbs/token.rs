@@ -75,8 +75,8 @@ pub struct GatewayArgs {
     /// For a site that does not need the readings of other regions: it sends its own at once, and queries fetch the rest
     #[arg(long, requires = "region", conflicts_with = "metered")]
     filtered: bool,
-    /// Whether the site exchanges readings directly with other sites that want to, and uploads a copy for each
-    /// [default: yes, among at most four sites that are neither filtered nor metered]
+    /// Whether the site exchanges readings directly with other sites that also want to. It then uploads its readings once
+    /// more for each of them [default: yes, while at most four sites are neither filtered nor metered]
     #[arg(long, value_name = "yes|no", requires = "region", conflicts_with_all = ["metered", "filtered"])]
     #[arg(value_parser = BoolishValueParser::new(), hide_possible_values = true)]
     direct_links: Option<bool>,

@@ -312,7 +312,7 @@ pub enum RefusedCommand {
     Rules(String),
     /// The limits on probes are reached.
     #[doc(hidden)]
-    #[error("too many probes are under way; send fewer a second, or wait for another measurement to end")]
+    #[error("too many test entries are under way; send fewer a second, or wait for another measurement to end")]
     TooManyProbes,
     /// This node stopped leading before it was done.
     #[error("this node stopped leading before it could answer; the request may have taken effect")]

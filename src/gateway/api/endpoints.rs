@@ -165,7 +165,7 @@ endpoints! {
     EFFECTIVE_RULES: GET "/v1/rules/effective", READER => EffectiveRules as "sensorctl/effective-rules/v1";
     /// the groups of each sensor; with `channels`, the sensors that a group with these patterns would contain
     GROUP_MEMBERS: GET "/v1/rules/members", READER => GroupMembers as "sensorctl/group-members/v1";
-    /// the gateways that a probe of this one should reach, and whether each can answer; with `local=true` those of its
+    /// the gateways that a test entry of this one should reach, and whether each can answer; with `local=true` those of its
     /// region
     PROBE_TARGETS: GET "/v1/probes", READER => ProbeTargets as "sensorctl/probe-targets/v1";
     /// writes one reading or an array of up to 10,000, all of them or none
@@ -244,8 +244,8 @@ endpoints! {
     /// strikes out readings of this gateway, or of a departed gateway named in `gone`. It can also write readings to
     /// the history without publishing them. The author is recorded
     CORRECT: POST "/v1/history/corrections", ADMIN, Correction => Corrected as "sensorctl/correction/v1";
-    /// writes a probe: `{"wait_for": ["gw-2"], "timeout_ms": 5000}`; the answer says when the probe reached each
-    /// gateway, and lists those that did not respond in `silent`. 503 beyond 50 probes a second or 256 at a time
+    /// writes a test entry: `{"wait_for": ["gw-2"], "timeout_ms": 5000}`; the answer says when it reached each
+    /// gateway, and lists those that did not respond in `silent`. 503 beyond 50 test entries a second or 256 at a time
     PROBE: POST "/v1/probes", ADMIN, ProbeRequest => ProbeResult as "sensorctl/probe/v1";
     /// makes a second key for this gateway, which uses it from its next start
     REKEY: POST "/v1/rekey", ADMIN => Value;

@@ -26,7 +26,8 @@ pub(super) struct SilenceArgs {
     /// How long the silence lasts
     #[arg(long = "for", value_name = "DURATION")]
     duration: Span,
-    /// When it begins: 14:30 (tomorrow if it would be over today), or 2026-01-31T14:30 [default: now]
+    /// When the silence begins: 14:30 or 2026-01-31T14:30. A time of day means today, or tomorrow if the silence would
+    /// already be over [default: now]
     #[arg(long, value_name = "TIME", value_parser = check_start)]
     from: Option<String>,
     /// Only alarms about this group, sensor or gateway; `*` stands for any text

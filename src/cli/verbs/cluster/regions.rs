@@ -56,7 +56,7 @@ pub(super) struct AddRegionArgs {
 pub(super) struct RemoveRegionArgs {
     /// Name of the region
     region: String,
-    /// Lock its gateways out even if the top level then has no majority
+    /// Revoke the keys of the region's gateways even if that leaves the top level without a majority
     #[arg(long)]
     force: bool,
     #[command(flatten)]

@@ -36,7 +36,8 @@ pub struct RemoveArgs {
     /// Name of the gateway
     #[arg(add = ArgValueCompleter::new(complete::gateways))]
     node_id: String,
-    /// Remove it within seconds, even if that costs a majority or the last copy of its history
+    /// Remove the gateway within seconds, even if its region or the top level loses its majority, or the last copy of
+    /// its history is lost
     #[arg(long)]
     force: bool,
     #[command(flatten)]

@@ -90,7 +90,8 @@ pub struct ImportArgs {
     /// Write the other readings if some cannot be read; the exit code is then 1
     #[arg(long)]
     skip_unreadable: bool,
-    /// Time zone for times without one or with one of its abbreviations, such as Europe/Berlin or +01:00 [default: this machine's zone]
+    /// Time zone of the times that name none, such as Europe/Berlin or +01:00. It also decides what an abbreviation
+    /// such as PST means [default: this machine's zone]
     #[arg(long, value_name = "ZONE", value_parser = zone_named, allow_hyphen_values = true)]
     timezone: Option<TimeZone>,
     /// What comes first in dates such as 03/04/2024: dmy for the day, mdy for the month, ymd for the year

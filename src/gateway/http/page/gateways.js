@@ -36,7 +36,7 @@ export function gateways({ overview, answer, place, width }) {
     make('p', { class: 'sum' }, 'Readings spread by gossip over these links. A ring marks a leader, which proposes checkpoints', regions.length > 1 && ', and two rings the top-level leader', '. ',
       saved ? `The latest checkpoint is from ${clock(saved)}.` : 'There is no checkpoint yet.'),
     make('div', { class: 'columns picture' }, make('div', {}, topology({ ...overview, regions }, width > PANEL_BESIDE ? width - PANEL_WIDTH : width, selected)),
-      selected ? panel(selected, overview, answer?.targets) : make('aside', { class: 'soft' }, 'Select a gateway to see its neighbours', regions.length > 1 && ' and its spare links to other regions (dashed)', ', or to send a probe.')),
+      selected ? panel(selected, overview, answer?.targets) : make('aside', { class: 'soft' }, 'Select a gateway to see its neighbours', regions.length > 1 && ' and its spare links to other regions (dashed)', ', or to send a test entry.')),
     regions.map(region => {
       const own = gateways.filter(gateway => gateway.region === region.id).sort((a, b) => a.id.localeCompare(b.id, 'en', { numeric: true }));
       const rows = own.map(gateway => {

@@ -67,10 +67,10 @@ export function panel(id, { regions, top_leader: top }, targets) {
   const led = regions.find(region => region.leader === id);
   const roles = [led && `leads ${led.label ?? led.id}`, id === top && 'is the top-level leader'].filter(Boolean).join(' and ');
   const probe = probeFrom(id);
-  const request = { method: 'POST', path: via(id, 'probes'), body: { wait_for: targets, timeout_ms: PROBE_TIMEOUT_MS }, done: 'The probe was sent.', failed: 'No probe was sent' };
+  const request = { method: 'POST', path: via(id, 'probes'), body: { wait_for: targets, timeout_ms: PROBE_TIMEOUT_MS }, done: 'The test entry was sent.', failed: 'No test entry was sent' };
   return make('aside', { class: 'selected', 'data-key': id }, make('h2', {}, roles ? `${id} ${roles}` : id),
     report ? facts(report) : make('p', { class: 'soft' }, targets ? 'It does not answer, so its links are not known.' : 'Loading…'),
-    make('div', { class: 'buttons' }, Boolean(targets?.length) && button('Send a probe', request),
+    make('div', { class: 'buttons' }, Boolean(targets?.length) && button('Send a test entry', request),
       make('a', { class: 'button', href: link({ screen: 'gateway', of: [id] }) }, 'Sources and outputs'), make('a', { class: 'button', href: link({ screen: 'gateways' }) }, 'Close')),
     probe && arrivals(probe));
 }
@@ -99,7 +99,7 @@ function arrivals({ arrivals, silent }) {
   const rows = reached.map(arrival => make('tr', { title: `± ${duration(arrival.error_us / 1000)}` },
     cell([path(arrival), arrival.repaired && ' (by anti-entropy)']), cell(duration(arrival.after_us / 1000), 'right')));
   return [
-    make('p', { class: silent.length ? 'bad' : 'soft' }, `The probe reached ${count(reached.length, 'gateway')}.`, silent.length > 0 && ` No answer from ${silent.join(', ')}.`),
+    make('p', { class: silent.length ? 'bad' : 'soft' }, `The test entry reached ${count(reached.length, 'gateway')}.`, silent.length > 0 && ` No answer from ${silent.join(', ')}.`),
     rows.length > 0 && make('div', { class: 'paths', tabindex: 0 }, make('table', {}, head([['Path'], ['After', 'right']]), make('tbody', {}, rows))),
   ];
 }

@@ -81,11 +81,12 @@ const OF_STARTED_CLUSTERS: [&str; 22] = [
     Method and limits: src/docs/developers/measuring.md."
 )]
 pub(super) struct ConvergenceArgs {
-    /// Measure the running cluster instead of starting one. The queried gateway writes probes, which needs the
-    /// admin role in a closed cluster
+    /// Measure the running cluster instead of starting one. The queried gateway writes test entries, which needs
+    /// the admin role in a closed cluster
     #[arg(long, conflicts_with_all = OF_STARTED_CLUSTERS)]
     live: bool,
-    /// With --live: how long a probe waits for answers, up to 3m. Gateways that take longer are named, with exit code 4
+    /// With --live: how long a test entry waits for answers, up to 3m. Gateways that take longer are named, with exit
+    /// code 4
     #[arg(long, default_value = "5s", value_parser = seconds, requires = "live", value_name = "TIME")]
     timeout: f64,
     /// Compare a flat cluster with regions on the same simulated network, for up to 100 gateways; `--nodes 100,1000`
@@ -127,14 +128,15 @@ pub(super) struct ConvergenceArgs {
     #[arg(long, value_name = "R,...")]
     regions: Option<List<usize>>,
     /// Simulate real places: `world` has ten cities on four continents, and a file is a table of round trips in ms, with
-    /// a row and a column for each place. Further regions share a place, a few ms apart
+    /// a row and a column for each place. If there are more regions than places, several share a place, a few ms apart
     #[arg(long, value_name = "world|FILE", conflicts_with = "far_ms")]
     places: Option<PathBuf>,
     /// Simulate a fleet as `init` and `join` make it, whose regions can all dial each other, and have set
     /// node.direct_links = true
     #[arg(long, conflicts_with_all = ["compare", "partition", "sweep"])]
     joined: bool,
-    /// Like --joined, but all regions except the first, the hub, are behind NAT, and lack that setting
+    /// Like --joined, but only the first region, the hub, accepts connections. The others are behind NAT, and do not set
+    /// node.direct_links
     #[arg(long, conflicts_with_all = ["compare", "partition", "sweep", "joined"])]
     hub: bool,
     /// Number of neighbours that a gateway keeps in its region

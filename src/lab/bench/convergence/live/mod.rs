@@ -49,7 +49,7 @@ impl Plan {
         }
 
         if probes > OPEN_MAX && rate * timeout_s > OPEN_MAX as f64 {
-            let why = format!("more than {OPEN_MAX} probes could be in flight at once");
+            let why = format!("more than {OPEN_MAX} test entries could be in flight at once");
             return Err(CliError::usage(why).hint("lower --rate, --timeout or --writes"));
         }
         Ok(Self { probes, rate, timeout: Duration::from_secs_f64(timeout_s) })
@@ -63,7 +63,7 @@ impl Plan {
 pub(super) async fn measure(driver: &Driver<'_>, plan: Plan) -> Result<(Run, bool), CliError> {
     let (client, _) = driver.cx.client()?.pinned().await?;
     let targets = client.get_if_known(&endpoints::PROBE_TARGETS, ANSWER_TIMEOUT).await?.ok_or_else(|| {
-        CliError::failed("the queried gateway runs a version without probes")
+        CliError::failed("the queried gateway runs a version without test entries")
             .hint("upgrade it, or ask another one with --node")
     })?;
     let online = targets.gateways.iter().filter(|target| target.state == TargetState::Online);
@@ -71,9 +71,9 @@ pub(super) async fn measure(driver: &Driver<'_>, plan: Plan) -> Result<(Run, boo
     let request = ProbeRequest { wait_for, timeout_ms: plan.timeout.as_millis() as u64 };
 
     let duration = duration_ms((plan.probes as f64 / plan.rate * 1000.0) as u64);
-    print_note(&format!("plan: {} probes at {}/s, about {duration}", plan.probes, plan.rate));
-    let progress = driver.progress(plan.probes, "probing");
-    progress.set_message(format!("probing {} gateways from {}", targets.gateways.len(), targets.writer));
+    print_note(&format!("plan: {} test entries at {}/s, about {duration}", plan.probes, plan.rate));
+    let progress = driver.progress(plan.probes, "measuring");
+    progress.set_message(format!("measuring {} gateways from {}", targets.gateways.len(), targets.writer));
 
     // Probes follow a schedule, so that a slow gateway delays no later probe.
     let mut ticks = tokio::time::interval(Duration::from_secs_f64(1.0 / plan.rate));

@@ -29,7 +29,7 @@ fn time(times: Option<Percentiles>, pick: fn(Percentiles) -> u64) -> String {
 /// The method, the slowest link, and who got probes by repair.
 pub(crate) fn notes(run: &Run, live: &Live) -> Vec<String> {
     let mut notes = vec![format!(
-        "{} probes, written by {}. No clocks are compared: a time is the sum of the waits and of half of each round trip \
+        "{} test entries, written by {}. No clocks are compared: a time is the sum of the waits and of half of each round trip \
          on its path. The true time differs by at most ERROR, and by that much only if one direction takes all of each \
          round trip.",
         run.writes, live.writer
@@ -57,7 +57,7 @@ pub(crate) fn notes(run: &Run, live: &Live) -> Vec<String> {
     if !live.repaired.is_empty() {
         let names =
             live.repaired.iter().map(|gateway| format!("{} ({} of {})", gateway.node, gateway.probes, run.writes));
-        notes.push(format!("Received probes only through repair: {}.", listed(names)));
+        notes.push(format!("Received test entries only through repair: {}.", listed(names)));
     }
     notes
 }
@@ -75,12 +75,12 @@ pub(crate) fn missing(run: &Run, live: &Live) -> Vec<String> {
             TargetState::Online => format!("no answer within {}", duration_ms(live.timeout_ms)),
             TargetState::Offline => "unreachable".to_owned(),
             TargetState::Left => "stopped".to_owned(),
-            TargetState::OlderVersion => "on a version without probes".to_owned(),
+            TargetState::OlderVersion => "on a version without test entries".to_owned(),
             TargetState::Unknown => "in the cluster, but never seen".to_owned(),
         };
         let names = gateways
             .iter()
-            .map(|gateway| format!("{} ({} of {} probes)", gateway.node, gateway.unanswered, run.writes));
+            .map(|gateway| format!("{} ({} of {} test entries)", gateway.node, gateway.unanswered, run.writes));
         lines.push(format!("{why}: {}", listed(names)));
     }
 
@@ -127,8 +127,8 @@ mod tests {
         let error = verdict(&run, &live).unwrap_err();
         assert_eq!(error.kind, Kind::Unreachable);
         let lines: Vec<&str> = error.message.lines().skip(1).collect();
-        assert!(lines[0].starts_with("no answer within 5") && lines[0].ends_with(": b2 (1 of 3 probes)"), "{lines:?}");
-        assert_eq!(lines[1], "on a version without probes: c<1> (3 of 3 probes)");
+        assert!(lines[0].starts_with("no answer within 5") && lines[0].ends_with(": b2 (1 of 3 test entries)"), "{lines:?}");
+        assert_eq!(lines[1], "on a version without test entries: c<1> (3 of 3 test entries)");
         live.missing.clear();
         assert!(verdict(&run, &live).is_ok());
         live.silent_regions.push("barn: it is offline".into());
