@@ -26,7 +26,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// Longest payload. A tail is sealed at a sixteenth of it.
 const PAYLOAD_BYTES_MAX: u64 = 16 << 20;
 /// After this time without an answer another holder is asked.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+pub(super) const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// Maximum number of requests waiting for our disk.
 const REQUESTS_MAX: usize = 64;
 
@@ -41,6 +41,8 @@ pub(super) struct Fetching {
     due: Mono,
     /// When the present chunk was asked for.
     asked: Mono,
+    /// Holders that have left a request unanswered since this gateway last had nothing to fetch.
+    pub(super) silent: BTreeSet<NodeId>,
     /// Blocks whose payload our disk has lost.
     damaged: BTreeMap<(ChainId, u64), Hash>,
     /// Blocks whose payload may exist only on a gateway that has just died.
@@ -62,6 +64,7 @@ impl Default for Fetching {
             writing: Writing::Idle,
             due: Mono::NEVER,
             asked: Mono::ZERO,
+            silent: BTreeSet::new(),
             damaged,
             postponed: BTreeSet::new(),
             requested: Vec::new(),
@@ -103,6 +106,17 @@ impl Fetching {
         if self.in_flight.as_ref().is_some_and(|in_flight| in_flight.from == *peer) {
             self.due = postponed(self.due, self.asked, now);
         }
+    }
+
+    /// A random one of `holders`, but a silent one only if all are. A holder may be alive and yet have no link to this
+    /// gateway, and each request to it would cost a timeout.
+    fn pick_holder(&mut self, cx: &mut Cx<'_>, holders: &[NodeId]) -> Option<NodeId> {
+        if holders.iter().all(|holder| self.silent.contains(holder)) {
+            self.silent.retain(|silent| !holders.contains(silent));
+        }
+
+        let answering: Vec<&NodeId> = holders.iter().filter(|holder| !self.silent.contains(*holder)).collect();
+        cx.rng.pick(&answering).map(|holder| (*holder).clone())
     }
 
     /// The greatest length of a chain at any holder.
@@ -222,7 +236,8 @@ impl History {
     /// Another holder is asked if one does not answer.
     pub(super) fn tick_fetch(&mut self, cx: &mut Cx<'_>) {
         if self.fetching.due <= cx.now.mono {
-            self.fetching.in_flight = None;
+            let unanswered = self.fetching.in_flight.take();
+            self.fetching.silent.extend(unanswered.map(|in_flight| in_flight.from));
             self.fetching.writing = Writing::Idle;
             self.fetch_next(cx);
         }
@@ -256,7 +271,9 @@ impl History {
         let damaged = self.fetching.damaged.keys().map(|(chain, number)| (chain, *number));
         let mut next =
             missing.chain(damaged).map(|(chain, number)| (chain.clone(), number, self.sources_of(chain, number)));
-        let Some((chain, number, holders)) = next.find(|(.., holders)| !holders.is_empty()) else { return };
+        let Some((chain, number, holders)) = next.find(|(.., holders)| !holders.is_empty()) else {
+            return self.fetching.silent.clear();
+        };
         self.ask_for(cx, chain, number, holders, None);
     }
 
@@ -270,7 +287,7 @@ impl History {
     ) {
         // A metered link is the last choice.
         let near: Vec<NodeId> = holders.iter().filter(|holder| !self.is_guest(holder)).cloned().collect();
-        let Some(from) = cx.rng.pick(if near.is_empty() { &holders } else { &near }).cloned() else { return };
+        let Some(from) = self.fetching.pick_holder(cx, if near.is_empty() { &holders } else { &near }) else { return };
         let (without_payload, is_pruned) =
             before.map(|before| (before.without_payload, before.is_pruned)).unwrap_or_default();
         self.fetching.in_flight =

@@ -1,6 +1,7 @@
 //! The history of one gateway, driven by hand.
 
 mod batches;
+mod holders;
 mod lag;
 mod tails;
 
