@@ -376,7 +376,7 @@ impl Summarizer {
 
         let (mean, resultant) = if span.by_time.weight > 0 { span.by_time } else { span.by_count }.mean(turn);
         let values = span.held_range.zip(last).map(|((least, most), last)| {
-            let mean = if turn.is_some() { mean } else { mean.max(least).min(most) };
+            let mean = if turn.is_some() { mean } else { lesser(greater(mean, least), most) };
             let (min, max) = span.range.unwrap_or((least, most));
             Summary { count: span.count, min, max, mean, last, sigma: span.sigma, unit }
         });
@@ -402,7 +402,17 @@ impl Summarizer {
 }
 
 fn widen(range: &mut Option<(f64, f64)>, least: f64, most: f64) {
-    *range = Some(range.map_or((least, most), |(min, max)| (min.min(least), max.max(most))));
+    *range = Some(range.map_or((least, most), |(min, max)| (lesser(min, least), greater(max, most))));
+}
+
+/// Like `f64::min`, but of 0.0 and -0.0 it is the first. There `f64::min` differs between x86 and ARM.
+fn lesser(first: f64, second: f64) -> f64 {
+    if first == second { first } else { first.min(second) }
+}
+
+/// The same for `f64::max`.
+fn greater(first: f64, second: f64) -> f64 {
+    if first == second { first } else { first.max(second) }
 }
 
 impl From<&Sample> for Row {
