@@ -127,7 +127,10 @@ mod tests {
         let error = verdict(&run, &live).unwrap_err();
         assert_eq!(error.kind, Kind::Unreachable);
         let lines: Vec<&str> = error.message.lines().skip(1).collect();
-        assert!(lines[0].starts_with("no answer within 5") && lines[0].ends_with(": b2 (1 of 3 test entries)"), "{lines:?}");
+        assert!(
+            lines[0].starts_with("no answer within 5") && lines[0].ends_with(": b2 (1 of 3 test entries)"),
+            "{lines:?}"
+        );
         assert_eq!(lines[1], "on a version without test entries: c<1> (3 of 3 test entries)");
         live.missing.clear();
         assert!(verdict(&run, &live).is_ok());
