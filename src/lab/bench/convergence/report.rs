@@ -65,7 +65,10 @@ fn setting_text(run: &Run) -> String {
 fn lead(report: &Report) -> String {
     let first = report.runs.first();
     if let Some(run @ Run { live: Some(live), .. }) = first {
-        return format!("The running cluster, {} probes from {}, {}", run.writes, live.writer, report.host.started_at);
+        return format!(
+            "The running cluster, {} test entries from {}, {}",
+            run.writes, live.writer, report.host.started_at
+        );
     }
     let extent =
         first.map(|run| format!("{} repetitions of {} updates", run.repetitions, run.writes)).unwrap_or_default();
@@ -88,7 +91,7 @@ fn tiles(report: &Report) -> Vec<(String, String)> {
         if let Some(live) = &run.live {
             tiles.push((format!("± {}", run.render("error_p99")), "error bound of that p99".to_owned()));
             let answered = format!("{} of {}", setting.nodes - live.missing.len(), setting.nodes);
-            tiles.push((answered, "nodes answered every probe".to_owned()));
+            tiles.push((answered, "nodes answered every test entry".to_owned()));
             if let Some(link) = &live.slowest_link {
                 tiles.push((us(link.p50_us as f64), format!("slowest link, {} to {}", link.from, link.to)));
             }
@@ -264,7 +267,10 @@ mod tests {
     fn the_page_of_a_running_cluster_names_who_is_missing_before_any_figure() {
         let page = page(&report(vec![crate::bench::convergence::live::example()]), None);
         let (head, rest) = page.split_once("<div class=\"tiles\">").unwrap();
-        assert!(head.contains("b2 (1 of 3 probes)") && head.contains("c&lt;1&gt;") && !page.contains("c<1>"), "{page}");
+        assert!(
+            head.contains("b2 (1 of 3 test entries)") && head.contains("c&lt;1&gt;") && !page.contains("c<1>"),
+            "{page}"
+        );
         assert!(rest.contains("Slowest link: a2 to b1") && rest.contains("<td>b</td><td>1 of 2</td>"), "{page}");
     }
 
