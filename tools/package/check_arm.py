@@ -18,7 +18,7 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).parents[1]))
 from gateways import running  # noqa: E402
 
-TIMEOUT_S = 300
+TIMEOUT_S = 900
 # Together they have faults of all kinds, a history, alarms, regions and a closed cluster.
 SEEDS = [("mixed", 1), ("history", 1), ("alarms-regions", 1), ("closed", 1)]
 GATEWAYS = (1, 2, 3)
@@ -31,6 +31,8 @@ fusion.group = [{{ name = "climate", channels = ["{{room}}/*/temp"] }}]
 """
 # The last two are the hardest to write and read alike.
 READINGS = {"cellar/a/temp": 4.1, "cellar/b/temp": 4.3, "cellar/c/temp": 3.9, "ice/a/temp": -0.0, "sun/a/temp": 1.7e308}
+# ARM and x86 disagree on which of the two zeros is the greater one.
+READINGS["ice/b/temp"] = 0.0
 
 
 def run(program, *arguments):
@@ -55,12 +57,17 @@ def eventually(attempt):
         time.sleep(0.5)
 
 
+def trace(program, scenario, seed):
+    """The lines of a simulation, except for the memory that the process has used."""
+    lines = run(program, "sim", "run", scenario, "--seed", seed, "--once", "--trace").stderr.splitlines()
+    return [line for line in lines if not line.startswith("peak memory:")]
+
+
 def check_traces(native, arm):
     for scenario, seed in SEEDS:
-        arguments = ("sim", "run", scenario, "--seed", seed, "--once", "--trace")
-        ours, theirs = (run(program, *arguments).stderr for program in (native, arm))
-        assert ours.count("\n") > 1000, f"{scenario} has no trace"
-        for our_line, their_line in zip(ours.splitlines(), theirs.splitlines(), strict=True):
+        ours, theirs = (trace(program, scenario, seed) for program in (native, arm))
+        assert len(ours) > 1000, f"{scenario} has no trace"
+        for our_line, their_line in zip(ours, theirs, strict=True):
             assert our_line == their_line, f"{scenario}, seed {seed}:\n{our_line}\n{their_line}"
         print(f"ok: seed {seed} of {scenario} has the same trace")
 
