@@ -31,7 +31,7 @@ except ImportError:
     if Path(sys.prefix).resolve() == own.resolve():
         raise
     venv.create(own, with_pip=True)
-    if subprocess.run([own / "bin/pip", "install", "--quiet", "pymodbus>=3.12", "pyserial"]).returncode:
+    if subprocess.run([own / "bin/pip", "install", "--quiet", "pymodbus==3.17.0", "pyserial==3.5"]).returncode:
         print("SKIPPED: tools/connect/devices.py needs pymodbus")
         sys.exit()
     os.execv(own / "bin/python", [own / "bin/python", *sys.argv])

@@ -53,7 +53,7 @@ class Plant:
         self.values = {}
         for name, value in {"temp": 21.5, "power": 1250, "on": True, "text": "abc"}.items():
             place = ua.NodeId(name, 2), ua.QualifiedName(name, 2)
-            self.values[name] = await self.server.nodes.objects.add_variable(*place, value)
+            self.values[name] = await self.server.nodes.objects.add_variable_with_id(*place, ua.Variant.from_python(value))
         unit = ua.EUInformation(DisplayName=ua.LocalizedText("°C"), UnitId=4408652)
         await self.values["temp"].add_property(0, "EngineeringUnits", unit)
         await self.server.start()
@@ -62,7 +62,7 @@ class Plant:
         self.run(self.server.stop())
 
     def write(self, name, value, status=ua.StatusCodes.Good):
-        self.run(self.values[name].write_value(ua.DataValue(ua.Variant(value), ua.StatusCode(status))))
+        self.run(self.values[name].write_data_value(ua.DataValue(ua.Variant.from_python(value), ua.StatusCode(status))))
 
 
 def within(seconds, look):
