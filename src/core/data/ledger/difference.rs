@@ -188,8 +188,9 @@ pub fn take_varint(from: &mut &[u8]) -> Result<u64, DifferenceError> {
     Err(DifferenceError::Cut)
 }
 
+/// Reads a length. It saturates on a 32-bit machine, so that the caller's range check gives the same error everywhere.
 fn take_length(from: &mut &[u8]) -> Result<usize, DifferenceError> {
-    usize::try_from(take_varint(from)?).map_err(|_| DifferenceError::Cut)
+    Ok(usize::try_from(take_varint(from)?).unwrap_or(usize::MAX))
 }
 
 #[cfg(test)]
@@ -246,9 +247,11 @@ mod tests {
         assert_eq!(apply(b"abcd", &copy(4, 1), 4), Err(DifferenceError::Beyond));
         assert_eq!(apply(b"abcd", &copy(4, -1), 4), Err(DifferenceError::Beyond));
         assert_eq!(apply(b"abcd", &copy(u64::MAX, 0), 4), Err(DifferenceError::Beyond));
+        assert_eq!(apply(b"abcd", &copy((1 << 32) + 4, 0), 4), Err(DifferenceError::Beyond));
         assert_eq!(apply(b"abcd", &copy(4, i64::MIN), 4), Err(DifferenceError::Beyond));
         assert_eq!(apply(b"abcd", &copy(4, 0), 3), Err(DifferenceError::TooLong(3)));
         assert_eq!(apply(b"abcd", &[5, b'x'], 9), Err(DifferenceError::Cut));
+        assert_eq!(apply(b"abcd", &[0x81, 0x80, 0x80, 0x80, 0x10, b'x'], 9), Err(DifferenceError::Cut));
         assert_eq!(apply(b"abcd", &[0x80; 11], 9), Err(DifferenceError::Cut));
     }
 
