@@ -5,13 +5,16 @@
 
 use std::borrow::Cow;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
+const ENCODED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/').remove(b'*').remove(b':');
+/// The length of `%XX`.
+const ESCAPE_BYTES: usize = 3;
+
 /// A query value: everything but plain characters becomes %XX.
 pub fn encode(text: &str) -> String {
-    let encoded = text.bytes().map(|byte| {
-        let is_plain = byte.is_ascii_alphanumeric() || b"-._~/*:".contains(&byte);
-        if is_plain { char::from(byte).to_string() } else { format!("%{byte:02X}") }
-    });
-    encoded.collect()
+    utf8_percent_encode(text, ENCODED).to_string()
 }
 
 /// A name as it is stored and sent. Non-letters are left unchanged, for the caller to validate.
@@ -27,6 +30,8 @@ pub fn spelled(name: &str) -> Cow<'_, str> {
 }
 
 /// Decodes a percent-encoded name. Sequences that [`spelled`] cannot produce are left unchanged.
+///
+/// Of adjacent escapes, only the letters at their end are decoded. The groups of stored checkpoints depend on that.
 pub fn written(name: &str) -> Cow<'_, str> {
     // For texts as short as names, this is faster than `contains`.
     if name.bytes().all(|byte| byte != b'%') {
@@ -35,30 +40,22 @@ pub fn written(name: &str) -> Cow<'_, str> {
 
     let mut written = String::with_capacity(name.len());
     let mut rest = name;
-    while !rest.is_empty() {
-        let bytes: Vec<u8> = rest.as_bytes().chunks(3).map_while(byte).collect();
-        let letters = std::str::from_utf8(&bytes).ok().filter(|text| !text.is_empty() && text.chars().all(is_letter));
-        let end = match letters {
-            Some(letters) => {
-                written.push_str(letters);
-                bytes.len() * 3
-            }
-            None => {
-                let end = rest[1..].find('%').map_or(rest.len(), |at| at + 1);
-                written.push_str(&rest[..end]);
-                end
-            }
-        };
-        rest = &rest[end..];
+    while let Some(at) = rest.find('%') {
+        let (plain, escaped) = rest.split_at(at);
+        let count = escaped.as_bytes().chunks(ESCAPE_BYTES).take_while(|three| is_non_ascii_escape(three)).count();
+        let (escapes, after) = escaped.split_at(if count == 0 { 1 } else { count * ESCAPE_BYTES });
+
+        let decoded = percent_decode_str(escapes).decode_utf8_lossy();
+        let (_, letters) = decoded.split_at(decoded.trim_end_matches(is_letter).len());
+        let (unchanged, _) = escapes.split_at(escapes.len() - letters.len() * ESCAPE_BYTES);
+        written.extend([plain, unchanged, letters]);
+        rest = after;
     }
-    written.into()
+    (written + rest).into()
 }
 
-/// Decodes a `%XX` escape of a non-ASCII byte.
-fn byte(three: &[u8]) -> Option<u8> {
-    let [b'%', high @ (b'8'..=b'9' | b'A'..=b'F'), low @ (b'0'..=b'9' | b'A'..=b'F')] = three else { return None };
-    let [high, low] = [high, low].map(|&c| if c.is_ascii_digit() { c - b'0' } else { c - b'A' + 10 });
-    Some(high << 4 | low)
+fn is_non_ascii_escape(three: &[u8]) -> bool {
+    matches!(three, [b'%', b'8'..=b'9' | b'A'..=b'F', b'0'..=b'9' | b'A'..=b'F'])
 }
 
 /// True for visible non-ASCII letters, digits and accents.
@@ -108,6 +105,21 @@ mod tests {
         let unseen = ['\u{200B}', '\u{202E}', '\u{FEFF}', '\u{A0}', '\u{3000}', '\u{AD}', '\u{FE0F}', '\u{85}'];
         assert!(!unseen.into_iter().any(is_letter));
         assert_eq!(spelled("a\u{202E}b"), "a\u{202E}b");
+    }
+
+    #[test]
+    fn a_text_outside_ascii_may_have_a_percent_sign() {
+        for text in ["Ölstand%", "Влажность %", "湿度(%)", "%ü", "ü%ü%C"] {
+            assert_eq!(written(text), text);
+        }
+        assert_eq!(written("Ölheizung/%C2%B0C/%C3%BC"), "Ölheizung/%C2%B0C/ü");
+    }
+
+    #[test]
+    fn letters_are_decoded_only_at_the_end_of_adjacent_escapes() {
+        assert_eq!(written("%C2%B0%C3%BC"), "%C2%B0ü");
+        assert_eq!(written("%C3%C3%BC"), "%C3ü");
+        assert_eq!(written("%C3%BC%C2%B0"), "%C3%BC%C2%B0");
     }
 
     #[test]
