@@ -7,18 +7,18 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use criterion::{Criterion, criterion_group, criterion_main};
-use sensorctl::core::effect::Effect;
-use sensorctl::core::event::Event;
-use sensorctl::core::hard_state::{HardState, Recovered, StoreIdentity};
-use sensorctl::core::hlc::Hlc;
-use sensorctl::core::id::{GroupId, LinkId, NodeId, RegionId, Round, StoreId, Term, Voter};
-use sensorctl::core::ledger::document::{Document, PROTOCOL_VERSION};
-use sensorctl::core::message::agreement::Heartbeat;
-use sensorctl::core::message::session::Hello;
-use sensorctl::core::message::{AgreementMessage, SessionMessage};
-use sensorctl::core::node::Node;
-use sensorctl::core::params::Params;
-use sensorctl::core::time::{Mono, Now, Wall};
+use sensorctl_core::effect::Effect;
+use sensorctl_core::event::Event;
+use sensorctl_core::hard_state::{HardState, Recovered, StoreIdentity};
+use sensorctl_core::hlc::Hlc;
+use sensorctl_core::id::{GroupId, LinkId, NodeId, RegionId, Round, StoreId, Term, Voter};
+use sensorctl_core::ledger::document::{Document, PROTOCOL_VERSION};
+use sensorctl_core::message::agreement::Heartbeat;
+use sensorctl_core::message::session::Hello;
+use sensorctl_core::message::{AgreementMessage, SessionMessage};
+use sensorctl_core::node::Node;
+use sensorctl_core::params::Params;
+use sensorctl_core::time::{Mono, Now, Wall};
 
 fn name(n: u128) -> NodeId {
     NodeId::new(&format!("gw-{n}")).unwrap()

@@ -4,15 +4,15 @@
 use std::hint::black_box;
 
 use criterion::{BatchSize, BenchmarkId, Criterion, criterion_group, criterion_main};
-use sensorctl::core::fusion::estimate::{Subject, estimate, of_sketch};
-use sensorctl::core::fusion::groups::Groups;
-use sensorctl::core::fusion::kind::Kind;
-use sensorctl::core::fusion::params::Rules;
-use sensorctl::core::fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Sketch};
-use sensorctl::core::id::{Channel, NodeId, RegionId};
-use sensorctl::core::reading::Reading;
-use sensorctl::core::rng::Rng;
-use sensorctl::core::time::Wall;
+use sensorctl_core::fusion::estimate::{Subject, estimate, of_sketch};
+use sensorctl_core::fusion::groups::Groups;
+use sensorctl_core::fusion::kind::Kind;
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Sketch};
+use sensorctl_core::id::{Channel, NodeId, RegionId};
+use sensorctl_core::reading::Reading;
+use sensorctl_core::rng::Rng;
+use sensorctl_core::time::Wall;
 
 const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 

@@ -8,15 +8,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use peak_alloc::PeakAlloc;
-use sensorctl::core::event::Event;
-use sensorctl::core::id::{Hash, LinkId, NodeId};
-use sensorctl::core::message::SessionMessage;
-use sensorctl::core::message::session::{ErrorCode, ErrorMessage};
-use sensorctl::core::roster::{Grant, Line, Newcomer, NotAdmitted, Place, Roster, Welcome};
-use sensorctl::core::system::Addr;
-use sensorctl::core::time::Wall;
-use sensorctl::shell::access::{Identity, Keyring};
-use sensorctl::shell::transport::{LinkHandle, MemoryNet, Sink, dial, frame, listen, serve};
+use sensorctl_core::event::Event;
+use sensorctl_core::id::{Hash, LinkId, NodeId};
+use sensorctl_core::message::SessionMessage;
+use sensorctl_core::message::session::{ErrorCode, ErrorMessage};
+use sensorctl_core::roster::{Assignment, Grant, Line, Newcomer, NotAdmitted, Roster, Welcome};
+use sensorctl_core::system::Addr;
+use sensorctl_core::time::Wall;
+use sensorctl_runtime::access::{Identity, Keyring};
+use sensorctl_runtime::transport::{LinkHandle, MemoryNet, Sink, dial, frame, listen, serve};
 use tokio::sync::{Mutex, mpsc};
 
 #[global_allocator]
@@ -181,7 +181,7 @@ fn closed() -> [Option<Arc<Keyring>>; 2] {
     let keyrings = ["gw-1", "gw-2"].map(|_| Arc::new(Keyring::new(Identity::in_memory(), Roster::default())));
     let line = |(name, keyring): (&str, &Arc<Keyring>)| {
         let node = NodeId::new(name).unwrap();
-        let grant = Grant::Gateway(Place { node: node.clone(), region: None });
+        let grant = Grant::Gateway(Assignment { node: node.clone(), region: None });
         (keyring.key(), Line::new(grant, &node, Wall::from_millis(1)))
     };
     let roster: Arc<Roster> = Arc::new(["gw-1", "gw-2"].into_iter().zip(&keyrings).map(line).collect());

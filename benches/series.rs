@@ -10,11 +10,11 @@ use std::path::PathBuf;
 
 use criterion::{Criterion, Throughput};
 use flate2::read::GzDecoder;
-use sensorctl::core::id::{Channel, NodeId};
-use sensorctl::core::reading::Quality;
-use sensorctl::core::rng::Rng;
-use sensorctl::core::series::{Sample, Series, Source, Span, Table, merge, pack, pack_rows, rows, unpack};
-use sensorctl::core::time::Wall;
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::reading::Quality;
+use sensorctl_core::rng::Rng;
+use sensorctl_core::series::{Declared, Sample, Series, Source, Span, Table, merge, pack, pack_rows, rows, unpack};
+use sensorctl_core::time::Wall;
 
 const HOUR_MS: u64 = 3_600_000;
 const START_MS: u64 = 1_700_006_400_000;
@@ -22,7 +22,15 @@ const RECORDING: &str = "intel-lab-2004-03-04-05.csv.gz";
 
 fn sample(time: u64, value: f64, unit: &str) -> Sample {
     let (time, unit) = (Wall::from_millis(time), Some(unit.into()));
-    Sample { time, value: Some(value), sigma: None, unit, quality: Quality::Good, note: None }
+    Sample {
+        time,
+        value: Some(value),
+        sigma: None,
+        unit,
+        quality: Quality::Good,
+        note: None,
+        declared: Declared::default(),
+    }
 }
 
 /// One hour of channels that are all sampled every `every_ms`. Each value is the sum of a slow wave, a random walk and

@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use criterion::{BatchSize, Criterion, criterion_group};
 use peak_alloc::PeakAlloc;
-use sensorctl::core::hlc::Hlc;
-use sensorctl::core::id::{Channel, NodeId};
-use sensorctl::core::message::gossip::SensorUpdate;
-use sensorctl::core::message::{GossipMessage, Message};
-use sensorctl::core::reading::Reading;
-use sensorctl::core::replica::{Replica, fingerprint};
-use sensorctl::core::state::entry::{Entry, KeyedEntry, Scope, Value};
-use sensorctl::core::state::sketch::Sketch;
-use sensorctl::core::time::Wall;
+use sensorctl_core::hlc::Hlc;
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::message::gossip::SensorUpdate;
+use sensorctl_core::message::{GossipMessage, Message};
+use sensorctl_core::reading::Reading;
+use sensorctl_core::replica::{Replica, fingerprint};
+use sensorctl_core::state::entry::{Entry, KeyedEntry, Scope, Value};
+use sensorctl_core::state::sketch::Sketch;
+use sensorctl_core::time::Wall;
 
 #[global_allocator]
 static ALLOCATED: PeakAlloc = PeakAlloc;
@@ -61,7 +61,7 @@ fn memory() {
         for shuffled in [false, true] {
             let mut numbers: Vec<u64> = (0..entries).collect();
             if shuffled {
-                sensorctl::core::rng::Rng::new(1).shuffle(&mut numbers);
+                sensorctl_core::rng::Rng::new(1).shuffle(&mut numbers);
             } else {
                 numbers.sort_by_key(|n| (n % origins, n / origins));
             }

@@ -1,6 +1,6 @@
 //! A distributed sensor-fusion system: gateways that share readings, agree on checkpoints, and say how sure they are.
 //!
-//! The supported API is what this documentation shows:
+//! The library has three parts:
 //!
 //! - [`fuse`] computes estimates from a list of measurements. It needs no cargo feature.
 //! - [`Gateway`] runs a gateway in your own program.
@@ -9,7 +9,7 @@
 //! The last two need the feature `gateway` and a tokio runtime:
 //!
 //! ```toml
-//! sensorctl = { version = "0.1", default-features = false, features = ["gateway"] }
+//! sensorctl = { version = "0.2", default-features = false, features = ["gateway"] }
 //! ```
 //!
 //! [`docs`] is the manual of the program `sensorctl`. To read the code, begin with the
@@ -25,19 +25,3 @@ pub use root::library::fusion::{Estimate, Status, fuse};
 pub use root::library::measurement::Measurement;
 #[cfg(feature = "gateway")]
 pub use root::library::{client::Client, gateway::Gateway, reading::Reading};
-
-// The paths of released versions. They keep working, and are not part of the supported API.
-#[doc(hidden)]
-pub use sensorctl_core::released as core;
-#[cfg(feature = "gateway")]
-#[doc(hidden)]
-pub use sensorctl_gateway::released as shell;
-#[cfg(feature = "sim")]
-#[doc(hidden)]
-pub use sensorctl_sim::released as sim;
-#[cfg(feature = "gateway")]
-#[doc(hidden)]
-pub mod cli {
-    pub use crate::root::program::{Cli, main};
-    pub use sensorctl_cli::released::*;
-}

@@ -1,7 +1,8 @@
-//! `sensorctl`: see `sensorctl::cli`.
+//! The program `sensorctl`.
 
 mod root {
     pub(crate) mod dns;
+    pub(crate) mod program;
 }
 
 /// A node makes very many small allocations. With the system's allocator an update costs some 30 % more processor
@@ -22,5 +23,5 @@ static SMALL_PAGES: extern "C" fn() = {
 
 fn main() -> std::process::ExitCode {
     root::dns::use_builtin_lookups();
-    sensorctl::cli::main()
+    root::program::main()
 }

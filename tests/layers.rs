@@ -22,7 +22,6 @@ const CORE: Layers = &[
     &["borders", "metering", "restart_leases", "shared_tree"],
     &["node"],
     &["delivery", "coverage"],
-    &["released"],
 ];
 
 /// The folders that group the core's modules.
@@ -61,7 +60,7 @@ const GATEWAY: Layers = &[
     &["reload"],
     &["http", "store_loss"],
     &["gateway"],
-    &["released", "testing"],
+    &["testing"],
 ];
 
 const HTTP: Layers = &[
@@ -86,7 +85,7 @@ const CLI: Layers = &[
     &["client"],
     &["complete", "local"],
     &["context"],
-    &["verbs", "released"],
+    &["verbs"],
 ];
 
 #[test]
@@ -102,7 +101,7 @@ fn the_core_imports_its_modules_by_their_real_paths() {
     let grouped: Vec<&str> = CORE.iter().flat_map(|layer| layer.iter().copied()).collect();
     for path in sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/core")) {
         let mut flattened = named(&code(&path), "crate::");
-        flattened.retain(|name| grouped.contains(&name.as_str()) && !["node", "released"].contains(&name.as_str()));
+        flattened.retain(|name| grouped.contains(&name.as_str()) && name != "node");
         assert!(flattened.is_empty(), "{}: {flattened:?}", path.display());
     }
 }

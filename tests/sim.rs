@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use sensorctl::core::consensus::Group;
-use sensorctl::core::id::Index;
-use sensorctl::sim::cluster::{RunReport, run};
-use sensorctl::sim::crowd::{Crowd, DISK_US, Links};
-use sensorctl::sim::fault::Fault;
-use sensorctl::sim::oracles::Violation;
-use sensorctl::sim::scenario::{Expect, Load, Scenario, Timing};
-use sensorctl::sim::swarm::{Cut, Plan};
-use sensorctl::sim::trace::Trace;
+use sensorctl_core::consensus::Group;
+use sensorctl_core::id::Index;
+use sensorctl_sim::cluster::{RunReport, run};
+use sensorctl_sim::crowd::{DISK_US, Links, ScaleSim};
+use sensorctl_sim::fault::Fault;
+use sensorctl_sim::oracles::Violation;
+use sensorctl_sim::scenario::{Expect, Load, Scenario, Timing};
+use sensorctl_sim::swarm::{Cut, Plan};
+use sensorctl_sim::trace::Trace;
 
 fn go(scenario: &Scenario, seed: u64) -> RunReport {
     run(&Plan::draw(scenario, seed, &Cut::default()), Trace::default())
@@ -245,7 +245,7 @@ fn a_rolling_upgrade_to_another_protocol_version_loses_nothing() {
 
 /// A region whose voters are killed one after another.
 struct Region {
-    crowd: Crowd,
+    crowd: ScaleSim,
     nodes: usize,
     alive: Vec<bool>,
 }
@@ -254,8 +254,8 @@ impl Region {
     fn new(nodes: usize) -> Self {
         let links = Links { near_us: 500, far_us: 0, jitter: 0.5, loss: 0.0 };
         let plan =
-            sensorctl::sim::crowd::Plan { nodes, regions: 1, voters: 3, degree: 6, links, disk_us: DISK_US, seed: 4 };
-        Self { crowd: Crowd::new(plan, 1000), nodes, alive: vec![true; nodes] }
+            sensorctl_sim::crowd::Plan { nodes, regions: 1, voters: 3, degree: 6, links, disk_us: DISK_US, seed: 4 };
+        Self { crowd: ScaleSim::new(plan, 1000), nodes, alive: vec![true; nodes] }
     }
 
     fn groups(&self) -> impl Iterator<Item = (usize, &Group)> {

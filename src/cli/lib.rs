@@ -15,7 +15,6 @@ pub mod local;
 pub mod open_files;
 pub mod poll;
 pub mod print;
-pub mod released;
 pub mod signals;
 pub mod values;
 pub mod verbs;

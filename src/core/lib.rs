@@ -18,7 +18,6 @@ mod interface;
 mod protocol;
 pub mod node;
 mod services;
-pub mod released;
 
 pub use sensorctl_series as series;
 #[doc(hidden)]

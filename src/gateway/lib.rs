@@ -49,5 +49,4 @@ pub mod http;
 // The assembled gateway.
 pub mod gateway;
 // Above all layers.
-pub mod released;
 pub mod testing;

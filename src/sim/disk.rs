@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use sensorctl_core::hard_state::{HardState, HeldBody, Position, Record, Recovered, StoreIdentity};
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{Channel, ClusterId, GroupId, Hash, Index, NodeId, PersistSeq, StoreId};
-use sensorctl_core::keeping::{Keep, MemoryHistory};
+use sensorctl_core::keeping::Keep;
 use sensorctl_core::ledger::body::Body;
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::message::content::Content;
@@ -155,9 +155,6 @@ pub struct Disk {
     flipped: bool,
     /// Documents and bodies in which a bit has flipped.
     corrupted: BTreeSet<Hash>,
-    /// Only for programs that call the released `keep_next`. The simulator does not use it.
-    #[doc(hidden)]
-    pub past: MemoryHistory,
     /// History writes fail until then.
     pub full_until: u64,
     /// History writes that are not durable yet, with their sequence numbers.
@@ -174,7 +171,6 @@ impl Disk {
             busy_until: 0,
             flipped: false,
             corrupted: BTreeSet::new(),
-            past: MemoryHistory::default(),
             full_until: 0,
             pending_history: VecDeque::new(),
         }

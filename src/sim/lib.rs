@@ -27,4 +27,3 @@ pub mod model;
 pub mod crowd;
 pub mod flight;
 pub mod flood;
-pub mod released;

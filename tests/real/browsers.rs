@@ -4,7 +4,7 @@ use std::process::{Command, Output};
 
 use reqwest::header::{COOKIE, SET_COOKIE};
 use reqwest::{Method, StatusCode};
-use sensorctl::shell::http::tls;
+use sensorctl_gateway::tls;
 use serde_json::json;
 
 use crate::harness::free;
@@ -65,7 +65,7 @@ impl Drop for Closed {
 
 /// An HTTP client that accepts the gateway's self-signed certificate.
 fn browser() -> reqwest::Client {
-    tls::client(|_| true, None).build().unwrap()
+    tls::by_key::client(|_| true, None).build().unwrap()
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use sensorctl::core::id::Hash;
+use sensorctl_core::id::Hash;
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 

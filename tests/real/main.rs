@@ -1,7 +1,6 @@
 //! Real processes over loopback, as a user runs them.
 
 mod access;
-mod advice;
 mod alarms;
 mod single_gateway;
 mod attacks;

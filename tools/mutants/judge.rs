@@ -8,11 +8,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use sensorctl::sim::cluster::run;
-use sensorctl::sim::model::{Bounds, walk};
-use sensorctl::sim::scenario::Scenario;
-use sensorctl::sim::swarm::{Cut, Plan};
-use sensorctl::sim::trace::Trace;
+use sensorctl_sim::cluster::run;
+use sensorctl_sim::model::{Bounds, walk};
+use sensorctl_sim::scenario::Scenario;
+use sensorctl_sim::swarm::{Cut, Plan};
+use sensorctl_sim::trace::Trace;
 
 /// Worlds of the model, the small ones first. Each is walked as far as these states.
 const WORLDS: [Bounds; 6] = [

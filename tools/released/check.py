@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""check.py PROGRAM [COMMIT...]: PROGRAM keeps the commands, settings, answers and stores of each version in tests/released.
+"""check.py PROGRAM [COMMIT...]: PROGRAM opens the settings and stores of each version in tests/released, and keeps the commands
+and answers of the newest.
 
 Needs no released program. Uses the addresses that the stores were written with: ports 23001 to 23003 and 23101 to 23103
 on loopback.
@@ -21,6 +22,7 @@ sys.path.insert(0, str(Path(__file__).parents[1]))
 from gateways import running  # noqa: E402
 
 RELEASED = Path(__file__).resolve().parents[2] / "tests/released"
+NEWEST = RELEASED / (RELEASED / "newest").read_text().strip()
 GATEWAYS = (1, 2, 3)
 API = "127.0.0.1:23101"
 TIMEOUT_S = 90
@@ -87,7 +89,7 @@ def commits_after(index: int) -> bool:
 
 
 def lost_flags(program: str, flags: set[tuple[str, str]]) -> Iterator[str]:
-    """Tries each flag, since help leaves out former spellings."""
+    """Tries each flag, since help leaves out some spellings."""
     for command, flag in sorted(flags):
         refusal = run(program, *command.split(), flag, "--help").stderr
         if "unexpected argument" in refusal or "unrecognized subcommand" in refusal:
@@ -129,15 +131,16 @@ def lost_answers(program: str, interface: dict[str, Any]) -> Iterator[str]:
 
 
 def broken(program: str, releases: list[Path]) -> Iterator[str]:
-    interfaces = {release: json.loads((release / "interface.json").read_text()) for release in releases}
-    commands = [item for interface in interfaces.values() for item in interface["flags"].items()]
-    yield from lost_flags(program, {(command, flag) for command, flags in commands for flag in flags})
-    for release, interface in interfaces.items():
+    interface = json.loads((NEWEST / "interface.json").read_text())
+    yield from lost_flags(program, {(command, flag) for command, flags in interface["flags"].items() for flag in flags})
+    for release in releases:
         lost = list(lost_settings(program, release))
         ledger = json.loads((release / "ledger.json").read_text())
         with gateways(program, release / "flat-3.tar.gz") as log:
             if commits_after(max(map(int, ledger["checkpoints"]))):
-                lost += [*lost_data(program, ledger), *lost_answers(program, interface)]
+                lost += lost_data(program, ledger)
+                if release == NEWEST:
+                    lost += lost_answers(program, interface)
             else:
                 lost.append(f"the cluster does not go on from its stores:\n{log.read_text()[-2000:]}")
         yield from (f"{release.name}: {what}" for what in lost)

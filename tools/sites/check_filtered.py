@@ -1,11 +1,7 @@
 #!/usr/bin/env python3
-"""check_filtered.py PROGRAM [OLDER.xz]: filtered sites send at once, give complete answers, and come back after a restore.
-
-With the packed program of version 0.1.2, it also checks that a site is unfiltered while the hub runs that.
-"""
+"""check_filtered.py PROGRAM: filtered sites send at once, give complete answers, and come back after a restore."""
 
 import json
-import lzma
 import shutil
 import subprocess
 import sys
@@ -80,20 +76,8 @@ def main(bed: Fleet) -> None:
     all_are_filtered(bed)
     print("ok: the sites follow a restored hub")
 
-    for packed in sys.argv[2:]:
-        older = bed.folder / "older"
-        older.write_bytes(lzma.decompress(Path(packed).read_bytes()))
-        older.chmod(0o755)
-        start(hub, older)
-        kiosk.says("status", "region kiosk is unfiltered")
-        shop[1].sensorctl("put", "door/temp", "13.5")
-        hub.says("get shop-2:door/temp", "13.5", seconds=20)
-        start(hub, bed.program)
-        all_are_filtered(bed)
-        print("ok: an older hub gets unfiltered traffic")
 
-
-if len(sys.argv) not in (2, 3):
+if len(sys.argv) != 2:
     sys.exit(__doc__)
 if not fleet.is_possible():
     print("SKIPPED: filtered sites in network namespaces, since that needs root, iproute2 and nftables")

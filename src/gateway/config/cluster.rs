@@ -426,8 +426,3 @@ fn overlay(base: &mut Table, over: &Table) {
         }
     }
 }
-
-/// The defaults of a node, for `config show` without a file.
-pub fn default_node() -> RawNode {
-    RawNode::default()
-}

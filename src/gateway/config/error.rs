@@ -25,14 +25,6 @@ impl ConfigError {
         Self { findings: vec![shortened(finding.into())] }
     }
 
-    /// Several findings; none is no error.
-    ///
-    /// # Errors
-    /// An error with these findings, unless there are none.
-    pub fn from_findings(findings: Vec<String>) -> Result<(), Self> {
-        if findings.is_empty() { Ok(()) } else { Err(Self::of(findings)) }
-    }
-
     pub(super) fn of(findings: impl IntoIterator<Item = String>) -> Self {
         Self { findings: bounded(findings).into_iter().map(shortened).collect() }
     }

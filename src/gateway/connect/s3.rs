@@ -197,7 +197,7 @@ mod tests {
         let text = format!(
             "kind = 'parquet'\nurl = 's3://lab'\ns3_endpoint = 'http://{addr}/'\nuser = 'id'\npassword_file = {secret:?}"
         );
-        let bucket = Bucket::new(&toml::from_str(&text).unwrap(), "lab").unwrap();
+        let bucket = Bucket::from_config(&toml::from_str(&text).unwrap(), "lab").unwrap();
         bucket.put("ü/date=1/a.parquet", b"abc".to_vec(), Wall::default()).await.unwrap();
         let (uri, headers, body) = requests.recv().await.unwrap();
         assert_eq!((uri.path(), &*body), ("/lab/%C3%BC/date%3D1/a.parquet", "abc"));

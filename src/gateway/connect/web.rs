@@ -86,4 +86,19 @@ mod tests {
             [Some(7), Some(3600), Some(0), Some(3600), None, None]
         );
     }
+
+    #[test]
+    fn a_token_is_read_for_each_request() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("token");
+        let settings = format!("kind = 'influx'\nurl = 'http://127.0.0.1:1'\ntoken_file = {file:?}");
+        let target = Target::from_config(toml::from_str(&settings).unwrap()).unwrap();
+        assert!(target.authenticated_post(target.url.clone()).is_err());
+
+        for token in ["first", "second"] {
+            std::fs::write(&file, format!("{token}\n")).unwrap();
+            let request = target.authenticated_post(target.url.clone()).unwrap().build().unwrap();
+            assert_eq!(request.headers()["authorization"], format!("Token {token}"));
+        }
+    }
 }

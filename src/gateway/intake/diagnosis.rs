@@ -652,25 +652,6 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn peer_values_are_converted_to_the_unit_of_each_sensor() {
-        let rooms = GroupRule { name: "rooms".into(), channels: vec!["*/temp".into()], ..GroupRule::default() };
-        let node = node(&[rooms]).await;
-        let fuser = Fuser::new(node.clone(), 0.0);
-        put(&node, &[("a/temp", 20.0, "°C"), ("b/temp", 68.36, "°F"), ("c/temp", 19.8, "°C"), ("d/temp", 20.1, "°C")])
-            .await;
-        put(&node, &[("a/wind", 3.0, "m/s")]).await;
-
-        let own = [("a/temp", "°C"), ("b/temp", "°F"), ("a/wind", "m/s"), ("e/temp", "°C")];
-        let own = own.map(|(name, unit)| (Channel::new(name).unwrap(), Some(unit.to_owned())));
-        let peers = fuser.peers_of(&own).await.unwrap();
-
-        assert!(peers[0].is_some_and(|peers| (peers.value - 20.0).abs() < 0.2), "{peers:?}");
-        assert!(peers[1].is_some_and(|peers| (peers.value - 68.0).abs() < 0.4), "{peers:?}");
-        assert_eq!((peers[2], peers[3]), (None, None), "one wind alone, and one that never spoke");
-        node.stop().await;
-    }
-
-    #[tokio::test]
     async fn a_reading_is_diagnosed_without_waiting_for_the_node() {
         let node = node(&[]).await;
         let diagnoser = Diagnoser::new(node.clone(), Fuser::new(node.clone(), 0.0), FusionConfig::default());

@@ -1,5 +1,7 @@
 //! The program `sensorctl`: joins the commands of `sensorctl-cli` and `sensorctl-lab` into one command line.
 
+#[cfg(test)]
+mod advice_tests;
 mod help;
 mod lists;
 mod overview;
@@ -22,7 +24,7 @@ const VERSION: &str = env!("PROGRAM_VERSION");
 #[command(name = "sensorctl", version = VERSION, max_term_width = overview::WIDTH_MAX, infer_subcommands = false)]
 #[command(after_help = "To get started, run `sensorctl cluster start --demo`. Exit codes: 0 done, 1 failed, 2 usage, \
     3 unhealthy, 4 unreachable or timed out, 5 threshold missed, 78 configuration, 130 interrupted.")]
-pub struct Cli {
+struct Cli {
     #[command(flatten)]
     global: Global,
     #[command(subcommand)]
@@ -43,7 +45,7 @@ enum Verb {
 }
 
 /// Parses the command line, runs it, prints what went wrong, and gives the exit code.
-pub fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     abort_on_panic();
     sensorctl_gateway::version::set(VERSION);
     help::answer_completion();

@@ -116,11 +116,6 @@ impl NodeHandle {
     }
 
     /// Publishes this gateway's problems.
-    pub async fn ailing(&self, reasons: Vec<String>) {
-        let _ = self.inputs.send(Input::Event(Event::Ailing { reasons })).await;
-    }
-
-    /// Like `ailing`, with a key for each problem.
     #[doc(hidden)]
     pub async fn report_problems(&self, problems: Vec<sensorctl_core::system::Problem>) {
         let _ = self.inputs.send(Input::Event(Event::Problems { problems })).await;

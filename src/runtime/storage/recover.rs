@@ -84,14 +84,7 @@ impl Storage {
 
     /// Replaces this store by that of a new cluster, whose genesis names `from` as its parent and whose only voter is
     /// this node, under a new store id. `own` are this node's readings to carry over.
-    ///
-    /// # Errors
-    /// [`RecoverError`]; the old store is never deleted.
-    pub fn recover_as_new(self, own: Vec<KeyedEntry>, recovery: Recovery<'_>) -> Result<Recovered, RecoverError> {
-        self.recover_as_successor(own, recovery, None)
-    }
-
-    /// Like [`Storage::recover_as_new`]. With a `succession`, the other gateways of the old cluster follow (A10).
+    /// With a `succession`, the other gateways of the old cluster follow (A10).
     ///
     /// # Errors
     /// [`RecoverError`]; the old store is never deleted.

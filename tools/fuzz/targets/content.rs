@@ -2,9 +2,9 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sensorctl::core::id::Hash;
-use sensorctl::core::ledger::body::Body;
-use sensorctl::core::ledger::document::Document;
+use sensorctl_core::id::Hash;
+use sensorctl_core::ledger::body::Body;
+use sensorctl_core::ledger::document::Document;
 
 fuzz_target!(|bytes: &[u8]| {
     if let Ok(text) = std::str::from_utf8(bytes)

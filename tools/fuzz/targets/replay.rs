@@ -2,8 +2,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sensorctl::shell::config::sources::ReplaySource;
-use sensorctl::shell::intake::recording::read_rows;
+use sensorctl_gateway::config::sources::ReplaySource;
+use sensorctl_gateway::intake::recording::read_rows;
 
 fuzz_target!(|bytes: &[u8]| {
     let file = tempfile::NamedTempFile::new().expect("room for a file");

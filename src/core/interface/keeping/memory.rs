@@ -1,5 +1,4 @@
-//! The released type `keeping::Past`, which this crate's tests also store to. Gateways and the simulator use the store
-//! of the runtime.
+//! A history store for tests. Gateways and the simulator use the store of the runtime.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use clap::Parser;
-use sensorctl::cli::Cli;
+
+use crate::root::program::Cli;
 
 /// Commands that messages only mention by name. They are not meant to be typed as shown.
 const MENTIONS: &[&str] = &["calibrate", "checkpoint verify --node", "join", "rules apply", "token"];
@@ -19,9 +20,10 @@ fn every_advised_command_has_known_verbs_and_options_and_all_its_arguments() {
     let mut refused = Vec::new();
     for command in commands.iter().filter(|command| !MENTIONS.contains(&command.as_str())) {
         let words = command.split_whitespace().map(|word| if word.contains('{') { "1" } else { word });
+        // The values are placeholders, so they need not be valid.
         if let Err(error) = Cli::try_parse_from(["sensorctl"].into_iter().chain(words))
-// The values are placeholders.
-&& error.use_stderr() && error.kind() != clap::error::ErrorKind::ValueValidation
+            && error.use_stderr()
+            && error.kind() != clap::error::ErrorKind::ValueValidation
         {
             refused.push(format!("{command}: {}", error.kind()));
         }
