@@ -121,7 +121,6 @@ impl Context {
     }
 
     /// The local cluster selected by `name`, by the context or by default.
-    #[doc(hidden)]
     pub fn local_cluster(&self, name: Option<&str>) -> Result<home::LocalCluster, CliError> {
         let cluster = self.home.cluster(&self.home.selected_cluster(name.or(self.context.as_deref()))?)?;
         if name.is_none() && self.knows_several() {
@@ -132,7 +131,6 @@ impl Context {
     }
 
     /// The local cluster for a command that does harm on purpose. One with real gateways has to be named.
-    #[doc(hidden)]
     pub fn cluster_to_disturb(&self, name: Option<&str>) -> Result<home::LocalCluster, CliError> {
         let cluster = self.local_cluster(name)?;
         let is_named = name.is_some() || self.context_option().is_some();

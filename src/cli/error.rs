@@ -65,7 +65,6 @@ impl CliError {
     }
 
     /// Fails on any other system than Linux, and says what to do `instead`.
-    #[doc(hidden)]
     pub fn require_linux(feature: &str, instead: &str) -> Result<(), Self> {
         if cfg!(target_os = "linux") {
             Ok(())

@@ -69,7 +69,6 @@ pub fn wait_for(verb: impl Future<Output = Result<(), CliError>>) -> Result<(), 
 }
 
 /// Like [`wait_for`], on a runtime of this kind.
-#[doc(hidden)]
 pub fn block_on(mut builder: Builder, verb: LocalBoxFuture<'_, Result<(), CliError>>) -> Result<(), CliError> {
     let runtime = builder.enable_all().build()?;
     let done = runtime.block_on(async {

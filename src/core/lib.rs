@@ -20,21 +20,16 @@ pub mod node;
 mod services;
 
 pub use sensorctl_series as series;
-#[doc(hidden)]
 pub use sensorctl_values::vec_map;
 pub use sensorctl_values::{id, lookup, pattern, reading, rng, spelling, time};
 
-#[doc(hidden)]
 pub use data::congestion;
 pub use data::{alarm, base64_bytes, fusion, hlc, ledger, replica, roster, state, system, voters};
-#[doc(hidden)]
 pub use data::{lateness, signature};
 
 pub use interface::{cx, effect, event, hard_state, keeping, message, notice, params, view, work, writes};
 
-#[doc(hidden)]
 pub use protocol::probes;
 pub use protocol::{access, archive, consensus, gossip, hierarchy, history, liveness, queries, session};
 
-#[doc(hidden)]
 pub use services::{coverage, delivery};

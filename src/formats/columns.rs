@@ -29,10 +29,8 @@ pub struct Columns {
     /// Columns that are left out, by their headers.
     pub others: Vec<String>,
     /// Whether `times` are the columns of year, month, day and so on.
-    #[doc(hidden)]
     pub has_date_parts: bool,
     /// The column with the quality of a row's values.
-    #[doc(hidden)]
     pub quality: Option<usize>,
 }
 
@@ -57,7 +55,6 @@ pub struct Value {
     /// Its unit, if the header names one.
     pub unit: Option<String>,
     /// In a wide table, the column of units that belongs to this column and not to all.
-    #[doc(hidden)]
     pub unit_column: Option<usize>,
 }
 

@@ -24,7 +24,6 @@ impl Edition {
     /// The first that knows the spellings of a quantity, and the quantity and the interval that a reading states.
     pub(super) const DESCRIBED_SENSORS: Self = Self(4);
     /// The newest that version 0.1.1 can recompute.
-    #[doc(hidden)]
     pub const FOURTH: Self = Self(4);
     /// The first in which an estimate is `ok` only if most sensors confirm it, marked ones included.
     pub(super) const MAJORITY: Self = Self(5);
@@ -41,14 +40,12 @@ impl Edition {
     /// The first in which the readings of `sensorctl load` have no estimates.
     pub(super) const WITHOUT_LOAD: Self = Self(5);
     /// The newest that versions 0.1.2 to 0.1.4 can recompute.
-    #[doc(hidden)]
     pub const FIFTH: Self = Self(5);
     /// The first in which the scatter of a calibration record does not excuse a gross error.
     pub(super) const GROSS_ERRORS: Self = Self(6);
     /// The first in which an estimate says whether its sensors state their uncertainties.
     pub(super) const STATED_SIGMAS: Self = Self(6);
     /// The newest that version 0.1.5 can recompute.
-    #[doc(hidden)]
     pub const SIXTH: Self = Self(6);
     /// The first in which groups without calibration records are tested for gross errors, and a group can have several.
     pub(super) const UNCALIBRATED_GROSS_ERRORS: Self = Self(7);

@@ -1,6 +1,5 @@
 //! The result of fusion: a value, its uncertainty, an interval that contains the true value, and the rejected sensors.
 
-#[doc(hidden)]
 pub mod first;
 
 use serde::{Deserialize, Serialize};
@@ -25,7 +24,6 @@ use sensorctl_values::id::RegionId;
 use sensorctl_values::time::Wall;
 
 pub use crate::rejection::{COPY, OUTLIER};
-#[doc(hidden)]
 pub use crate::small::negligible_shift;
 
 /// The subject of an estimate.
@@ -120,15 +118,12 @@ pub struct Estimate {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reference: bool,
     /// How it is computed from other estimates, if it is a derived value.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub derived: Option<Operation>,
     /// Sensors whose values count although they have a statistical mark.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub marked: Vec<Rejected>,
     /// Whether each sensor in a mean has a sigma of its own, stated or from a calibration against a reference.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stated_sigmas: bool,
 }
@@ -160,7 +155,6 @@ pub struct Contribution {
 
 impl Contribution {
     /// Its `reason`, parsed.
-    #[doc(hidden)]
     pub fn rejection(&self) -> Option<Rejection<'_>> {
         self.reason.as_deref().map(Rejection::parse)
     }
@@ -584,7 +578,6 @@ pub(super) fn span(all: &[(Interval, u64)]) -> Interval {
 
 impl Estimate {
     /// Whether its value is a difference, which converts to other units by scale only.
-    #[doc(hidden)]
     pub fn is_difference(&self) -> bool {
         self.derived == Some(Operation::Difference) || units::names_difference(&self.subject.quantity)
     }

@@ -42,7 +42,6 @@ impl Kind {
     }
 
     /// The kind in estimates and checkpoints. Sums are fused as counters are, and released gateways know only those.
-    #[doc(hidden)]
     pub fn fused(self) -> Self {
         if self == Self::Sum { Self::Counter } else { self }
     }

@@ -28,19 +28,15 @@ mod moments;
 pub mod grid;
 pub mod partial;
 pub mod estimate;
-#[doc(hidden)]
 pub mod rejection;
 pub mod units;
 pub mod kind;
-#[doc(hidden)]
 pub mod calibration;
-#[doc(hidden)]
 pub mod derived;
 pub mod params;
 mod synonyms;
 mod template;
 mod compat;
-#[doc(hidden)]
 pub mod places;
 pub mod groups;
 pub mod diagnosis;

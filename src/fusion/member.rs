@@ -61,15 +61,12 @@ pub struct Member {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
     /// If `sigma` comes from a calibration record: the sensor's sigma without that record, or 0 if it has none.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stated_sigma: Option<f64>,
     /// The gain of that record, if it is below 1.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gain: Option<f64>,
     /// How much higher its corrected value would be if the scale had no upper end.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clipped: Option<f64>,
 }
@@ -177,7 +174,6 @@ pub struct Terms {
     /// A reading's variance grows by this squared, times its own variance, every second.
     pub walk: f64,
     /// Whether all readings count with their mean age, so that a new one does not outweigh the others.
-    #[doc(hidden)]
     pub shares_age: bool,
     /// A sensor's interval is its value give or take this many standard uncertainties.
     pub coverage: f64,

@@ -33,9 +33,7 @@ use sensorctl_values::pattern::{Glob, Pattern};
 use sensorctl_values::time::Wall;
 
 pub use crate::params::compile::RuleError;
-#[doc(hidden)]
 pub use crate::params::index::RuleIndex;
-#[doc(hidden)]
 pub use crate::params::retention::{Retention, RetentionError};
 pub use crate::params::ttl::{Ttl, TtlError};
 pub use crate::params::warnings::RuleWarning;
@@ -52,7 +50,6 @@ pub struct FusionParams {
     /// all readings of a group count with their mean age.
     pub walk: f64,
     /// Whether `walk` was set to the value of its default. Each reading then has its own age, as with any other value.
-    #[doc(hidden)]
     pub is_default_walk_set: bool,
     /// A sensor's interval is its value give or take this many standard uncertainties.
     pub coverage: f64,
@@ -63,7 +60,6 @@ pub struct FusionParams {
     /// Sensor settings. The first matching rule wins.
     pub sensors: Vec<SensorRule>,
     /// Values that are computed from estimates.
-    #[doc(hidden)]
     pub derived: Vec<DerivedRule>,
     /// Globs of channels that are not sensors. They are excluded from fusion, even if a group matches them.
     pub exclude: Vec<String>,
@@ -78,21 +74,18 @@ impl FusionParams {
     }
 
     /// These parameters as version 0.1.5 has them.
-    #[doc(hidden)]
     #[must_use]
     pub fn in_sixth_edition(self) -> Self {
         Self { edition: self.edition.min(Edition::SIXTH), ..self }
     }
 
     /// These parameters as versions 0.1.2 to 0.1.4 have them.
-    #[doc(hidden)]
     #[must_use]
     pub fn in_fifth_edition(self) -> Self {
         Self { edition: self.edition.min(Edition::FIFTH), ..self }
     }
 
     /// These parameters as version 0.1.1 has them.
-    #[doc(hidden)]
     #[must_use]
     pub fn in_fourth_edition(self) -> Self {
         Self { edition: self.edition.min(Edition::FOURTH), is_default_walk_set: false, ..self }
@@ -136,7 +129,6 @@ pub struct GroupRule {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quantity: Option<String>,
     /// If not empty, a pattern that ends in a wildcard takes only the channels that measure one of these.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub quantities: Vec<String>,
     /// The unit that readings are converted to; the one that most of them have if absent.
@@ -185,7 +177,6 @@ pub struct SensorRule {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl: Option<Ttl>,
     /// For how long a full history retains their readings, at the cost of others.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep: Option<Retention>,
     /// Whether they are reference instruments: while one has a value, the other sensors of its group take no part.
@@ -217,13 +208,11 @@ pub struct SensorRule {
 
 impl SensorRule {
     /// Whether it has a calibration record.
-    #[doc(hidden)]
     pub fn has_record(&self) -> bool {
         self.offset.is_some() || self.gain.is_some()
     }
 
     /// When the rule's calibration record takes effect; `None` if it always applies.
-    #[doc(hidden)]
     pub fn holds_from(&self) -> Option<Wall> {
         date::parse(self.date.as_deref()?)
     }
@@ -261,7 +250,6 @@ pub struct Rules {
 
 impl Rules {
     /// The parameters from which [`Rules::new`] makes these rules again.
-    #[doc(hidden)]
     pub fn to_params(&self) -> FusionParams {
         let mut params = (*self.params).clone();
         for (rule, compiled) in params.groups.iter_mut().zip(&*self.groups) {
@@ -272,14 +260,12 @@ impl Rules {
 
     /// These rules, whose estimates record `params` in place of their own: a document that names large rules by hash
     /// has only those of the gateway's file.
-    #[doc(hidden)]
     #[must_use]
     pub fn recorded_as(&self, params: FusionParams) -> Self {
         Self { recorded: Some(Arc::new(params)), ..self.clone() }
     }
 
     /// The parameters that are recorded with estimates.
-    #[doc(hidden)]
     pub fn recorded(&self) -> FusionParams {
         self.recorded.as_deref().map_or_else(|| self.to_params(), Clone::clone)
     }

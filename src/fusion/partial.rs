@@ -270,7 +270,6 @@ impl Share {
 
     /// A copy converted to another unit.
     #[must_use]
-    #[doc(hidden)]
     pub fn converted(&self, conversion: Conversion) -> Self {
         let content = match &self.content {
             Content::Members(members) => {
@@ -282,7 +281,6 @@ impl Share {
     }
 
     /// Drops the names of a sketch's extreme sensors: a summary of many groups has no room for them.
-    #[doc(hidden)]
     pub fn forget_names(&mut self) {
         if let Content::Sketch(sketch) = &mut self.content {
             sketch.extremes = Extremes::default();
@@ -290,7 +288,6 @@ impl Share {
     }
 
     /// The number of sensors that it covers.
-    #[doc(hidden)]
     pub fn sensors(&self) -> u64 {
         match &self.content {
             Content::Members(members) => members.len() as u64,
@@ -299,7 +296,6 @@ impl Share {
     }
 
     /// Whether this share is newer. Ties go to the larger text, so that all nodes agree.
-    #[doc(hidden)]
     pub fn supersedes(&self, other: &Self) -> bool {
         if self.taken != other.taken {
             return self.taken > other.taken;
@@ -487,7 +483,6 @@ impl Sketch {
 
     /// A copy converted to another unit. Cells are a little wider then.
     #[must_use]
-    #[doc(hidden)]
     pub fn converted(&self, conversion: Conversion) -> Self {
         if conversion == Conversion::IDENTITY {
             return self.clone();

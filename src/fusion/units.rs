@@ -58,7 +58,6 @@ impl Conversion {
     }
 
     /// The conversion by scale only if the values are differences, and otherwise this one: 2 K warmer is 2 °C warmer.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_differences(self, are_differences: bool) -> Self {
         if are_differences { Self { offset: 0.0, ..self } } else { self }
@@ -288,7 +287,6 @@ fn find_spelling(all: &[Spelling], plain: &str) -> Option<Unit> {
 /// Whether the last part of a name says that its values are differences: `temp_diff`, `delta-t`, `dT`.
 ///
 /// Checkpoints are computed with these words, so a change needs a new edition.
-#[doc(hidden)]
 pub fn names_difference(name: &str) -> bool {
     let last = name.rsplit('/').next().unwrap_or(name);
     if !last.contains(['d', 'D']) {

@@ -325,7 +325,6 @@ impl Gateway {
     }
 
     /// Reads its file again in the background, and logs the outcome.
-    #[doc(hidden)]
     pub fn reload(&self) {
         let reload = self.tasks.clone().reload();
         task::spawn(async move {

@@ -21,18 +21,13 @@ pub mod fusion;
 pub mod connect;
 pub mod intake;
 // What names stand for, and this machine's address.
-#[doc(hidden)]
 pub mod names;
-#[doc(hidden)]
 pub mod own_address;
 // Checks before a restart.
-#[doc(hidden)]
 pub mod preflight;
 // What is reported to people.
 pub mod alarms;
-#[doc(hidden)]
 pub mod spans;
-#[doc(hidden)]
 pub mod history;
 pub mod status;
 // Tasks of a gateway.

@@ -44,7 +44,6 @@ pub fn and_more(count: u64) -> String {
 }
 
 /// `1 gateway`, `2 gateways`.
-#[doc(hidden)]
 pub fn counted(count: u64, noun: &str) -> String {
     if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
 }

@@ -63,14 +63,12 @@ impl Clock {
     }
 
     /// This clock with the machine's own wall time.
-    #[doc(hidden)]
     #[must_use]
     pub const fn uncorrected(self) -> Self {
         Self::new(self.offset_ms)
     }
 
     /// True if the wall time is counted from the last one before the gateway's start, since the machine's is behind that.
-    #[doc(hidden)]
     pub fn is_estimate(&self) -> bool {
         self.correction.is_some_and(|correction| correction.is_estimate.load(Ordering::Relaxed))
     }

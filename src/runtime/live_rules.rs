@@ -9,7 +9,6 @@ use sensorctl_core::state::entry::Key;
 
 /// Follows the fusion rules of a node. Cheap to clone, and keeps nothing of the node alive.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct LiveRules {
     rules: Arc<RwLock<Arc<Rules>>>,
     intervals: Arc<RwLock<BTreeMap<Key, u32>>>,

@@ -31,12 +31,10 @@ use std::ops::Range;
 
 pub use block::{Header, Kind, Sealed};
 pub use due::{Due, Mark, due};
-#[doc(hidden)]
 pub use payload::{count, has_channel, hash_names};
 pub use picker::Picker;
 pub use rows::{Row, Span, Summary, coarser, fuller, rows};
 pub use sample::Sample;
-#[doc(hidden)]
 pub use {
     declared::Declared,
     detail::{Detail, has_details, has_tallies},
@@ -118,7 +116,6 @@ pub fn unpack_rows(bytes: &[u8], mut wanted: impl FnMut(&NodeId, &Channel) -> bo
 ///
 /// # Errors
 /// As [`unpack`]. Earlier channels were given by then.
-#[doc(hidden)]
 pub fn each_samples(
     bytes: &[u8],
     wanted: impl FnMut(&NodeId, &Channel) -> bool,
@@ -130,7 +127,6 @@ pub fn each_samples(
 }
 
 /// Like [`each_samples`], but for rows.
-#[doc(hidden)]
 pub fn each_rows(
     bytes: &[u8],
     wanted: impl FnMut(&NodeId, &Channel) -> bool,

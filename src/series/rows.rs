@@ -43,7 +43,6 @@ pub struct Row {
     /// The summary of the other samples; `None` if there are none.
     pub values: Option<Summary>,
     /// `None` in rows of released versions.
-    #[doc(hidden)]
     pub detail: Option<Detail>,
 }
 
@@ -79,7 +78,6 @@ pub fn coarser(rows: &[Row], span: Span) -> Vec<Row> {
 }
 
 /// [`rows`] for a channel with this profile.
-#[doc(hidden)]
 pub fn rows_by(samples: &[Sample], span: Span, profile: Profile) -> Vec<Row> {
     let minute = |sample: &Sample| Span::Minute.start(sample.time);
     let chunks = || samples.chunk_by(|a, b| minute(a) == minute(b));
@@ -130,7 +128,6 @@ fn repeat_last(minutes: &mut Vec<Row>, sample: &Sample) {
 }
 
 /// [`coarser`] for a channel with this profile.
-#[doc(hidden)]
 pub fn coarser_by(rows: &[Row], span: Span, profile: Profile) -> Vec<Row> {
     let joined = rows.chunk_by(|a, b| span.start(a.from) == span.start(b.from)).map(|rows| {
         let mut summarizer = Summarizer::new(profile, span.start(rows[0].from));
@@ -161,7 +158,6 @@ pub fn fuller(into: &mut Table, other: Table) {
 
 impl Row {
     /// The increase of a counter since the last value before this row, or else since the row's first value.
-    #[doc(hidden)]
     pub fn increase(&self) -> Option<f64> {
         let (values, detail) = self.values.as_ref().zip(self.detail)?;
         let (first, resets) = detail.counter_state(values);
@@ -169,7 +165,6 @@ impl Row {
     }
 
     /// The number of samples that it sums up or leaves out.
-    #[doc(hidden)]
     pub fn samples(&self) -> u64 {
         self.missing.saturating_add(self.values.as_ref().map_or(0, |values| values.count))
     }

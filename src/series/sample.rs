@@ -30,11 +30,9 @@ pub struct Sample {
 
 impl Sample {
     /// The note of a tombstone, which replaces a sample that a correction has struck out.
-    #[doc(hidden)]
     pub const STRUCK_NOTE: &str = "struck out by a correction";
 
     /// The tombstone for the sample at this time. The block with the original is unchanged.
-    #[doc(hidden)]
     pub fn struck(time: Wall) -> Self {
         let note = Some(Self::STRUCK_NOTE.into());
         Self { time, value: None, sigma: None, unit: None, quality: Quality::Bad, note, declared: Declared::default() }
@@ -42,7 +40,6 @@ impl Sample {
 
     /// A tombstone for the history of a gateway that is gone. It is stored in a different chain than the reading, so it
     /// overrides the reading regardless of merge order.
-    #[doc(hidden)]
     pub fn struck_for_good(time: Wall) -> Self {
         Self { sigma: Some(0.0), ..Self::struck(time) }
     }
@@ -52,7 +49,6 @@ impl Sample {
     }
 
     /// True if this sample is a tombstone. After [`resolve`](super::resolve), it has the value that it strikes out.
-    #[doc(hidden)]
     pub fn is_struck(&self) -> bool {
         self.quality == Quality::Bad && self.note.as_deref() == Some(Self::STRUCK_NOTE)
     }

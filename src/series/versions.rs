@@ -13,7 +13,6 @@ impl Sample {
     /// Converts a reading from a client or source to a sample, and ensures that its note cannot be mistaken for the
     /// record of a correction.
     #[inline]
-    #[doc(hidden)]
     pub fn of_writer(reading: &Reading) -> Self {
         let mut sample = Self::from(reading);
         if let Some(note) = &reading.note {
@@ -27,7 +26,6 @@ impl Sample {
     }
 
     /// The values that it has replaced, as its note names them.
-    #[doc(hidden)]
     pub fn replaced(&self) -> Option<&str> {
         note::replaced(self.note.as_deref()?)
     }

@@ -30,7 +30,6 @@ use sensorctl_core::time::{Mono, Now, Wall};
 use sensorctl_core::view::Activity;
 use sensorctl_core::work::Done;
 
-#[doc(hidden)]
 pub use places::{Crossings, Places};
 
 /// How links behave.
@@ -217,7 +216,6 @@ impl ScaleSim {
     }
 
     /// Like [`ScaleSim::new`], at these places and with default timers.
-    #[doc(hidden)]
     pub fn at_places(plan: Plan, apart_us: u64, places: Places) -> Self {
         let mut scale_sim = Self::unstarted(plan, places);
         scale_sim.start_in_turn(0..scale_sim.plan.nodes, apart_us);
@@ -267,7 +265,6 @@ impl ScaleSim {
     /// gateway crosses all links, which takes most of the processor time of a large simulation.
     ///
     /// `on_prepared` is called with the number of gateways that are ready.
-    #[doc(hidden)]
     pub fn with_known_members(plan: Plan, apart_us: u64, places: Places, mut on_prepared: impl FnMut(usize)) -> Self {
         // A gateway publishes its `@node` entry after its first write to disk.
         let published_us = plan.disk_us;
@@ -318,7 +315,6 @@ impl ScaleSim {
     }
 
     /// Lets `tuning` change the parameters of each gateway that starts from now on.
-    #[doc(hidden)]
     pub fn tune(&mut self, tuning: impl Fn(&mut Params) + 'static) {
         self.tuning = Some(Box::new(tuning));
     }
@@ -332,7 +328,6 @@ impl ScaleSim {
     }
 
     /// Shuts a gateway down in order: it says goodbye, and ends soon after.
-    #[doc(hidden)]
     pub fn stop(&mut self, node: usize) {
         self.step(node, Event::Leave);
     }
@@ -343,13 +338,11 @@ impl ScaleSim {
     }
 
     /// Hands a gateway a command of a client.
-    #[doc(hidden)]
     pub fn ask(&mut self, node: usize, request: RequestId, command: Command) {
         self.step(node, Event::Asked { request, command });
     }
 
     /// Takes the answers to commands.
-    #[doc(hidden)]
     pub fn take_replies(&mut self) -> Vec<(RequestId, Reply)> {
         std::mem::take(&mut self.replies)
     }
@@ -376,14 +369,12 @@ impl ScaleSim {
     }
 
     /// True if each region has a leader.
-    #[doc(hidden)]
     pub fn has_all_leaders(&self) -> bool {
         let leads = |node: usize| self.node(node).is_some_and(Node::is_leader);
         (0..self.plan.regions).all(|region| (region..self.plan.nodes).step_by(self.plan.regions).any(leads))
     }
 
     /// The share of all pairs of gateways in which the first knows the second, roughly.
-    #[doc(hidden)]
     pub fn share_known(&self) -> f64 {
         let nodes = self.plan.nodes;
         let known: usize = (0..nodes).filter_map(|node| Some(self.node(node)?.replica().len().min(nodes))).sum();
@@ -406,7 +397,6 @@ impl ScaleSim {
     }
 
     /// Returns and resets the counters of the traffic between places.
-    #[doc(hidden)]
     pub fn take_crossings(&mut self) -> Crossings {
         std::mem::take(&mut self.crossings)
     }

@@ -19,7 +19,6 @@ use sensorctl_core::work::Done;
 #[derive(Debug)]
 pub enum SimEvent {
     /// The processor has reached a queued event.
-    #[doc(hidden)]
     Served(Box<SimEvent>),
     /// The machine of a removed gateway is reinstalled.
     SetUp {
@@ -41,7 +40,6 @@ pub enum SimEvent {
         side: usize,
     },
     /// More bytes of a long message arrive in one direction of a connection.
-    #[doc(hidden)]
     Progress {
         conn: usize,
         side: usize,

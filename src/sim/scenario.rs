@@ -49,10 +49,8 @@ pub struct Scenario {
     /// The last region may lose any number of disks, and an operator has the top recover it.
     pub recovery: bool,
     /// A fleet that runs for days: the first region is the hub, most seeds draw the kinds of site, and faults last long.
-    #[doc(hidden)]
     pub week: bool,
     /// A site that runs for months, with histories that are full, gateways that stay off, corrections and restores.
-    #[doc(hidden)]
     pub year: bool,
     /// Limits on what is measured, beside the rules of the protocol.
     pub expect: Expect,
@@ -61,10 +59,8 @@ pub struct Scenario {
     /// Shortest and longest round trip between regions, in milliseconds.
     pub wan_ms: (u64, u64),
     /// Bandwidth of each link of the last gateway, in kbit/s and each direction. With 0 it is unlimited, like all others.
-    #[doc(hidden)]
     pub slow_link_kbit: u64,
     /// What becomes slow after 20 s, while writes must still be committed in time.
-    #[doc(hidden)]
     pub slowdown: Option<Slowdown>,
     /// What sensors and clients do.
     pub load: Load,
@@ -81,7 +77,6 @@ pub(crate) const WEEK_ROUND_US: u64 = 200_000_000;
 pub(crate) const YEAR_ROUND_US: u64 = 6 * 3_600_000_000;
 
 /// What becomes slow in a scenario. The seed draws the details.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Slowdown {

@@ -6,7 +6,5 @@ pub mod spelling;
 pub mod id;
 pub mod reading;
 pub mod pattern;
-#[doc(hidden)]
 pub mod lookup;
-#[doc(hidden)]
 pub mod vec_map;

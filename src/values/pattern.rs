@@ -7,7 +7,6 @@ use smol_str::SmolStr;
 
 use crate::spelling::written;
 
-#[doc(hidden)]
 pub use path_glob::Glob;
 
 /// A pattern. `*` stands for anything within one part of a channel, `**` for any number of parts.
@@ -64,7 +63,6 @@ pub struct PatternError {
 
 /// The start of the channels that `sensorctl load` writes. Their readings are invented, so only a pattern that has this
 /// start matches them.
-#[doc(hidden)]
 pub const LOAD_PREFIX: &str = "sensorctl-load/";
 
 /// Glob options: case-sensitive, and `/` is matched only by itself or `**`.
@@ -112,7 +110,6 @@ impl Pattern {
     }
 
     /// The glob for channels.
-    #[doc(hidden)]
     pub fn channel_glob(&self) -> &str {
         self.channel.as_str()
     }

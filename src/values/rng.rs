@@ -36,7 +36,6 @@ impl Rng {
     }
 
     /// Like [`Self::below`], for a range that may exceed `usize` on a 32-bit machine.
-    #[doc(hidden)]
     pub fn below_u64(&mut self, n: u64) -> u64 {
         assert!(n > 0, "a draw needs at least one outcome");
         ((u128::from(self.bits()) * u128::from(n)) >> 64) as u64

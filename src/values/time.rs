@@ -10,11 +10,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 /// The start of 2020 in UTC. Earlier times indicate an unset clock: devices start at 1970, 2000 or their build date.
-#[doc(hidden)]
 pub const CLOCKS_SET: Wall = Wall::from_millis(1_577_836_800_000);
 
 /// A sensor's clock may be this much ahead of its gateway's.
-#[doc(hidden)]
 pub const FAST_MAX: Duration = Duration::from_secs(10);
 
 /// A monotonic instant: microseconds since an origin that each driver chooses for itself.

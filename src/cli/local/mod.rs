@@ -6,7 +6,6 @@ pub mod keys;
 pub(crate) mod losses;
 pub(crate) mod member;
 mod node_file;
-#[doc(hidden)]
 pub mod partition;
 pub mod process;
 pub(crate) mod restore;

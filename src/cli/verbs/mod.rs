@@ -20,7 +20,6 @@ pub mod leader;
 mod majority;
 mod monitor;
 pub mod node;
-#[doc(hidden)]
 pub mod outputs;
 pub mod plot;
 pub mod put;
@@ -28,7 +27,6 @@ pub mod regions;
 mod reload;
 pub mod restart;
 mod restore;
-#[doc(hidden)]
 pub mod rules;
 pub mod secure;
 mod selection;

@@ -3,11 +3,8 @@
 pub mod base64_bytes;
 pub mod hlc;
 pub(crate) mod shared;
-#[doc(hidden)]
 pub mod lateness;
-#[doc(hidden)]
 pub mod congestion;
-#[doc(hidden)]
 pub mod signature;
 pub mod voters;
 pub mod roster;

@@ -36,7 +36,6 @@ pub enum Event {
     /// Everything sent on this link with `notify` has been handed to the network: there is room for more.
     LinkReady { link: LinkId },
     /// More bytes of a frame have come that has been arriving for a while: see [`crate::congestion`].
-    #[doc(hidden)]
     Receiving { link: LinkId },
     /// A message came.
     Received { link: LinkId, message: Box<Message> },
@@ -61,7 +60,6 @@ pub enum Event {
     /// This node's problems as the driver sees them, such as sources and disk. Empty if healthy.
     Ailing { reasons: Vec<String> },
     /// Like `Ailing`, with a key for each problem.
-    #[doc(hidden)]
     Problems { problems: Vec<Problem> },
     /// This node's progress for an output target; `channel` is the target's.
     Serving { channel: Channel, serving: OutputProgress },
@@ -79,13 +77,11 @@ pub enum Command {
     /// Write readings, and answer when they are as safe as `ack` says.
     Put { readings: Vec<(Channel, Reading)>, ack: Ack },
     /// Write readings, publish only the newest of each channel, and answer when they are [mirrored](Ack::Mirrored).
-    #[doc(hidden)]
     Import { readings: Vec<(Channel, Reading)> },
     /// Write samples of this node's channels into the history alone, and answer when they are [mirrored](Ack::Mirrored).
     Correct { samples: Vec<(Channel, Vec<Sample>)> },
     /// Like `Correct`, but for the channels of a gateway that is gone. Answered when the samples are on this node's
     /// disk.
-    #[doc(hidden)]
     CorrectGone { node: NodeId, samples: Vec<(Channel, Vec<Sample>)> },
     /// The newest committed checkpoint of the node's region, or with `top` the newest global one.
     Latest { linearizable: bool, top: bool },
@@ -102,7 +98,6 @@ pub enum Command {
     /// Let a node vote again whose vote was taken away (leader only).
     AllowVoter { node: NodeId },
     /// Campaign to lead the node's region, or with `top` the top level, although there is a leader.
-    #[doc(hidden)]
     TakeOver { top: bool },
     /// Give a cluster without regions a top level (leader only).
     Grow,
@@ -111,10 +106,8 @@ pub enum Command {
     /// Remove a region (top-level leader only).
     RemoveRegion { region: RegionId },
     /// Begin a new epoch in a region that has lost its majority (top-level leader only).
-    #[doc(hidden)]
     RecoverRegion { region: RegionId },
     /// This node has these receivers from now on.
-    #[doc(hidden)]
     SetReceivers { names: BTreeSet<String> },
     /// Let in a new gateway that has a token. `me` is the key of this node.
     Admit { newcomer: Newcomer, me: Hash },
@@ -127,7 +120,6 @@ pub enum Command {
     /// Acknowledge the alarm with this number (leader only).
     SeeAlarm { number: u64 },
     /// Like `SeeAlarm`, and records who has done so. `lost_region` is another region, in which no gateway runs.
-    #[doc(hidden)]
     AcknowledgeAlarm { lost_region: Option<RegionId>, number: u64, by: Option<String> },
     /// Agree on this rule set as the successor of the newest one (only the top-level leader, or the leader of a flat
     /// cluster).
@@ -137,7 +129,6 @@ pub enum Command {
     /// A test message has reached this receiver of this node.
     ReceiverWorks { name: String },
     /// Write a probe, and answer when it is known to have reached the `awaited` nodes, or after `timeout`.
-    #[doc(hidden)]
     Probe { timeout: Duration, awaited: Vec<NodeId> },
 }
 
@@ -168,7 +159,6 @@ pub enum Reply {
     /// The gateway is let in, and this is what it needs to know.
     Admitted(Box<Welcome>),
     /// The nodes that a probe is known to have reached, by name. Times count from when it was written.
-    #[doc(hidden)]
     Probed { arrivals: Vec<Arrival> },
     /// Done.
     Done,
@@ -194,11 +184,9 @@ pub enum RefusedCommand {
     #[error("the readings are not safely stored in the history, so write them again: {0}")]
     NotStored(String),
     /// Only a gateway itself can correct its history, unless it is gone.
-    #[doc(hidden)]
     #[error("{0} may come back: start it, or wait until it has been offline for ten minutes")]
     NotGone(NodeId),
     /// Too many readings are waiting to be sealed.
-    #[doc(hidden)]
     #[error("the history is behind with storing readings; nothing was written, so try again")]
     HistoryBehind,
     /// The clock was set back, and the entries got new stamps.
@@ -228,11 +216,9 @@ pub enum RefusedCommand {
     #[error("{0} is alive: stop it first, or its entries come back at once")]
     IsAlive(NodeId),
     /// The node may not lead, for this reason.
-    #[doc(hidden)]
     #[error("{0} cannot lead: {1}")]
     CannotLead(NodeId, String),
     /// The node could not win an election or lead, since it has no link to these gateways.
-    #[doc(hidden)]
     #[error("{0} cannot lead: it does not reach {1}")]
     Unreached(NodeId, String),
     /// The last voter cannot be removed.
@@ -254,15 +240,12 @@ pub enum RefusedCommand {
     #[error("{0} is the only region left: a cluster needs one")]
     LastRegion(RegionId),
     /// The cluster has no such region.
-    #[doc(hidden)]
     #[error("the cluster has no region {0}")]
     UnknownRegion(RegionId),
     /// The region can replace its voters by itself.
-    #[doc(hidden)]
     #[error("most voters of region {0} are running, so it needs no recovery")]
     HasMajority(RegionId),
     /// There is no candidate for the region's new voter.
-    #[doc(hidden)]
     #[error("no gateway of region {0} is running that may vote")]
     NoCandidate(RegionId),
     /// Other gateways are restarting or missing, or there is no leader.
@@ -311,7 +294,6 @@ pub enum RefusedCommand {
     #[error("the rules are refused: {0}")]
     Rules(String),
     /// The limits on probes are reached.
-    #[doc(hidden)]
     #[error("too many test entries are under way; send fewer a second, or wait for another measurement to end")]
     TooManyProbes,
     /// This node stopped leading before it was done.

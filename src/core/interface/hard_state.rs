@@ -132,7 +132,6 @@ pub struct HeldBody {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub global: Option<(Wall, Index)>,
     /// The body of the checkpoint's rules, if it names them by hash. It is kept as long as the readings.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules: Option<Hash>,
 }

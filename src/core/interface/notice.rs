@@ -36,7 +36,6 @@ pub enum Notice {
     /// Our wall clock was ahead and was set back. Entries of others that are now in the future were dropped.
     FutureDropped { entries: usize },
     /// This outpost has dropped entries whose signature was replaced, or is that of a removed key.
-    #[doc(hidden)]
     RevokedDropped { origin: NodeId },
     /// A node is suspected to be dead.
     Suspected { node: NodeId, why: SuspicionCause },

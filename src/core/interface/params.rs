@@ -70,7 +70,6 @@ pub struct Params {
     /// Agreement between regions.
     pub top: ConsensusParams,
     /// Links to other regions.
-    #[doc(hidden)]
     pub uplink: UplinkParams,
     /// How a history of readings is kept.
     pub history: HistoryParams,
@@ -117,7 +116,6 @@ pub struct LivenessParams {
 
 /// Links to other regions.
 #[derive(Clone, Debug, PartialEq)]
-#[doc(hidden)]
 pub struct UplinkParams {
     /// Keepalive on an idle link to another region.
     pub keepalive_interval: Duration,
@@ -138,7 +136,6 @@ pub struct UplinkParams {
 /// What a region's link to other regions carries, and when.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[doc(hidden)]
 pub enum UplinkKind {
     Unmetered,
     Metered,
@@ -158,7 +155,6 @@ impl UplinkKind {
 
 impl Params {
     /// The uplink of this gateway after it has joined `region` again, with a token for the kind `of_token`.
-    #[doc(hidden)]
     pub fn uplink_after_rejoin(&self, region: &RegionId, of_token: UplinkKind) -> UplinkKind {
         if of_token == UplinkKind::Unmetered && self.region == *region { self.uplink.kind() } else { of_token }
     }
@@ -309,7 +305,6 @@ impl ConsensusParams {
     }
 
     /// These timers for one of `nodes` nodes on one machine.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_crowd(self, nodes: usize) -> Self {
         let times = crowd_factor(nodes);

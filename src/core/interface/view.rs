@@ -47,25 +47,19 @@ pub struct View {
     /// What each gateway reports of its rules (`@rules`).
     pub rules_reports: BTreeMap<NodeId, Value>,
     /// True if regions announce their checkpoints only through global ones, which are rare while nothing changes (H12).
-    #[doc(hidden)]
     pub quiet: bool,
     /// True if it holds every global document (H16).
-    #[doc(hidden)]
     pub follows_top: bool,
     /// True while its region is metered.
-    #[doc(hidden)]
     pub metered: bool,
     /// What anti-entropy did last.
-    #[doc(hidden)]
     pub anti_entropy: AntiEntropy,
     /// The gateways of other regions to which it has a border link (B3).
-    #[doc(hidden)]
     pub border_links: Vec<NodeId>,
 }
 
 /// The last comparison of a node's replica with a neighbour's, and the last one that brought entries.
 #[derive(Clone, Debug, Default, PartialEq)]
-#[doc(hidden)]
 pub struct AntiEntropy {
     pub compared: Option<Comparison>,
     pub repaired: Option<Comparison>,
@@ -73,7 +67,6 @@ pub struct AntiEntropy {
 
 /// One exchange of anti-entropy.
 #[derive(Clone, Debug, PartialEq)]
-#[doc(hidden)]
 pub struct Comparison {
     pub with: NodeId,
     pub at: Mono,
@@ -107,35 +100,28 @@ pub struct Condition {
     /// Time its oldest unanswered disk write has been waiting.
     pub disk_wait: Duration,
     /// How long a write may wait on this disk, by its last flushes.
-    #[doc(hidden)]
     pub disk_wait_expected: Duration,
     /// The time that most of its last flushes took at least.
-    #[doc(hidden)]
     pub usual_flush: Option<Duration>,
     /// Entries refused so far, by reason, with the last refused origin.
     pub refused_entries: Vec<(&'static str, u64, NodeId)>,
     /// Peers that it refused lately, and why.
     pub refusals: Vec<String>,
     /// The names of those peers, in the same order.
-    #[doc(hidden)]
     pub refused_peers: Vec<NodeId>,
     /// Peers with flapping links.
     pub breaking: Vec<NodeId>,
     /// Those of them whose links carry short messages, and stall at the first long one.
-    #[doc(hidden)]
     pub stalling: Vec<NodeId>,
     /// Histories of its region and of the top that contradict what it holds.
     pub forks: Vec<(GroupId, Fork)>,
     /// Why history writes to disk currently fail, if they do.
     pub history: Option<String>,
     /// True if so many readings wait to be sealed that writes are refused.
-    #[doc(hidden)]
     pub history_refuses: bool,
     /// Readings of local sensors for which the history had no room lately.
-    #[doc(hidden)]
     pub history_dropped: u64,
     /// How far its blocks are behind those of other gateways.
-    #[doc(hidden)]
     pub history_lag: Option<crate::data::system::HistoryLag>,
 }
 
@@ -211,29 +197,23 @@ pub struct RegionView {
     /// Who votes for it at the top.
     pub top_voters: Vec<Voter>,
     /// Its gateways with a new data directory whose vote is not replaced yet, here or at the top.
-    #[doc(hidden)]
     pub unreplaced: Vec<NodeId>,
     /// Live observers as its leader reported them at its newest checkpoint. `None` for the own region, and without a
     /// report.
     pub observers: Option<u64>,
     /// True if the newest global checkpoint marks it as stale, or lacks it.
-    #[doc(hidden)]
     pub stale: bool,
     /// True if it is metered, and so has no vote at the top.
-    #[doc(hidden)]
     pub metered: bool,
     /// True if a voter of it is configured with a filtered uplink. The filter is in use if it is also `metered`.
-    #[doc(hidden)]
     pub filtered: bool,
     /// The region's gateway that has the link to the hub, and its report. A metered gateway knows this only for its own
     /// region.
-    #[doc(hidden)]
     pub uplink: Option<(NodeId, UplinkReport)>,
 }
 
 impl RegionView {
     /// True if its uplink is paid by the byte, and not only filtered.
-    #[doc(hidden)]
     pub fn pays_for_traffic(&self) -> bool {
         self.metered && !self.filtered
     }
@@ -320,17 +300,14 @@ pub struct MemberView {
     /// Whether its readings stay in its region. Older versions omit it.
     pub regional: bool,
     /// Whether its settings ask for a metered uplink.
-    #[doc(hidden)]
     pub wants_metered: bool,
     /// True if its uplink is configured as filtered.
-    #[doc(hidden)]
     pub wants_filtered: bool,
     /// Its key, if announced.
     pub key: Option<Hash>,
     /// Its liveness state.
     pub liveness: Liveness,
     /// Whether its machine has refused a connection since it was last alive.
-    #[doc(hidden)]
     pub refuses_connections: bool,
     /// Whether it votes by the viewer's accepted document.
     pub voter: bool,
@@ -348,7 +325,6 @@ pub struct MemberView {
 
 impl MemberView {
     /// Whether it does not answer, and may still be running behind a network fault.
-    #[doc(hidden)]
     pub fn is_unreachable(&self) -> bool {
         matches!(self.liveness, Liveness::Suspect | Liveness::Dead) && !self.refuses_connections
     }

@@ -43,7 +43,6 @@ impl Node {
     }
 
     /// Gives this node the means to sign its entries and to verify those of others. Call it before the first event.
-    #[doc(hidden)]
     pub fn set_signer(&mut self, signer: Arc<dyn Signer>) {
         self.replication.set_signer(signer);
     }
@@ -103,14 +102,12 @@ impl Node {
     }
 
     /// The region of a gateway, however long it has been silent.
-    #[doc(hidden)]
     pub fn region_of(&self, node: &NodeId) -> Option<RegionId> {
         self.topology().region_of(node)
     }
 
     /// The regions that only the roster knows, with their gateways: after a restore, the sites that have not joined again,
     /// and without a ledger all others.
-    #[doc(hidden)]
     pub fn absent_regions(&self) -> BTreeMap<RegionId, Vec<NodeId>> {
         self.topology().absent_regions()
     }

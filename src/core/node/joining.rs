@@ -257,7 +257,6 @@ impl Joining {
 
 impl Node {
     /// Keeps a node that has lost its store from founding its cluster again (C11). Call it before the first event.
-    #[doc(hidden)]
     pub fn forbid_founding(&mut self) {
         self.joining.is_founding_forbidden = true;
     }

@@ -95,7 +95,6 @@ impl Quiet {
 
 impl Node {
     /// True if this node fetches every global document. Otherwise the top-level leader serves that ledger (H16).
-    #[doc(hidden)]
     pub fn follows_top(&self) -> bool {
         self.topology().follows_top()
     }

@@ -60,19 +60,16 @@ impl Node {
     }
 
     /// True if the time is counted from the last one before this start, since the wall clock is behind that.
-    #[doc(hidden)]
     pub fn is_time_estimated(&self) -> bool {
         self.replication.is_time_estimated()
     }
 
     /// True if readings that are dated by this machine's clock get the gateway's time instead.
-    #[doc(hidden)]
     pub fn corrects_reading_times(&self) -> bool {
         self.replication.has_other_time_source()
     }
 
     /// The operating system reports that the wall clock is synchronized.
-    #[doc(hidden)]
     pub fn on_clock_synchronized(&mut self) {
         self.replication.on_clock_synchronized();
     }

@@ -39,7 +39,6 @@ impl Node {
     }
 
     /// True if a restored cluster continues this node's. The driver then sets the store aside, and starts the node again.
-    #[doc(hidden)]
     pub fn is_superseded(&self) -> bool {
         self.sessions.cluster().is_some_and(|cluster| self.access.roster().is_superseded(cluster))
     }

@@ -316,19 +316,16 @@ impl RuleState {
 
 impl Node {
     /// The fusion rules in effect: the agreed ones, and those of the file. A change makes a new `Arc`.
-    #[doc(hidden)]
     pub fn fusion_rules(&self) -> &Arc<Rules> {
         self.rule_state.fusion()
     }
 
     /// The agreed rules in effect.
-    #[doc(hidden)]
     pub fn rules_in_use(&self) -> &Arc<RuleSet> {
         &self.rule_state.set
     }
 
     /// The newest agreed rules that this node knows of. They are in effect a moment later.
-    #[doc(hidden)]
     pub fn newest_rules(&self) -> &Arc<RuleSet> {
         &self.rule_state.newest
     }

@@ -27,13 +27,11 @@ use crate::time::{Now, Wall};
 impl Node {
     /// For large simulations: takes the `@node` entries of the other gateways without any message. The next event acts
     /// on them.
-    #[doc(hidden)]
     pub fn preload_members(&mut self, members: &[KeyedEntry], now: Now) {
         self.replication.preload_members(members, now);
     }
 
     /// What the gateways of a region have set as `node.direct_links` (B7).
-    #[doc(hidden)]
     pub fn direct_links_setting(&self, region: &RegionId) -> Option<bool> {
         self.borders.direct_links_setting(self.topology(), region)
     }

@@ -78,7 +78,6 @@ impl Node {
     }
 
     /// Whether new entries travel on the region's shared tree (P16).
-    #[doc(hidden)]
     pub fn uses_shared_tree(&self, now: Now) -> bool {
         self.replication.shared_tree(now.mono).is_used
     }

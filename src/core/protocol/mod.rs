@@ -9,7 +9,6 @@ pub mod liveness;
 pub mod history;
 pub(crate) mod alerting;
 pub mod queries;
-#[doc(hidden)]
 pub mod probes;
 pub mod hierarchy;
 pub(crate) mod replication;

@@ -37,10 +37,8 @@ use crate::kind::Kind;
 use crate::units::{self, Conversion};
 use sensorctl_values::time::Wall;
 
-#[doc(hidden)]
 pub use crate::diagnosis::baseline::Baseline;
 pub use crate::diagnosis::faults::{ABSOLVED, CONDEMNED};
-#[doc(hidden)]
 pub use crate::diagnosis::peers::{Comparison, Levels};
 pub use sensorctl_values::reading::fault::Fault;
 
@@ -170,7 +168,6 @@ pub struct Diagnosis {
 }
 
 /// What a diagnosis has learned over days, for keeping it across a restart.
-#[doc(hidden)]
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SensorModel {
     unit: Option<Box<str>>,
@@ -211,7 +208,6 @@ impl Diagnosis {
     }
 
     /// Restores the state for a sensor's first reading after a restart. Starts afresh if the unit has changed.
-    #[doc(hidden)]
     pub fn resume(observation: &Observation<'_>, learned: SensorModel) -> Self {
         let SensorModel { unit, last, ends: [least, greatest], steps, scatter, runs, baseline, basis, mut scores } =
             learned;
@@ -223,7 +219,6 @@ impl Diagnosis {
     }
 
     /// The learned state; `None` if a few readings would rebuild it.
-    #[doc(hidden)]
     pub fn learned(&self) -> Option<SensorModel> {
         let Self { last, least, greatest, steps, scatter, runs, baseline, basis, scores, .. } = *self;
         let unit = self.unit.clone();
@@ -242,14 +237,12 @@ impl Diagnosis {
     }
 
     /// The active fault that could not be detected again without the learned state.
-    #[doc(hidden)]
     pub fn lasting_fault(&self) -> Option<Fault> {
         [Fault::Stuck, Fault::Drift, Fault::Noise].into_iter().find(|fault| self.scores.stands(*fault))
     }
 
     /// Evaluates the sensor against its peers' values at the same moment. Replaces the `peers` of
     /// [`Diagnosis::observe`], which predate the reading, by a whole interval for a slow sensor.
-    #[doc(hidden)]
     pub fn compare(&mut self, comparison: &Comparison, limits: &Limits) {
         // The value may rightly be constant, like a set point or a full battery. A single peer that moves does not
         // prove that it is stuck.
@@ -266,25 +259,21 @@ impl Diagnosis {
     }
 
     /// Its baseline, once it has been compared with peers.
-    #[doc(hidden)]
     pub fn baseline(&self) -> Option<Baseline> {
         self.baseline
     }
 
     /// The size of the last reading's jump, if it is a suspected spike.
-    #[doc(hidden)]
     pub fn suspect_jump(&self) -> Option<f64> {
         self.jumps.suspect_by()
     }
 
     /// Whether this is the last reading's value, and suspect.
-    #[doc(hidden)]
     pub fn is_suspect(&self, value: Option<f64>) -> bool {
         value.is_some_and(|value| self.jumps.is_suspect(value))
     }
 
     /// Accepts the last reading, since the peers have jumped too. Returns the fault that remains active.
-    #[doc(hidden)]
     pub fn share_jump(&mut self) -> Option<Verdict> {
         self.jumps.accept_level();
         self.scatter.jump(self.jumps.level());

@@ -39,7 +39,6 @@ impl Groups {
     /// read is listed once, and only if none of its readings is used.
     ///
     /// Empty unless the estimate is a mean of at most [`EXACT_MAX`](crate::partial::EXACT_MAX) sensors.
-    #[doc(hidden)]
     pub fn left_out(&self, key: &GroupKey, region: &RegionId, estimate: &Estimate, at: Wall) -> Vec<LeftOut> {
         let is_mean = matches!(estimate.kind, Kind::Amount | Kind::Direction) && estimate.derived.is_none();
         if !is_mean || (estimate.rejected.is_empty() && estimate.stale == 0) {

@@ -48,7 +48,6 @@ fn has_informative_estimate(key: &GroupKey, member: &Member) -> bool {
 impl Groups {
     /// The subjects whose estimate says more than a reading. A single sensor without a rule counts only in the regions for
     /// which `wants_singles` holds.
-    #[doc(hidden)]
     pub fn informative_subjects(&self, wants_singles: impl Fn(&RegionId) -> bool) -> Vec<(GroupKey, Option<RegionId>)> {
         self.subjects_among(self.of_notable_quantities(), |key, region, only| {
             !wants_singles(region) || !has_informative_estimate(key, only)
@@ -56,7 +55,6 @@ impl Groups {
     }
 
     /// The subjects whose estimate may reject a sensor.
-    #[doc(hidden)]
     pub fn subjects_that_may_reject(&self) -> Vec<(GroupKey, Option<RegionId>)> {
         self.subjects_among(self.of_notable_quantities(), |key, region, only| {
             is_sound(only) && self.unitless_failures(key, region).next().is_none()
@@ -64,7 +62,6 @@ impl Groups {
     }
 
     /// The sensors of a gateway that share with another sensor a group that has changed after this [`Groups::revision`].
-    #[doc(hidden)]
     pub fn sensors_sharing_a_group(&self, node: &NodeId, changed_after: u64) -> BTreeSet<&Sensor> {
         let mut sensors = BTreeSet::new();
         if self.revision <= changed_after {

@@ -109,7 +109,6 @@ impl<T> SteadyCache<T> {
 
 impl Groups {
     /// What remains true of this estimate of a group at `at`. `None` if the group is not steady.
-    #[doc(hidden)]
     pub fn steady(&self, key: &GroupKey, region: Option<&RegionId>, estimate: &Estimate, at: Wall) -> Option<Steady> {
         // A derived value also changes with the groups of its inputs.
         if estimate.derived.is_some() || self.rules.params().edition == Edition::FIRST {

@@ -102,7 +102,6 @@ impl Rules {
     ///
     /// # Errors
     /// If a name of a gateway is no valid glob.
-    #[doc(hidden)]
     pub fn with_gateways_of(&self, groups: &[GroupRule]) -> Result<Self, RuleError> {
         let compiled = groups
             .iter()

@@ -11,7 +11,6 @@ impl Rules {
     }
 
     /// Whether this is the name of a derived value.
-    #[doc(hidden)]
     pub fn is_derived(&self, name: &str) -> bool {
         self.derived_of(name).is_some()
     }
@@ -23,13 +22,11 @@ impl Rules {
     }
 
     /// Whether the names of some derived values depend on the sensors that exist.
-    #[doc(hidden)]
     pub fn has_derived_placeholders(&self) -> bool {
         self.derived.iter().any(Derived::has_placeholders)
     }
 
     /// The groups that a derived value names as inputs, and that no rule makes.
-    #[doc(hidden)]
     pub fn unknown_inputs<'a>(&'a self, rule: &'a DerivedRule) -> impl Iterator<Item = &'a str> {
         rule.of.iter().filter_map(|input| Some(input.rsplit_once(':')?.0)).filter(|name| !self.may_name_group(name))
     }

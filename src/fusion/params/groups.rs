@@ -30,7 +30,6 @@ impl Rules {
     }
 
     /// Globs that match all channels of the groups with this name, or with any name, each with its rule.
-    #[doc(hidden)]
     pub fn channel_globs(&self, group: Option<&str>) -> Vec<(&GroupRule, String)> {
         let mut globs = Vec::new();
         for (rule, compiled) in self.params.groups.iter().zip(&*self.groups) {

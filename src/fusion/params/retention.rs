@@ -54,7 +54,6 @@ impl From<Retention> for String {
 
 impl Rules {
     /// For how long a channel's readings are retained, in milliseconds. Correction records get the longest retention.
-    #[doc(hidden)]
     pub fn keep_ms(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> Option<u64> {
         if channel.is_system() {
             return self.longest_keep_ms();
@@ -63,7 +62,6 @@ impl Rules {
     }
 
     /// The longest retention of any rule, in milliseconds.
-    #[doc(hidden)]
     pub fn longest_keep_ms(&self) -> Option<u64> {
         self.longest_keep_ms
     }

@@ -7,13 +7,11 @@ use sensorctl_values::pattern::Glob;
 
 impl GroupRule {
     /// Whether a channel that matches the patterns is a member. `stated` is the quantity in its reading.
-    #[doc(hidden)]
     pub fn selects(&self, channel: &str, stated: Option<&str>) -> bool {
         self.quantities.is_empty() || self.listed_quantity(channel, stated).is_some() || self.names(channel)
     }
 
     /// The entry of `quantities` that a channel measures. Its name counts only if its reading states no quantity.
-    #[doc(hidden)]
     pub fn listed_quantity(&self, channel: &str, stated: Option<&str>) -> Option<&str> {
         self.quantities.iter().map(String::as_str).find(|listed| {
             let measured = stated.unwrap_or_else(|| last_part(channel));

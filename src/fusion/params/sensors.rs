@@ -31,7 +31,6 @@ impl Rules {
 
     /// The rule with a sensor's calibration record at time `at`: the first rule in effect by then, or a newer one in
     /// effect with the same `sensors`.
-    #[doc(hidden)]
     pub fn calibration(&self, region: &RegionId, node: &NodeId, channel: &Channel, at: Wall) -> Option<&SensorRule> {
         if self.sensors.is_empty() {
             return None;
@@ -64,7 +63,6 @@ impl Rules {
     }
 
     /// All rules that name a sensor, in order.
-    #[doc(hidden)]
     pub fn naming(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> Vec<&SensorRule> {
         let name = self.name_of(channel);
         let candidates = self.sensor_index.candidates(node.as_str(), &name).into_iter();
@@ -74,7 +72,6 @@ impl Rules {
 
     /// A reading's value as the record of its time corrects it, in the reading's unit and within the quantity's scale.
     /// `None` if it has no value, or no record applies. Ignores the quality.
-    #[doc(hidden)]
     pub fn calibrated(&self, region: &RegionId, node: &NodeId, channel: &Channel, reading: &Reading) -> Option<f64> {
         let record = Record::of(self.calibration(region, node, channel, reading.time)?);
         self.correct(&record, self.sensor(region, node, channel), reading)
@@ -104,7 +101,6 @@ impl Rules {
     }
 
     /// The kind that a sensor's rule or one of its groups sets.
-    #[doc(hidden)]
     pub fn kind_by_rule(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> Option<Kind> {
         let of_sensor = self.sensor(region, node, channel).and_then(|rule| rule.kind);
         of_sensor.or_else(|| self.groups_of(node, channel).find_map(|(_, rule)| rule.kind))

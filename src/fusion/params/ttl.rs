@@ -71,7 +71,6 @@ fn millis(text: &str) -> Option<f64> {
 impl Rules {
     /// A sensor's TTL in milliseconds: from its own rule, else the longest `ttl` of its groups, else the default. The
     /// default allows for one missed report, if the sensor states its interval.
-    #[doc(hidden)]
     pub fn ttl_of(&self, region: &RegionId, node: &NodeId, channel: &Channel, interval_s: Option<u32>) -> u64 {
         let mut ttl = self.first_with((region, node, channel), |rule| rule.ttl.is_some()).and_then(|rule| rule.ttl);
         if ttl.is_none() && self.has_group_ttl {
@@ -81,7 +80,6 @@ impl Rules {
     }
 
     /// The `ttl` of a sensor that no rule gives one. A general `ttl` below the default is a limit for all sensors.
-    #[doc(hidden)]
     pub fn general_ttl_ms(&self, interval_s: Option<u32>) -> u64 {
         let FusionParams { edition, ttl_ms, .. } = *self.params;
         match interval_s {
@@ -93,13 +91,11 @@ impl Rules {
     }
 
     /// The `ttl` that allows for one missed report of a sensor with this interval.
-    #[doc(hidden)]
     pub fn ttl_for_interval_ms(interval_s: u32) -> u64 {
         (2 * u64::from(interval_s) + 60) * 1000
     }
 
     /// The longest time for which any reading counts, in milliseconds.
-    #[doc(hidden)]
     pub fn longest_ttl_ms(&self) -> u64 {
         self.longest_ttl_ms
     }

@@ -36,7 +36,6 @@ pub(crate) fn id_of(number: u64) -> String {
 }
 
 /// The number or handle that an id without its region stands for.
-#[doc(hidden)]
 pub fn number_of(id: &str) -> Option<u64> {
     match id.strip_prefix('u').filter(|digits| digits.len() == 8) {
         Some(digits) => u64::from_str_radix(digits, 16).ok().map(|hash| hash | HANDLE_BIT),
@@ -46,7 +45,6 @@ pub fn number_of(id: &str) -> Option<u64> {
 
 /// True if the subject of the alarm `id` may belong to another region than the alarm. Only an unhealthy gateway is
 /// surely in the alarm's region: a lost one may be reported by another.
-#[doc(hidden)]
 pub fn may_be_elsewhere(id: &str, about: &About, cause: Option<Cause>) -> bool {
     // An id is a plain number if there is only one region.
     id.parse::<u64>().is_err() && about.gateway.is_some() && cause != Some(Cause::Unhealthy)

@@ -47,7 +47,6 @@ macro_rules! endpoints {
                 Endpoint::new(Method::$method, $path, $role, concat!($($summary),+).trim_ascii_start());
 
             $(impl $answer {
-                #[doc(hidden)]
                 pub const SCHEMA: &str = $schema;
             })?
         )*

@@ -65,13 +65,11 @@ impl Event {
     }
 
     /// Whether it begins or ends a loss or a stall. Such an event depends on whom its gateway could reach.
-    #[doc(hidden)]
     pub fn is_about_outage(&self) -> bool {
         self.is_about_loss() || ["no_leader", "leader_back", "not_saved", "saved"].contains(&self.kind.as_str())
     }
 
     /// Adds to the text which gateway has seen it.
-    #[doc(hidden)]
     pub fn name_witness(&mut self, gateway: &str) {
         self.text += &format!(" (seen by {gateway})");
     }

@@ -92,7 +92,6 @@ pub struct RegionRow {
     /// Its leader.
     pub leader: Option<String>,
     /// The term of its newest known leader; absent before the first election, and in the past.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
     /// The index of its newest checkpoint; absent before the first, and in the past.
@@ -119,7 +118,6 @@ pub struct GatewayRow {
     /// `alive`, `suspect`, `dead` or `left`.
     pub liveness: String,
     /// True if it is `dead` but does not refuse connections, so it may be running behind a network fault.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unreachable: bool,
     /// Time since the responding node last received a message directly from it.
@@ -202,11 +200,9 @@ pub struct Line {
     /// The upper end of the interval.
     pub high: Vec<Option<f64>>,
     /// The lowest usable reading of the room's sensors.
-    #[doc(hidden)]
     #[serde(default)]
     pub min: Vec<Option<f64>>,
     /// The highest.
-    #[doc(hidden)]
     #[serde(default)]
     pub max: Vec<Option<f64>>,
 }

@@ -38,10 +38,8 @@ pub struct AccessConfig {
     /// A file with a certificate and its key, used instead of the gateway's self-signed certificate.
     pub certificate: Option<PathBuf>,
     /// Origins of other sites that may show the page in a frame.
-    #[doc(hidden)]
     pub embed_in: Vec<String>,
     /// The configuration file, if it holds a token or the address of a webhook.
-    #[doc(hidden)]
     pub file_with_secrets: Option<PathBuf>,
 }
 

@@ -110,7 +110,6 @@ impl ClusterConfig {
     }
 
     /// Like `parse`, for the stored settings of a cluster whose file was in `folder`.
-    #[doc(hidden)]
     pub fn parse_in(text: &str, file: &str, folder: &Path) -> Result<Self, ConfigError> {
         Self::read(&SettingsFile::of_text(text, file), folder.to_owned(), MissingSecret::Warning)
             .map(|(config, _)| config)

@@ -18,7 +18,6 @@ settings! {
         /// For programs that fill in this type. The setting of a file is in `set_walk`.
         #[serde(skip)]
         pub walk: f64 = FusionParams::default().walk,
-        #[doc(hidden)]
         #[serde(rename = "walk", skip_serializing_if = "Option::is_none")]
         pub set_walk: Option<f64> = None,
         pub coverage: f64 = FusionParams::default().coverage,

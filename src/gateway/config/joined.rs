@@ -89,7 +89,6 @@ pub fn write(dir: &Path, welcome: &Welcome) -> io::Result<()> {
 }
 
 /// Like `write`, and also records the `uplink` and the `direct_links` that the gateway's token names.
-#[doc(hidden)]
 pub fn write_with(dir: &Path, welcome: &Welcome, uplink: UplinkKind, direct_links: Option<bool>) -> io::Result<()> {
     let voters = welcome.voters.iter();
     let voters = voters.map(|(region, nodes)| (region.to_string(), nodes.iter().map(ToString::to_string).collect()));

@@ -66,7 +66,6 @@ pub fn sources(path: &Path) -> Result<(Vec<SourceConfig>, Vec<String>), ConfigEr
 }
 
 /// Like [`sources`], with `toml` as the future content of the file at `path`.
-#[doc(hidden)]
 pub fn parse_sources(toml: &str, path: &Path) -> Result<(Vec<SourceConfig>, Vec<String>), ConfigError> {
     sources_of(&SettingsFile::at(path, toml.to_owned()))
 }

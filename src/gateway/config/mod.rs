@@ -27,7 +27,6 @@ pub mod tuning;
 pub mod mqtt;
 pub mod sources;
 pub mod fusion;
-#[doc(hidden)]
 pub mod receivers;
 pub mod alarms;
 pub mod outputs;
@@ -40,11 +39,9 @@ pub mod joined;
 mod origin;
 mod node;
 mod check;
-#[doc(hidden)]
 pub mod load;
 // Other files.
 pub mod cluster;
-#[doc(hidden)]
 pub mod rules;
 
 use std::path::Path;

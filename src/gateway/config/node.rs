@@ -58,7 +58,6 @@ pub struct NodeConfig {
     /// Local sensors.
     pub sources: Vec<SourceConfig>,
     /// Units for channels whose readings have none.
-    #[doc(hidden)]
     pub units: UnitRules,
     /// Warnings, each with its location.
     pub doubts: Vec<String>,
@@ -96,7 +95,6 @@ impl NodeConfig {
     }
 
     /// Like `to_toml`, without the secrets of receivers.
-    #[doc(hidden)]
     pub fn to_toml_without_secrets(&self) -> String {
         let send = self.raw.send.iter().cloned().map(SendConfig::without_secrets).collect();
         let outputs = self.raw.outputs.iter().cloned().map(OutputConfig::without_secrets).collect();

@@ -35,7 +35,6 @@ pub(super) enum PathKind {
 }
 
 /// A setting that names a file or a program.
-#[doc(hidden)]
 pub struct PathSetting<'a> {
     /// The path of its table in the file, once that is known.
     table: Vec<String>,

@@ -49,7 +49,6 @@ pub struct RawNode {
 
 impl RawNode {
     /// Parses a file without checking it. `toml::from_str` would compile a second parser of all settings.
-    #[doc(hidden)]
     pub fn parse(text: &str) -> Result<Self, toml::de::Error> {
         crate::config::error::typed(text.parse()?).map_err(|(_, why)| serde::de::Error::custom(why))
     }
@@ -101,7 +100,6 @@ settings! {
         #[serde(skip_serializing_if = "String::is_empty")]
         pub public_url: String = String::new(),
         pub uplink: RawUplink = RawUplink::Unmetered,
-        #[doc(hidden)]
         #[serde(skip_serializing_if = "Option::is_none")]
         pub direct_links: Option<bool> = None,
         pub data_dir: String = "data".into(),

@@ -31,7 +31,6 @@ pub use lines::{ExecSource, FileSource, ReplaySource, StdinSource};
 pub use machine::{HwmonSource, SimulatedSource, SystemSource};
 pub(crate) use mqtt::without_share;
 pub use mqtt::{MqttListenerSource, MqttSource};
-#[doc(hidden)]
 pub use profiles::ProfileFiles;
 pub use source::{Finding, ReadingDefaults, Setting, Source, channel, interval, not_negative, path};
 pub use sysfs::{IioSource, W1Source};

@@ -90,7 +90,6 @@ settings! {
         /// For programs that fill in this type. The setting of a file is in `set_checkpoint_interval`.
         #[serde(skip)]
         pub checkpoint_interval: Span = Span(ConsensusParams::top().checkpoint_interval),
-        #[doc(hidden)]
         #[serde(rename = "checkpoint_interval", skip_serializing_if = "Option::is_none")]
         pub set_checkpoint_interval: Option<Span> = None,
         // The transport ends a link that is silent for 30 s.

@@ -164,7 +164,6 @@ impl Identity {
     ///
     /// # Errors
     /// If the text holds no key, or the directory cannot be written.
-    #[doc(hidden)]
     pub fn install(dir: &Path, pem: &str, accepts: impl Fn(&Hash) -> bool) -> io::Result<bool> {
         let identity = Self::from_pem(pem.as_bytes()).map_err(io::Error::other)?;
         if !accepts(&identity.key) {
@@ -174,7 +173,6 @@ impl Identity {
     }
 
     /// The private key, as its file has it.
-    #[doc(hidden)]
     pub fn pem(&self) -> String {
         let text = BASE64_STANDARD.encode(self.pkcs8.secret_pkcs8_der());
         let lines = text.as_bytes().chunks(PEM_LINE).map(|line| std::str::from_utf8(line).expect("base64 is ASCII"));

@@ -3,7 +3,6 @@
 //! The core maintains the roster. This module holds the gateway's private key and a current copy of the roster, so that
 //! links and the API can check a key synchronously.
 
-#[doc(hidden)]
 pub mod owner;
 pub mod seed;
 
@@ -17,7 +16,6 @@ use std::sync::{Arc, RwLock};
 use sensorctl_core::id::Hash;
 use sensorctl_core::roster::{Change, Roster};
 
-#[doc(hidden)]
 pub use cluster::ClusterIdentity;
 pub use identity::{Identity, IdentityError};
 pub(crate) use signer::KeySigner;

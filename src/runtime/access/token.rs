@@ -54,10 +54,8 @@ pub struct Token {
     /// Whether the token is for a gateway or a client.
     pub kind: Kind,
     /// The uplink of the gateway that it is for.
-    #[doc(hidden)]
     pub uplink: UplinkKind,
     /// That gateway's setting `node.direct_links`. Only a token for an unmetered uplink carries it.
-    #[doc(hidden)]
     pub direct_links: Option<bool>,
     secret: Secret,
     key: [u8; 16],

@@ -39,7 +39,6 @@ impl Damage {
 
 impl History {
     /// The blocks that are lost here.
-    #[doc(hidden)]
     pub fn damage(&self) -> Vec<Damage> {
         self.index().damage.values().cloned().collect()
     }

@@ -17,7 +17,6 @@ const RETAINED_DELETED: &str = "retained-deleted";
 
 impl History {
     /// When readings were last deleted that a rule still retained.
-    #[doc(hidden)]
     pub fn retained_deleted_at(&self) -> Option<Wall> {
         self.index().retained_deleted_at
     }
@@ -32,7 +31,6 @@ impl History {
 
     /// For each gateway, the part of `times` in which its readings were deleted and should have left summaries, but
     /// did not. The summaries of readings that no rule retains end with the hour rollups, which is no loss.
-    #[doc(hidden)]
     pub fn unsummarized(&self, times: Range<Wall>) -> BTreeMap<NodeId, Range<Wall>> {
         let retained_from = self.longest_keep_ms().map(|keep| self.now().as_millis().saturating_sub(keep));
         let mut index = self.index();

@@ -70,7 +70,6 @@ impl GapTracker {
 
 impl History {
     /// If own readings are lost: the time before which they were measured, and how long ago this history was opened.
-    #[doc(hidden)]
     pub fn gap(&self) -> Option<(Wall, Duration)> {
         let tracker = self.gap_tracker().filter(|tracker| !tracker.gaps.is_empty())?;
         Some((tracker.gaps.until, Clock::default().now().mono.since(tracker.opened)))

@@ -8,7 +8,6 @@ use sensorctl_core::time::Wall;
 
 pub(super) type GuestFilter = Box<dyn Fn(&NodeId) -> bool + Send + Sync>;
 
-#[doc(hidden)]
 impl History {
     /// From now on, the blocks of gateways that pass this test are stored as copies for other regions.
     pub fn set_guests(&self, is_guest: impl Fn(&NodeId) -> bool + Send + Sync + 'static) {

@@ -124,7 +124,6 @@ impl History {
 
     /// At least the first `count` samples of a time range, including unsealed ones. Returns the time before which they
     /// are complete. Needs memory for twice that count, and for one channel of one block.
-    #[doc(hidden)]
     pub fn read_some(
         &self,
         from: Wall,
@@ -138,7 +137,6 @@ impl History {
     }
 
     /// Like `read_some`, for unsealed samples only.
-    #[doc(hidden)]
     pub fn read_unsealed(
         &self,
         from: Wall,
@@ -151,14 +149,12 @@ impl History {
     }
 
     /// The first time at or after `from` that may have data.
-    #[doc(hidden)]
     pub fn next_time(&self, from: Wall, unsealed: &Unsealed) -> Option<Wall> {
         let sealed = self.index().next_time(from);
         sealed.into_iter().chain(unsealed.next_time(from)).min()
     }
 
     /// The hours covered by the earliest block in this range whose samples are gone.
-    #[doc(hidden)]
     pub fn first_pruned(&self, from: Wall, to: Wall) -> Option<(Wall, Wall)> {
         let after = |time: Wall| Wall::from_millis(Span::Hour.start(time).as_millis() + 3_600_000);
         let gone = self.index().first_gone(Kind::Raw, Span::Hour.start(from), after(to));
@@ -166,7 +162,6 @@ impl History {
     }
 
     /// True if minute rollups in this range are gone.
-    #[doc(hidden)]
     pub fn lacks_minutes(&self, from: Wall, to: Wall) -> bool {
         self.index().first_gone(Kind::Minute, from, to).is_some()
     }

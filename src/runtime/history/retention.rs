@@ -25,13 +25,11 @@ const LAST_BLOCKS_DIVISOR: u64 = 16;
 
 impl History {
     /// From now on, deletions wait for rollups. The caller must make one whenever [`Self::needs_rollup`] is true.
-    #[doc(hidden)]
     pub fn await_rollups(&self) {
         self.index().awaits_rollups = true;
     }
 
     /// True if a deletion waits for a rollup.
-    #[doc(hidden)]
     pub fn needs_rollup(&self) -> bool {
         self.index().postponed_file.is_some()
     }
@@ -76,7 +74,6 @@ impl History {
     }
 
     /// True if something was deleted since the last call.
-    #[doc(hidden)]
     pub fn take_has_deleted(&self) -> bool {
         std::mem::take(&mut self.index().has_deleted)
     }
@@ -177,7 +174,6 @@ impl History {
     }
 
     /// Projected size of the retained readings at the recent rate; `None` if there are none yet.
-    #[doc(hidden)]
     pub fn retention_bytes(&self) -> Option<u64> {
         let bytes = |entry: &Entry| u64::from(entry.line.length + entry.payload.map_or(0, |(_, extent)| extent.length));
         let mut retained: Vec<Entry> = self.index().retained().copied().collect();

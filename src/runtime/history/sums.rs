@@ -54,13 +54,11 @@ impl Stretch {
 
 impl History {
     /// Makes rollups follow the live rules as they apply to this region.
-    #[doc(hidden)]
     pub fn follow(&self, rules: LiveRules, region: RegionId) {
         *self.0.profiles.write().expect("the lock is not poisoned") = Some((rules, region));
     }
 
     /// The rollup profile of a channel with this unit.
-    #[doc(hidden)]
     pub fn profile(&self, (node, channel): &Source, unit: Option<&str>) -> Profile {
         let profiles = self.0.profiles.read().expect("the lock is not poisoned");
         let Some((rules, region)) = &*profiles else { return Profile::default() };
@@ -243,7 +241,6 @@ impl History {
     }
 
     /// Whether these samples are all that stored minute rollups cover. If not, samples or their corrections were pruned.
-    #[doc(hidden)]
     pub fn summarizes(&self, source: &Source, rows: &[Row], samples: &[Sample]) -> bool {
         self.is_intact(source, rows, &self.minutes_of(source, samples), samples.len() as u64)
     }

@@ -98,7 +98,6 @@ impl Changes {
     }
 
     /// The number of changes that wait.
-    #[doc(hidden)]
     pub fn waiting(&self) -> usize {
         lock(&self.0).waiting.len()
     }

@@ -116,7 +116,6 @@ impl NodeHandle {
     }
 
     /// Publishes this gateway's problems.
-    #[doc(hidden)]
     pub async fn report_problems(&self, problems: Vec<sensorctl_core::system::Problem>) {
         let _ = self.inputs.send(Input::Event(Event::Problems { problems })).await;
     }
@@ -133,7 +132,6 @@ impl NodeHandle {
     }
 
     /// Subscribes to the node's messages.
-    #[doc(hidden)]
     pub async fn monitor(&self) -> Result<Records, AskError> {
         let (answer, answered) = oneshot::channel();
         self.inputs.send(Input::Monitor(answer)).await.map_err(|_| AskError::Stopped)?;
@@ -142,7 +140,6 @@ impl NodeHandle {
 
     /// Subscribes to the notices that `wants` accepts, with their times. None is dropped, so the caller has to keep
     /// receiving. The channel closes when the node stops.
-    #[doc(hidden)]
     pub async fn notices(&self, wants: fn(&Notice) -> bool) -> mpsc::UnboundedReceiver<(Notice, Wall)> {
         let (sender, receiver) = mpsc::unbounded_channel();
         let _ = self.inputs.send(Input::Subscribe(NoticeSubscriber { wants, sender })).await;
@@ -181,7 +178,6 @@ impl NodeHandle {
     }
 
     /// Tells the node that the operating system has confirmed the wall clock.
-    #[doc(hidden)]
     pub async fn on_clock_synchronized(&self) {
         let _ = self.inputs.send(Input::ClockSynchronized).await;
     }
@@ -192,7 +188,6 @@ impl NodeHandle {
     }
 
     /// The fusion rules in effect: the agreed ones, and those of its file.
-    #[doc(hidden)]
     pub fn rules(&self) -> &LiveRules {
         &self.rules
     }

@@ -11,7 +11,6 @@ mod dials;
 mod drive;
 mod handle;
 mod keep;
-#[doc(hidden)]
 pub mod monitor;
 mod perform;
 mod queries;

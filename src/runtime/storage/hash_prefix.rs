@@ -7,7 +7,6 @@ use sensorctl_core::id::{GroupId, Index};
 /// Minimum length of a hash prefix.
 const DIGITS_MIN: usize = 4;
 /// Digits that tables print: enough to be unique among all checkpoints ever taken.
-#[doc(hidden)]
 pub const DIGITS_UNIQUE: usize = 12;
 /// Checkpoints read at a time.
 const PAGE: u64 = 10_000;

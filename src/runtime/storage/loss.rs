@@ -16,7 +16,6 @@ use crate::storage::{STORE_FILE, Storage};
 /// Holds the reason, and exists until the gateway has a ledger again.
 const LOSS_FILE: &str = "store-lost";
 
-#[doc(hidden)]
 impl Storage {
     /// What was wrong with the former store in `dir`, unless the gateway has recovered from that.
     pub fn loss_in(dir: &Path) -> Option<String> {

@@ -44,7 +44,6 @@ pub use error::OpenError;
 pub use guard::abort_on_panic;
 pub use open::{Opened, is_in_use};
 pub use read::ReadError;
-#[doc(hidden)]
 pub use recover::Succession;
 pub use recover::{RecoverError, Recovery};
 pub use space::{disk_bytes, free_bytes};

@@ -298,7 +298,6 @@ fn lock(dir: &Path) -> Result<File, OpenError> {
 }
 
 /// Whether a process has the store in this data directory open, however it was started.
-#[doc(hidden)]
 pub fn is_in_use(dir: &Path) -> bool {
     let Ok(file) = File::open(dir.join(LOCK_FILE)) else { return false };
     // Shared, so that two commands which look at once do not take each other for a gateway.

@@ -55,7 +55,6 @@ impl Storage {
     }
 
     /// The bytes that the document of this hash takes on disk; 0 if it is not there.
-    #[doc(hidden)]
     pub fn document_bytes(&self, hash: &Hash) -> Result<u64, ReadError> {
         if self.dir.is_none() {
             return Ok(0);
@@ -84,7 +83,6 @@ impl Storage {
 
     /// The fusion rules with which a checkpoint's estimates of these readings were made. `None` if it has no estimates,
     /// or its rules are not stored or are of a newer version.
-    #[doc(hidden)]
     pub fn fusion_rules(&self, document: &Document, readings: &[(Key, Entry)]) -> Result<Option<Rules>, ReadError> {
         let body = document.rules_body().map(|hash| self.body(&hash)).transpose()?.flatten();
         let set = body.and_then(|body| document.header().rules.as_ref()?.resolve(&body));

@@ -67,7 +67,6 @@ pub enum RecoverError {
     #[error(transparent)]
     Write(#[from] WriteError),
     /// The checkpoint names its rules by hash, and the store lacks them.
-    #[doc(hidden)]
     #[error("the rules of this checkpoint are not held here; recover from a newer checkpoint, or from a backup")]
     NoRules,
     /// Nothing to move: the store is in memory.
@@ -88,7 +87,6 @@ impl Storage {
     ///
     /// # Errors
     /// [`RecoverError`]; the old store is never deleted.
-    #[doc(hidden)]
     pub fn recover_as_successor(
         self,
         own: Vec<KeyedEntry>,

@@ -68,7 +68,6 @@ pub(crate) fn readings(message: &Message) -> Vec<KeyedEntry> {
 }
 
 /// A channel with its value, such as `door = 1`. The values of the system's channels are left out.
-#[doc(hidden)]
 pub fn describe_reading(channel: &Channel, value: &Value) -> String {
     let name = channel.written().escape_debug().to_string();
     let reading = if channel.is_system() { None } else { value.reading() };

@@ -1,10 +1,8 @@
 //! The only module that turns the core's notices into logs and counters.
 
-#[doc(hidden)]
 pub mod alarms;
 mod logs;
 pub mod fusion;
-#[doc(hidden)]
 pub mod messages;
 mod metrics;
 pub mod readings;

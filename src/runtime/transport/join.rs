@@ -87,7 +87,6 @@ pub async fn join(
 
 /// Asks the issuer of `token` for its cluster, which leaves the token unused. `None` if the issuer runs an older version,
 /// or does not know the token.
-#[doc(hidden)]
 pub async fn identify(token: &Token, identity: &Identity) -> Result<Option<ClusterIdentity>, JoinError> {
     match call(token, &Request::Identify { identify: token.secret() }, identity).await {
         Err(JoinError::Broken(..)) => Ok(None),

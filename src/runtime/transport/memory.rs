@@ -47,7 +47,6 @@ impl MemoryNet {
     }
 
     /// The number of addresses that are bound.
-    #[doc(hidden)]
     pub fn listeners(&self) -> usize {
         self.ports.lock().expect("the lock is not poisoned").len()
     }

@@ -14,7 +14,6 @@ mod link;
 mod listen;
 mod memory;
 mod handshake_slots;
-#[doc(hidden)]
 pub mod partition;
 mod reach;
 mod socket;
@@ -76,12 +75,10 @@ pub trait Sink: Send + Sync + 'static {
     /// The node's own key and the known keys. Without a keyring, links carry only plaintext frames.
     fn keyring(&self) -> Option<&Arc<Keyring>>;
     /// The node's name, which tells its side of a partition.
-    #[doc(hidden)]
     fn name(&self) -> &str {
         ""
     }
     /// The name of the node's cluster, for newcomers that ask.
-    #[doc(hidden)]
     fn cluster_name(&self) -> Option<&str> {
         None
     }

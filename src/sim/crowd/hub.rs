@@ -14,7 +14,6 @@ const ATTEMPTS_MAX: u64 = 1200;
 impl ScaleSim {
     /// Like [`ScaleSim::at_places`], but the first region founds the cluster alone. Runs until it has added all others.
     /// `None` if that takes longer than five minutes for one of them. All gateways have `direct_links` as their setting.
-    #[doc(hidden)]
     pub fn around_hub(plan: Plan, apart_us: u64, places: Places, direct_links: Option<bool>) -> Option<Self> {
         let Plan { nodes, regions, .. } = plan;
         let mut sim = Self { first_regions: 1, direct_links, ..Self::unstarted(plan, places) };

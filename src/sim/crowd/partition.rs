@@ -14,7 +14,6 @@ pub(super) struct Partition {
 
 impl ScaleSim {
     /// Cuts the gateways for which `is_on_first_side` holds off from the others.
-    #[doc(hidden)]
     pub fn split(&mut self, is_on_first_side: impl Fn(usize) -> bool) {
         self.heal();
         let sides = (0..self.plan.nodes).map(is_on_first_side).collect();
@@ -22,7 +21,6 @@ impl ScaleSim {
     }
 
     /// Ends the partition.
-    #[doc(hidden)]
     pub fn heal(&mut self) {
         let Some(partition) = &mut self.partition else { return };
         partition.healed_at.get_or_insert(self.queue.now());
@@ -41,7 +39,6 @@ impl ScaleSim {
     }
 
     /// True if all running gateways hold the same global entries.
-    #[doc(hidden)]
     pub fn are_equal(&self) -> bool {
         let running = self.members.iter().filter_map(|member| member.node.as_ref());
         let mut summaries = running.map(|node| node.replica().summary_of(Share::Global));

@@ -45,7 +45,6 @@ pub struct Spread {
     /// Messages and bytes sent, by type.
     pub sent: BTreeMap<&'static str, (u64, u64)>,
     /// Bytes sent, by sender.
-    #[doc(hidden)]
     pub traffic: Traffic,
     /// Times from the end of a process until another gateway declared it dead, in microseconds.
     pub deaths_us: Vec<u64>,

@@ -5,7 +5,6 @@ use crate::id::{Index, Term};
 /// Indexes and terms in an epoch: enough for ten checkpoints a second during 31 years.
 pub const SPAN: u64 = 10_000_000_000;
 
-#[doc(hidden)]
 impl Index {
     /// The epoch that it belongs to; 0 unless its region was recovered.
     pub const fn epoch(self) -> u64 {
@@ -24,7 +23,6 @@ impl Index {
 }
 
 impl Term {
-    #[doc(hidden)]
     pub const fn epoch(self) -> u64 {
         self.0 / SPAN
     }

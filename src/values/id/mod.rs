@@ -2,7 +2,6 @@
 //!
 //! Names are checked when they are made (from configuration, wire or disk) and correct ever after.
 
-#[doc(hidden)]
 pub mod epoch;
 mod text;
 
@@ -391,7 +390,6 @@ pub struct Voter {
 }
 
 /// Identifies a chain: the history that one gateway has written on one store, whether or not the gateway votes.
-#[doc(hidden)]
 pub type ChainId = Voter;
 
 #[cfg(test)]

@@ -28,7 +28,6 @@ impl Fault {
         [Self::Range, Self::Stuck, Self::Spike, Self::Noise, Self::Drift, Self::Silent, Self::Battery];
 
     /// Whether this fault is only a statistical suspicion. Readings marked with such a fault keep their value.
-    #[doc(hidden)]
     pub fn is_statistical(self) -> bool {
         matches!(self, Self::Drift | Self::Spike | Self::Noise)
     }

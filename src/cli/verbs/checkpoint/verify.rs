@@ -113,7 +113,6 @@ pub enum LedgerError {
     Estimates { index: u64, error: EstimateError },
     #[error("{}: {error}", path.display())]
     FileDocument { path: PathBuf, error: DocumentError },
-    #[doc(hidden)]
     #[error("{}: {error}", path.display())]
     Backup { path: PathBuf, error: BackupError },
     /// The document in a file does not follow the one before it.

@@ -34,7 +34,6 @@ pub(crate) fn channel(index: usize) -> String {
 impl Alarms {
     /// The entries to publish for these alarms of the former `cluster`. Only alarms that have fired have a number, and
     /// only they are carried.
-    #[doc(hidden)]
     pub fn to_carry(&self, cluster: ClusterId) -> Vec<(Channel, Value)> {
         let mut fired: Vec<Alarm> = self.alarms.iter().filter(|alarm| alarm.number.is_some()).cloned().collect();
         // `take_over` remembers only the highest number that it has taken, so numbers must ascend.

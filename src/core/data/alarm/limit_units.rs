@@ -12,7 +12,6 @@ const UNITS_MAX: usize = 16;
 
 impl Checked {
     /// The rule's limits `above` and `below`, converted to `unit` for display beside values in that unit.
-    #[doc(hidden)]
     pub fn limits_in(&self, unit: Option<&str>, is_difference: bool) -> [Option<f64>; 2] {
         let mut own = self.rule().unit.iter().chain(&self.units);
         let conversion = own.find_map(|own| Conversion::between(Some(own), unit?).ok()).unwrap_or(Conversion::IDENTITY);

@@ -40,7 +40,6 @@ pub(crate) mod adoption;
 pub mod notification;
 mod routing;
 mod backlog;
-#[doc(hidden)]
 pub mod carried;
 mod limit_units;
 mod contradiction;
@@ -51,14 +50,9 @@ pub(crate) mod problems;
 pub(crate) mod queued;
 mod readers;
 mod conflicts;
-#[doc(hidden)]
 pub mod silence;
 
-#[doc(hidden)]
 pub use conflicts::device_conflicts;
-#[doc(hidden)]
 pub use contradiction::SEEN_WITHIN;
-#[doc(hidden)]
 pub use gap::RETRY_MAX;
-#[doc(hidden)]
 pub use index::Watchers;

@@ -384,7 +384,6 @@ impl Checked {
 
     /// Adapts the rule to a cluster with several regions. The rule's subject is then only required to exist in this
     /// region if the rule names a gateway for which `is_here` returns true.
-    #[doc(hidden)]
     pub fn among_regions(self, is_here: impl Fn(&str) -> bool) -> Self {
         let is_expected =
             matches!(&*self.selector, Selector::Sensors(pattern) if pattern.only_node().is_some_and(is_here));
@@ -402,7 +401,6 @@ impl Checked {
     }
 
     /// Whether a subject in this region fits its pattern.
-    #[doc(hidden)]
     pub fn matches(&self, region: &RegionId, about: &About) -> bool {
         match &*self.selector {
             Selector::Groups(_) => match (&about.group, &about.quantity) {
@@ -419,7 +417,6 @@ impl Checked {
     }
 
     /// Whether a sensor's readings can affect this rule, given the groups in `fusion`.
-    #[doc(hidden)]
     pub fn watches_sensor(&self, region: &RegionId, key: &Key, fusion: &Rules) -> bool {
         match &*self.selector {
             Selector::Sensors(pattern) => pattern.matches(region.as_str(), key.origin.as_str(), &key.channel.written()),
@@ -449,7 +446,6 @@ impl Checked {
 
     /// Whether the rule watches this quantity of a group. A group without a rule is named after its region, and needs
     /// an exact match.
-    #[doc(hidden)]
     pub fn watches_group(&self, name: &str, has_rule: bool, quantity: &str) -> bool {
         let Selector::Groups(names) = &*self.selector else { return false };
         let is_named = if has_rule { names.matches(name) } else { names.one.as_deref() == Some(name) };

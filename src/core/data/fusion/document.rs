@@ -34,7 +34,6 @@ pub struct Fused {
     pub params: FusionParams,
     /// Present if `params` lack the agreed rules, which the document names by hash: the gateways of its region, to
     /// which groups were narrowed.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<NodeId>>,
     /// In order of quantity, unit and rule.

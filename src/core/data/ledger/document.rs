@@ -44,11 +44,9 @@ pub struct Header {
     pub voters: Voters,
     /// Only in a global document: regions that have no vote at the top, with their own voters (M2).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[doc(hidden)]
     pub metered: BTreeMap<RegionId, BTreeSet<Voter>>,
     /// Only in a global document: the first document of the present epoch of each region that was recovered, as text (H17).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[doc(hidden)]
     pub epochs: BTreeMap<RegionId, String>,
     /// Number of nodes and readings covered.
     pub counts: Counts,
@@ -87,7 +85,6 @@ pub struct Header {
 impl Header {
     /// The regions that this global document lists, each with its voters: first those that vote at the top level, then
     /// the metered ones.
-    #[doc(hidden)]
     pub fn all_regions(&self) -> impl Iterator<Item = (&RegionId, &BTreeSet<Voter>)> {
         self.voters.regions().iter().chain(&self.metered)
     }
@@ -98,7 +95,6 @@ impl Header {
     }
 
     /// True if the region is among [`Self::all_regions`].
-    #[doc(hidden)]
     pub fn has_region(&self, region: &RegionId) -> bool {
         self.voters_of(region).is_some()
     }
@@ -154,7 +150,6 @@ pub struct RegionCheckpoint {
     pub stale_ms: Option<u64>,
     /// Number of its live observers, if its leader reports only to the top-level leader (H13).
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub observers: Option<u64>,
 }
 

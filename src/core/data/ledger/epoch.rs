@@ -16,7 +16,6 @@ use crate::id::{GroupId, Hash, Index, RegionId, Voter};
 /// that they already have.
 pub(crate) const ALARM_SPAN: u64 = 1_000_000;
 
-#[doc(hidden)]
 impl Document {
     /// The first document of an epoch, with a single voter. `parent` is the region's last checkpoint that the top knows.
     pub fn first_of_epoch(region: &RegionId, epoch: u64, voter: Voter, parent: Hash, taken_at: Stamp) -> Self {

@@ -7,8 +7,6 @@ mod counts;
 pub mod difference;
 pub mod document;
 pub(crate) mod epoch;
-#[doc(hidden)]
 pub mod rules;
 pub(crate) mod rules_body;
-#[doc(hidden)]
 pub mod rules_report;

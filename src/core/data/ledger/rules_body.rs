@@ -144,7 +144,6 @@ impl RuleSet {
     }
 }
 
-#[doc(hidden)]
 impl Document {
     /// The body of its rules, if it names them by hash.
     pub fn rules_body(&self) -> Option<Hash> {

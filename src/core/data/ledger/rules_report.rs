@@ -49,7 +49,6 @@ pub struct RulesReport {
     pub ringing: BTreeMap<String, u64>,
     /// How many of those are silenced, by rule.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    #[doc(hidden)]
     pub silenced: BTreeMap<String, u64>,
     /// From the same gateways, for senders in other regions: whether each firing alarm is acknowledged, by its handle.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -87,7 +86,6 @@ pub struct RuleWarnings {
     pub unmatched_here: BTreeSet<String>,
     /// Those of both lists that watch sensors or groups, and have matched nothing for longer than a grace time.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    #[doc(hidden)]
     pub overdue: BTreeSet<String>,
     /// Rules with a receiver that no running gateway has, and that receiver's name (empty if there is no receiver at
     /// all).

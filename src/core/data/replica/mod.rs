@@ -136,19 +136,16 @@ impl Replica {
     }
 
     /// What a gateway has published about itself.
-    #[doc(hidden)]
     pub fn member(&self, node: &NodeId) -> Option<&NodeInfo> {
         self.by_origin.get(node)?.info()
     }
 
     /// All gateways that have published something about themselves, in the order of their names.
-    #[doc(hidden)]
     pub fn members(&self) -> impl Iterator<Item = (&NodeId, &NodeInfo)> {
         self.by_origin.iter().filter_map(|(origin, origin_entries)| Some((origin, origin_entries.info()?)))
     }
 
     /// A gateway's value on a system channel.
-    #[doc(hidden)]
     pub fn system<T: SystemChannel>(&self, node: &NodeId) -> Option<T> {
         self.get(&Key::new(node.clone(), crate::data::system::channel(T::NAME)))?.value.read().ok()
     }
@@ -226,7 +223,6 @@ impl Replica {
     }
 
     /// A number that changes whenever an entry expires or is forgotten, for which there is no effect.
-    #[doc(hidden)]
     pub fn removals(&self) -> u64 {
         self.removals
     }

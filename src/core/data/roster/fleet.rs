@@ -36,7 +36,6 @@ impl Setting<'_> {
     }
 }
 
-#[doc(hidden)]
 impl Roster {
     /// The value of a setting, if it was ever set.
     pub fn setting(&self, setting: Setting<'_>) -> Option<bool> {
@@ -68,7 +67,6 @@ impl Roster {
     }
 
     /// Whether the region was closed for a season at this time, even if it has been opened since.
-    #[doc(hidden)]
     pub fn was_closed_at(&self, region: &RegionId, time: Wall) -> bool {
         let in_effect = self.versions(Setting::Closed(region)).filter(|line| line.at <= time).last();
         in_effect.and_then(Line::note) == Some(RosterNote::Setting(true))

@@ -66,7 +66,6 @@ impl Line {
     }
 }
 
-#[doc(hidden)]
 impl Roster {
     /// The losses that still hold.
     pub fn losses(&self) -> impl Iterator<Item = Loss> {

@@ -21,15 +21,10 @@ use crate::id::{Hash, NodeId, RegionId};
 use crate::time::Wall;
 use crate::vec_map::VecSet;
 
-#[doc(hidden)]
 pub use fleet::Setting;
-#[doc(hidden)]
 pub use losses::Loss;
-#[doc(hidden)]
 pub use moves::{FormerRegion, RemovedGateway};
-#[doc(hidden)]
 pub use notes::{Action, RosterNote};
-#[doc(hidden)]
 pub use restores::Restore;
 
 /// Maximum number of lines of a roster. A thousand gateways with ten tokens each need a tenth of it.
@@ -180,7 +175,6 @@ pub struct Welcome {
     pub cluster: String,
     /// The cluster's id, which a restore changes. Older versions omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub cluster_id: Option<Hash>,
     /// The newcomer's name.
     pub node: NodeId,
@@ -252,7 +246,6 @@ impl Roster {
 
     /// Whether the gateway with this key proves it when it dials. A member of a reopened cluster does, since the others
     /// may have closed the cluster again while it was offline (A7).
-    #[doc(hidden)]
     pub fn dials_with_key(&self, key: &Hash) -> bool {
         self.is_closed() || self.gateway(key).is_some()
     }
@@ -319,7 +312,6 @@ impl Roster {
     }
 
     /// Names that several gateways share, because they were admitted by gateways that could not reach each other.
-    #[doc(hidden)]
     pub fn duplicate_names(&self) -> BTreeSet<&NodeId> {
         // Only keys that joined with a token count. A second key of the same gateway is added without a token.
         let joined: VecSet<&Hash> = self.lines.values().flat_map(|line| line.used.keys()).collect();

@@ -28,7 +28,6 @@ pub struct RemovedGateway {
     pub at: Wall,
 }
 
-#[doc(hidden)]
 impl Roster {
     /// The removed gateways whose region is known.
     pub fn removed_gateways(&self, founders: &Founders) -> BTreeMap<NodeId, RemovedGateway> {

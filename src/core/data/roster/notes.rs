@@ -116,7 +116,6 @@ impl Action {
 
 impl Line {
     /// What it says, if it is a note.
-    #[doc(hidden)]
     pub fn note(&self) -> Option<RosterNote<'_>> {
         match &self.grant {
             Grant::Client { name, until: Some(until), .. } if *until == Wall::default() => {
@@ -127,16 +126,13 @@ impl Line {
     }
 }
 
-#[doc(hidden)]
 impl Roster {
     /// The note that lets the session with this token acknowledge alarms, whatever its role.
-    #[doc(hidden)]
     pub fn acknowledge_note(token: &Hash) -> (Hash, Grant) {
         (Hash::of(format!("acknowledge {token}").as_bytes()), RosterNote::MayAcknowledge.to_grant())
     }
 
     /// Whether the token is valid and has that note.
-    #[doc(hidden)]
     pub fn may_acknowledge(&self, token: &Hash, now: Wall) -> bool {
         self.role(token, now).is_some() && self.line(&Self::acknowledge_note(token).0).is_some_and(Line::holds)
     }

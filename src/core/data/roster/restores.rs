@@ -23,7 +23,6 @@ impl Restore {
     }
 }
 
-#[doc(hidden)]
 impl Roster {
     /// The restore that has founded this cluster.
     pub fn restore_of(&self, cluster: ClusterId) -> Option<Restore> {

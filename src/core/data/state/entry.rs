@@ -124,7 +124,6 @@ impl Value {
     }
 
     /// The time and the places of the other main fields, if the text is a [`RawReading`], as nearly all readings are.
-    #[doc(hidden)]
     #[inline]
     pub fn fields(&self) -> Option<&Fields> {
         self.0.header.as_ref()

@@ -57,7 +57,6 @@ pub enum Feature {
 
 impl NodeInfo {
     /// Whether the gateway's version has a feature.
-    #[doc(hidden)]
     pub fn supports(&self, feature: Feature) -> bool {
         let (level, is_announced) = match feature {
             Feature::Queries => (1, self.queries),

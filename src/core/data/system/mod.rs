@@ -21,14 +21,11 @@ use crate::id::{Channel, Hash, Index, NodeId, RegionId, StoreId, Term, Voter};
 use crate::reading::Reading;
 use crate::time::Wall;
 
-#[doc(hidden)]
 pub use compat::Feature;
 pub(crate) use compat::{LEVEL, text_hash};
 pub use output::{ChainProgress, OutputProgress};
-#[doc(hidden)]
 pub use output::{OutputSettings, ProgressStep, SenderState};
 pub(crate) use policy::policy;
-#[doc(hidden)]
 pub use typed::SystemChannel;
 
 /// An address, `host:port`. Cheap to clone.
@@ -63,14 +60,12 @@ pub struct NodeInfo {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub queries: bool,
     /// True if it answers probes, and passes `PROBE_ANSWER` on. An older version does not.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub probes: bool,
     /// True if it signs its entries while the cluster has an outpost. Older versions do not sign.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub signs: bool,
     /// True if it passes entries on along the shared tree (P17). An older version does not.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shares_tree: bool,
     /// True if it keeps a history, and confirms the segments of others. An older version does not.
@@ -82,19 +77,15 @@ pub struct NodeInfo {
     /// Its keepalive interval and tolerated silence on cross-region links, in milliseconds. An older version has one
     /// pair of timers for all links.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub cross_ms: Option<(u32, u32)>,
     /// Whether its uplink is metered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub metered: Option<Metering>,
     /// True if its uplink is configured as filtered. `metered` is `On` while the filter is in use (M8).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub filtered: bool,
     /// Its [`LEVEL`]; 0 for a version that does not say.
     #[serde(default, skip_serializing_if = "is_level_zero")]
-    #[doc(hidden)]
     pub level: u32,
     /// True once it has left on purpose.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -108,7 +99,6 @@ fn is_level_zero(level: &u32) -> bool {
 /// A gateway's progress in switching to a metered uplink (M1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[doc(hidden)]
 pub enum Metering {
     /// Configured as metered, but its region still votes at the top.
     Wanted,
@@ -118,7 +108,6 @@ pub enum Metering {
 
 /// `@uplink`: the link between a metered region and its hub, as reported by the gateway at the region's end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct UplinkReport {
     /// The writer's start stamp. A restart invalidates the report.
     pub start: Hlc,
@@ -150,11 +139,9 @@ pub struct LeaderClaim {
     pub term: Term,
     /// True if all gateways of the region know the rules of a quiet cluster (H12).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub quiet: bool,
     /// True if all of them have a metered uplink (M1).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub metered: bool,
 }
 
@@ -199,17 +186,14 @@ pub struct TopClaim {
     pub committed: Option<(Index, Hash)>,
     /// What that checkpoint says, for gateways that do not fetch each one (H16).
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub outline: Option<Box<Outline>>,
     /// True once the writer has stepped down in this term (H19).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub resigned: bool,
 }
 
 /// A global document in short. Its size does not grow with the number of regions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Outline {
     pub taken_at: Wall,
     pub counts: Counts,
@@ -252,7 +236,6 @@ pub struct Waiting {
 }
 
 /// `@shared-tree`: the writer is the root of its region, and says whether all readings are to travel on its tree (P16).
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedTree {
     pub used: bool,
@@ -305,13 +288,11 @@ pub struct Health {
     pub reasons: Vec<String>,
     /// The key of each reason, in the same order. Released versions have none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[doc(hidden)]
     pub keys: Vec<u32>,
 }
 
 /// Something that is wrong with a gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Problem {
     /// A hash of its kind and subject. It stays the same while the problem lasts, whatever the text says.
     pub key: u32,
@@ -335,7 +316,6 @@ pub struct Chains {
 
 /// How far a gateway's blocks are behind those of the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct HistoryLag {
     /// True if its history has begun empty, and has not caught up since.
     pub is_filling: bool,
@@ -371,7 +351,6 @@ pub struct Upgrade {
 }
 
 /// `@probe`: the writer measures how long this entry takes to each node.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {
     /// How long the writer waits for answers.
@@ -407,7 +386,6 @@ pub(crate) const MISSED: &str = "@missed";
 /// Channel of the writer's incidents: what it has sent, and what it has found without a leader.
 pub(crate) const INCIDENTS: &str = "@incidents";
 /// The history channel that records each correction. No replica entry uses it.
-#[doc(hidden)]
 pub const CORRECTION: &str = "@correction";
 /// Channel of [`Turn`].
 pub const TURN: &str = "@turn";
@@ -416,7 +394,6 @@ pub const UPGRADE: &str = "@upgrade";
 /// Channel of [`UplinkReport`].
 pub(crate) const UPLINK: &str = "@uplink";
 /// Channel of [`Probe`].
-#[doc(hidden)]
 pub const PROBE: &str = "@probe";
 
 /// True for system channels, which are sent before readings. A probe measures readings, so it waits with them (E1).
@@ -504,14 +481,12 @@ pub enum SystemValue {
     /// `@waiting`.
     Waiting(Waiting),
     /// `@shared-tree`.
-    #[doc(hidden)]
     SharedTree(SharedTree),
     /// `@turn`.
     Turn(Turn),
     /// `@upgrade`.
     Upgrade(Upgrade),
     /// `@probe`.
-    #[doc(hidden)]
     Probe(Probe),
     /// `@output/<target>`.
     Serving(OutputProgress),

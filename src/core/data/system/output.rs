@@ -119,7 +119,6 @@ type Position = (Hlc, u64);
 
 impl ChainProgress {
     /// The times of all readings.
-    #[doc(hidden)]
     pub const ALL_TIMES: Range<Wall> = Wall::from_millis(0)..Wall::from_millis(u64::MAX);
 
     /// The progress of a target that needs nothing up to `position`.

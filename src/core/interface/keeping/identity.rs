@@ -35,7 +35,6 @@ impl Segment {
     }
 
     /// The identity of this segment of the tail of `store`.
-    #[doc(hidden)]
     pub fn id(&self, store: StoreId) -> SegmentId {
         self.trailer(COPY_OF).unwrap_or((store, self.place))
     }

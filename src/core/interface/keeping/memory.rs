@@ -14,11 +14,8 @@ pub struct MemoryHistory {
     pub blocks: BTreeMap<(ChainId, u64), Arc<Block>>,
     pub tail: Vec<Arc<Segment>>,
     pub copies: BTreeMap<(ChainId, TailPosition), Arc<Segment>>,
-    #[doc(hidden)]
     pub inventory: Inventory,
-    #[doc(hidden)]
     pub watermarks: Watermarks,
-    #[doc(hidden)]
     pub is_filled: bool,
 }
 

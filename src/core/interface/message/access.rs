@@ -18,6 +18,5 @@ pub struct Roster {
     /// The hub's wall clock, sent to a site (T10). It is part of this message because older versions ignore an unknown
     /// field but refuse an unknown message type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub hub_time: Option<Wall>,
 }

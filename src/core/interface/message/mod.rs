@@ -11,11 +11,8 @@ pub mod content;
 pub mod relay;
 pub mod history;
 pub mod query;
-#[doc(hidden)]
 pub mod news;
-#[doc(hidden)]
 pub mod uplink;
-#[doc(hidden)]
 pub mod probe;
 mod quick;
 
@@ -208,7 +205,6 @@ messages! {
         QueryAnswer(QueryAnswer) = "QUERY_ANSWER",
     }
     /// Propagation latency measurement.
-    #[doc(hidden)]
     Probe(ProbeMessage) {
         /// A probe's arrival times at the sender and its downstream nodes.
         ProbeAnswer(ProbeAnswer) = "PROBE_ANSWER",
@@ -253,7 +249,6 @@ impl Message {
 }
 
 /// An estimate of what a frame with this much content costs on a network.
-#[doc(hidden)]
 pub fn bytes_on_the_line(content: usize) -> u64 {
     // Its length, a TLS record, the headers of TCP, IPv4 and Ethernet, and an acknowledgement.
     const FRAME: u64 = 4 + 22 + 66 + 66;

@@ -65,7 +65,6 @@ impl QueryAnswer {
     }
 
     /// True if this reports a broken link on the way to `recipient`.
-    #[doc(hidden)]
     pub fn is_interruption(&self, recipient: &NodeId) -> bool {
         self.by != *recipient && matches!(&self.outcome, Outcome::Part(part) if part.status == INTERRUPTED)
     }

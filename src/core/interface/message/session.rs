@@ -81,7 +81,6 @@ impl Hello {
 pub struct Keepalive {
     /// True if the sender is in the middle of a frame that takes long to arrive (L11).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub receiving: bool,
 }
 
@@ -119,7 +118,6 @@ pub enum ErrorCode {
     /// A message type this version does not know.
     UnknownType,
     /// The peer's roster lacks our key, and does not say that it was removed. Only the TLS handshake reports this.
-    #[doc(hidden)]
     UnknownKey,
     /// A kind of refusal that a newer version knows.
     #[serde(other)]

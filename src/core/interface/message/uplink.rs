@@ -12,7 +12,6 @@ use crate::interface::message::gossip::Rest;
 use crate::interface::message::{Message, UplinkMessage};
 
 /// Time between the batches of a site. It is just below two keepalive intervals, so a batch saves every other keepalive.
-#[doc(hidden)]
 pub const BATCH_INTERVAL: Duration = Duration::from_secs(48);
 /// The best compression of deflate. Batches are small and rare.
 const LEVEL: i32 = 9;

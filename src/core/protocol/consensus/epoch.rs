@@ -24,7 +24,6 @@ impl Group {
     }
 
     /// Continues from the first document of a later epoch, which the top has committed.
-    #[doc(hidden)]
     pub fn enter_epoch(&mut self, cx: &mut Cx<'_>, documents: &mut impl Documents, first: Document) {
         let position = Position { index: first.header().index, hash: first.hash() };
         // Every later global document repeats the epoch. Entering it again would erase our vote and commits.

@@ -60,7 +60,6 @@ pub enum Fact {
     /// Fetch this document or body, if possible from that node, and call [`Group::on_content`] when it is there.
     Fetch { content: Content, hash: Hash, from: NodeId },
     /// Get the body of a set of rules, and then call [`Group::on_content`].
-    #[doc(hidden)]
     FetchRules { hash: Hash, from: NodeId },
     /// The next checkpoint is due: make one and call [`Group::propose`].
     WantCheckpoint,
@@ -81,12 +80,10 @@ pub trait Documents {
     /// True if the body of this hash is available: on disk, or in memory, to be written with its document.
     fn has_body(&self, hash: &Hash) -> bool;
     /// True if the body of a set of rules is available for use.
-    #[doc(hidden)]
     fn has_rules(&self, hash: &Hash) -> bool {
         self.has_body(hash)
     }
     /// True while the body of this hash is coming over a congested link.
-    #[doc(hidden)]
     fn is_body_arriving_slowly(&self, _hash: &Hash) -> bool {
         false
     }

@@ -38,7 +38,6 @@ impl Group {
     }
 
     /// True while the check may still lead to a campaign.
-    #[doc(hidden)]
     pub fn is_preparing_take_over(&self, now: Mono) -> bool {
         self.take_over_check.as_ref().is_some_and(|check| check.term == self.hard.term && now < check.until)
     }
@@ -82,7 +81,6 @@ impl Group {
 
     /// Campaigns at once, although the voters may hear their leader. If this node is behind, the refusals make it catch up
     /// and campaign again (C3).
-    #[doc(hidden)]
     pub fn take_over(&mut self, cx: &mut Cx<'_>) {
         if self.may_take_over() {
             self.catch_up_to = None;

@@ -16,7 +16,6 @@ const DROPS_REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
 
 impl History {
     /// True if writers that can wait should do so.
-    #[doc(hidden)]
     pub fn is_congested(&self) -> bool {
         self.tail_bytes >= SEAL_BYTES_MAX || self.tail_samples >= 4 * SEAL_SAMPLES
     }

@@ -17,7 +17,6 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(3600);
 
 impl History {
     /// The watermark of each gateway of which this one has a copy.
-    #[doc(hidden)]
     pub fn watermarks(&self) -> BTreeMap<NodeId, Watermark> {
         self.watermarks.iter().map(|(node, stored)| (node.clone(), stored.watermark)).collect()
     }

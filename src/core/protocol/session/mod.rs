@@ -65,7 +65,6 @@ pub enum Fact {
     /// A peer's wall clock is ahead of ours by this many milliseconds.
     ClockOffset { node: NodeId, offset_ms: i64 },
     /// Like `ClockOffset`, for a peer that knows its clock to be behind, and uses this time instead.
-    #[doc(hidden)]
     ClockBehind { node: NodeId, offset_ms: i64, used: crate::time::Wall },
     /// The address that we dialed is our own.
     SelfDialed(Addr),

@@ -21,7 +21,6 @@ const INCARNATIONS_MAX: usize = 4;
 
 /// A site's gateway whose readings reach the target only with its blocks, since its host does not send there.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct DelayedSite {
     pub gateway: NodeId,
     /// The time of its newest reading that the target has.
@@ -67,7 +66,6 @@ pub(super) fn stands_in(history: &History, table: &Table, me: &NodeId, owner: &N
 }
 
 /// The running sites with wanted readings that the target lacks, and for whose host this gateway stands in.
-#[doc(hidden)]
 pub fn delayed_sites(node: &Node, table: &Table, wanted: &Pattern) -> Vec<DelayedSite> {
     let Some(history) = node.history() else { return Vec::new() };
     let me = &node.params().node;
@@ -92,7 +90,6 @@ pub fn delayed_sites(node: &Node, table: &Table, wanted: &Pattern) -> Vec<Delaye
 
 /// The gateways whose chains this one claims, although it sends no further readings of them: they were removed, their
 /// site has got a second gateway, or the output's pattern leaves their site out.
-#[doc(hidden)]
 pub fn idle_claims(node: &Node, table: &Table, wanted: Option<&Pattern>) -> Vec<NodeId> {
     let Some(own) = table.entries.get(&node.params().node) else { return Vec::new() };
     let removed = node.roster().removed_names();
@@ -113,7 +110,6 @@ pub fn idle_claims(node: &Node, table: &Table, wanted: Option<&Pattern>) -> Vec<
 
 /// The sites whose readings an output of this hub leaves out, and that have no output of their own. `wanted` is `None`
 /// for an output that sends only estimates, which are those of its own region.
-#[doc(hidden)]
 pub fn missing_sites(node: &Node, wanted: Option<&Pattern>) -> BTreeSet<RegionId> {
     let home = &node.params().region;
     if node.topology().is_site(home) {

@@ -68,7 +68,6 @@ pub struct WantedToken {
     pub filtered: bool,
     /// With `join` and a `region` that is neither metered nor filtered, the gateway's setting `node.direct_links`.
     /// Default: that of the region's other gateways.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub direct_links: Option<bool>,
 }
@@ -207,7 +206,6 @@ pub struct WantedAccess {
 }
 
 /// Body of `PUT /v1/access/admin`.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WantedAdmin {
@@ -218,7 +216,6 @@ pub struct WantedAdmin {
 /// What the page sends when such a link is opened.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[doc(hidden)]
 pub struct Opened {
     #[schemars(with = "String")]
     pub secret: sensorctl_runtime::access::Secret,

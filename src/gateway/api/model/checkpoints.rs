@@ -47,7 +47,6 @@ pub struct Latest {
 }
 
 /// The checkpoint that an answer is taken from.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CheckpointInfo {
     /// `region:NAME` or `top`.
@@ -64,7 +63,6 @@ pub struct CheckpointInfo {
 }
 
 /// A region in a global checkpoint.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RegionPart {
     /// Its name.
@@ -83,7 +81,6 @@ pub struct RegionPart {
 }
 
 /// Why a global checkpoint has no readings of a region.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Omission {

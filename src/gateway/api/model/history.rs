@@ -29,7 +29,6 @@ pub struct HistoryPage {
     /// The readings or their aggregates.
     pub rows: Vec<HistoryRow>,
     /// With `format=packed`: the template, time and value of each row. `rows` are then the templates.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub packed: Option<Packed>,
@@ -47,7 +46,6 @@ pub struct HistoryPage {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// The sensors of these rows that a calibration corrects in estimates and alarms. Rows have the raw values.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub calibrated: Vec<String>,
     /// With `here`: how far this gateway's copies of others reach, also those from before its last start.
@@ -126,16 +124,13 @@ pub struct HistoryRow {
     #[schemars(with = "Option<String>")]
     pub kind: Option<SeriesKind>,
     /// For a reading: the kind that a rule gives its channel, which counts before `kind`.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub kind_by_rule: Option<SeriesKind>,
     /// For a summary: the regular spacing of readings that state no interval, if `coverage` counts by it.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inferred_interval_s: Option<u32>,
     /// What is measured, if the sensor's source has stated it.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub quantity: Option<Quantity>,
@@ -158,7 +153,6 @@ pub struct BlockChains {
 
 /// A block that a gateway's disk has lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[doc(hidden)]
 pub struct DamagedBlock {
     pub node: String,
     pub store: String,
@@ -167,7 +161,6 @@ pub struct DamagedBlock {
 
 /// Answer to `GET /v1/history/tails`: the readings that are in no block yet, as far as one gateway holds them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[doc(hidden)]
 pub struct Tails {
     /// `sensorctl/history-tails/v1`.
     pub schema: String,
@@ -194,7 +187,6 @@ impl HistoryRow {
     }
 
     /// Whether views show its value, by [`Quality::is_usable`]. A summary has only such readings.
-    #[doc(hidden)]
     pub fn is_usable(&self) -> bool {
         match self.count {
             Some(_) => self.min.is_some(),
@@ -203,13 +195,11 @@ impl HistoryRow {
     }
 
     /// The lowest and the highest reading behind a mean. Those of other summaries are not on the scale of their value.
-    #[doc(hidden)]
     pub fn range(&self) -> Option<[f64; 2]> {
         matches!(self.summary.as_deref(), None | Some("mean")).then_some([self.min?, self.max?])
     }
 
     /// False for a struck reading, and for a span that has only struck readings or a value of an earlier span.
-    #[doc(hidden)]
     pub fn has_readings(&self) -> bool {
         match self.count {
             None => self.struck.is_none(),

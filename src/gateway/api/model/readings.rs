@@ -18,7 +18,6 @@ pub struct Readings {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_of: Option<u64>,
     /// That checkpoint's ledger, hash and time.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointInfo>,
     /// By node and channel.

@@ -60,7 +60,6 @@ pub struct SourceStatus {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub quantities: BTreeMap<String, String>,
     /// The channels that repeat the measurement of another one.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub copies: Vec<String>,
     /// Time since its last reading.

@@ -109,14 +109,12 @@ pub struct HistoryUse {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pruned_copies: Vec<String>,
     /// Present while the history lacks blocks that other gateways have. While it is filling, the times are absent.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<HistoryCopy>,
 }
 
 /// How much a gateway has of the history that it is to hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[doc(hidden)]
 pub struct HistoryCopy {
     /// True if it has started with an empty history and has not caught up since, which makes it unhealthy. False for any
     /// other lag of over a minute.
@@ -168,7 +166,6 @@ pub struct NodeStatus {
     pub liveness: String,
     /// True if it is `suspect` or `dead` by silence alone, so the fault may be in the network. The machine of a gateway
     /// that is not running refuses connections instead.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unreachable: bool,
     /// Time since the responding node last received a message directly from it.
@@ -224,7 +221,6 @@ pub struct OwnStatus {
     #[serde(default)]
     pub reasons: Vec<String>,
     /// Present while its history lacks blocks that other gateways have. Peers may know this too.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_copy: Option<HistoryCopy>,
     /// Its own sensors that are faulty. Their readings are marked; the node itself is healthy.
@@ -291,7 +287,6 @@ pub struct RegionStatus {
 
 impl Status {
     /// The region of the gateway that answered.
-    #[doc(hidden)]
     pub fn home(&self) -> Option<&String> {
         self.nodes.iter().find(|node| node.id == self.answered_by).map(|node| &node.region)
     }
@@ -303,7 +298,6 @@ impl NodeStatus {
     }
 
     /// Its liveness for people, which tells an unreachable gateway from a dead one.
-    #[doc(hidden)]
     pub fn state(&self) -> &str {
         if self.unreachable && self.liveness == Liveness::Dead.as_str() { "unreachable" } else { &self.liveness }
     }

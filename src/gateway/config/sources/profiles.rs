@@ -11,7 +11,6 @@ use crate::formats::profile::Profiles;
 use crate::formats::profile_examples::AddProfileError;
 
 /// Profile files, and their content when the configuration was read.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ProfileFiles {

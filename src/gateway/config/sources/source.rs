@@ -20,7 +20,6 @@ pub trait Source {
     fn findings(&self) -> Vec<Finding>;
 
     /// Defaults for readings without a unit or sigma.
-    #[doc(hidden)]
     fn defaults(&self) -> ReadingDefaults {
         ReadingDefaults::default()
     }
@@ -31,7 +30,6 @@ pub trait Source {
     }
 
     /// All its settings that name a file or a program.
-    #[doc(hidden)]
     fn paths(&mut self) -> Vec<PathSetting<'_>> {
         self.place().map(|(key, text)| PathSetting::new(key, PathKind::Input, text)).into_iter().collect()
     }
@@ -53,7 +51,6 @@ pub trait Source {
     }
 
     /// Takes its own broker, or else the default one. Errors go to the callback.
-    #[doc(hidden)]
     fn choose_broker(&mut self, _default_broker: Option<&Broker>, _add: &mut dyn FnMut(&'static str, String)) {}
 
     /// Whether its sensors push at their own pace, so that it is unknown whether all have reported.
@@ -68,7 +65,6 @@ pub trait Source {
 }
 
 /// The settings `unit` and `sigma` of a source.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct ReadingDefaults {
     pub(super) unit: Option<String>,
