@@ -1,6 +1,7 @@
 //! Lays out a generated configuration file for the person who will edit it.
 
 use toml::{Table, Value};
+use toml_edit::{DocumentMut, Item};
 
 use sensorctl_gateway::config::SourceConfig;
 
@@ -37,9 +38,9 @@ pub(super) fn readable(text: &str) -> String {
         remove_defaults(source);
     }
 
-    let mut text = HEADER.to_owned();
-    write_table(&mut text, "", &table);
-    text
+    let mut document: DocumentMut = table.to_string().parse().expect("a table is printed as TOML");
+    lay_out(&mut document, "");
+    format!("{HEADER}{document}")
 }
 
 fn remove_defaults(source: &mut Table) {
@@ -54,36 +55,28 @@ fn remove_defaults(source: &mut Table) {
     }
 }
 
-fn is_section(value: &Value) -> bool {
-    value.is_table() || value.as_array().is_some_and(|items| !items.is_empty() && items.iter().all(Value::is_table))
-}
+/// Sorts the settings and sections of a table, and adds their comments.
+fn lay_out(table: &mut toml_edit::Table, prefix: &str) {
+    let rank = |key: &str| (key == "sources", FIRST.iter().position(|first| *first == key).unwrap_or(FIRST.len()));
+    table.sort_values_by(|one, _, other, _| rank(one).cmp(&rank(other)));
 
-fn write_table(text: &mut String, prefix: &str, table: &Table) {
-    let mut entries: Vec<_> = table.iter().collect();
-    entries.sort_by_key(|(key, value)| {
-        (is_section(value), *key == "sources", FIRST.iter().position(|first| first == key).unwrap_or(FIRST.len()))
-    });
-
-    for (key, value) in entries {
-        let is_bare = !key.is_empty() && key.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
-        let key = if is_bare { key.clone() } else { serde_json::Value::from(key.as_str()).to_string() };
-        let path = format!("{prefix}{key}");
+    for (mut key, item) in table.iter_mut() {
+        let path = format!("{prefix}{}", key.get());
         let mut comment = comment(&path);
+        let sections = match item {
+            Item::Table(section) => vec![section],
+            Item::ArrayOfTables(sections) => sections.iter_mut().collect(),
+            Item::Value(_) | Item::None => {
+                key.leaf_decor_mut().set_prefix(comment);
+                continue;
+            }
+        };
 
-        match value {
-            Value::Table(section) => {
-                if section.is_empty() || !section.values().all(is_section) {
-                    text.push_str(&format!("\n{comment}[{path}]\n"));
-                }
-                write_table(text, &format!("{path}."), section);
-            }
-            Value::Array(items) if is_section(value) => {
-                for item in items.iter().filter_map(Value::as_table) {
-                    text.push_str(&format!("\n{}[[{path}]]\n", std::mem::take(&mut comment)));
-                    write_table(text, &format!("{path}."), item);
-                }
-            }
-            _ => text.push_str(&format!("{comment}{key} = {value}\n")),
+        for section in sections {
+            // Sections without a position are printed in the order of their keys.
+            section.set_position(None);
+            section.decor_mut().set_prefix(format!("\n{}", std::mem::take(&mut comment)));
+            lay_out(section, &format!("{path}."));
         }
     }
 }
@@ -103,6 +96,11 @@ mod tests {
         let settings = |text: &str| toml::from_str::<RawNode>(text).unwrap().to_toml();
         assert_eq!(settings(&short), settings(&long));
         assert!(short.contains("drift = 150.0") && !short.contains("spike_rate"), "{short}");
+
+        let sections = Vec::from_iter(short.lines().filter(|line| line.starts_with('[')));
+        assert_eq!((sections[0], sections[1]), ("[node]", "[cluster]"), "{short}");
+        assert!(sections.last().unwrap().contains("[sources"), "{short}");
+        assert!(short.contains("\n# Address for other gateways.\nlisten = "), "{short}");
     }
 
     #[test]
