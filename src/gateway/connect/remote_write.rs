@@ -2,54 +2,56 @@
 //!
 //! Source: the Prometheus Remote-Write 1.0 specification.
 
+use prost::Message;
+
 /// The staleness marker: a NaN that no computation produces.
 pub const STALE: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
 
+#[derive(Message)]
+struct WriteRequest {
+    #[prost(message, repeated, tag = "1")]
+    series: Vec<Series>,
+}
+
 /// Samples with one name and the same labels.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, PartialEq, Message)]
 pub struct Series {
-    /// Names with their values, in the order of names, `__name__` among them.
-    pub labels: Vec<(String, String)>,
-    /// Values with their times in milliseconds since 1970, in order.
-    pub samples: Vec<(f64, i64)>,
+    /// In the order of names, `__name__` among them.
+    #[prost(message, repeated, tag = "1")]
+    pub labels: Vec<Label>,
+    /// In the order of time.
+    #[prost(message, repeated, tag = "2")]
+    pub samples: Vec<Sample>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct Label {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(string, tag = "2")]
+    pub value: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Sample {
+    /// Required, since -0 would be left out as the default.
+    #[prost(double, required, tag = "1")]
+    pub value: f64,
+    /// In milliseconds since 1970.
+    #[prost(int64, tag = "2")]
+    pub timestamp: i64,
+}
+
+impl Label {
+    pub fn new(name: &str, value: &str) -> Self {
+        Self { name: name.to_owned(), value: value.to_owned() }
+    }
 }
 
 /// The body of a request.
-pub fn request(all: &[Series]) -> Vec<u8> {
-    let mut body = Vec::new();
-    for series in all {
-        let mut message = Vec::new();
-        for (name, value) in &series.labels {
-            let mut label = Vec::new();
-            field(1, name.as_bytes(), &mut label);
-            field(2, value.as_bytes(), &mut label);
-            field(1, &label, &mut message);
-        }
-        for (value, at) in &series.samples {
-            let mut sample = vec![1 << 3 | 1];
-            sample.extend(value.to_bits().to_le_bytes());
-            sample.push(2 << 3);
-            varint(at.cast_unsigned(), &mut sample);
-            field(2, &sample, &mut message);
-        }
-        field(1, &message, &mut body);
-    }
+pub fn request(series: Vec<Series>) -> Vec<u8> {
+    let body = WriteRequest { series }.encode_to_vec();
     snap::raw::Encoder::new().compress_vec(&body).expect("a request has far less than 4 GiB")
-}
-
-/// Writes a length-delimited field.
-fn field(number: u8, bytes: &[u8], out: &mut Vec<u8>) {
-    out.push(number << 3 | 2);
-    varint(bytes.len() as u64, out);
-    out.extend(bytes);
-}
-
-fn varint(mut number: u64, out: &mut Vec<u8>) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
 }
 
 #[cfg(test)]
@@ -58,9 +60,12 @@ mod tests {
 
     #[test]
     fn a_request_has_the_bytes_of_the_specification() {
-        let series = Series { labels: vec![("__name__".into(), "up".into())], samples: vec![(1.0, 300)] };
-        let expected =
-            [&b"\x0a\x1e\x0a\x0e\x0a\x08__name__\x12\x02up\x12\x0c\x09"[..], &1.0_f64.to_le_bytes(), b"\x10\xac\x02"];
-        assert_eq!(snap::raw::Decoder::new().decompress_vec(&request(&[series])).unwrap(), expected.concat());
+        for value in [1.0, 0.0, -0.0, STALE] {
+            let labels = vec![Label::new("__name__", "up")];
+            let body = request(vec![Series { labels, samples: vec![Sample { value, timestamp: 300 }] }]);
+            let expected =
+                [&b"\x0a\x1e\x0a\x0e\x0a\x08__name__\x12\x02up\x12\x0c\x09"[..], &value.to_le_bytes(), b"\x10\xac\x02"];
+            assert_eq!(snap::raw::Decoder::new().decompress_vec(&body).unwrap(), expected.concat());
+        }
     }
 }

@@ -9,7 +9,7 @@ use reqwest::{StatusCode, Url};
 use serde::Deserialize;
 
 use crate::config::outputs::OutputConfig;
-use crate::connect::remote_write::{STALE, Series, request};
+use crate::connect::remote_write::{Label, STALE, Sample, Series, request};
 use crate::connect::web::{Target, TargetError};
 use crate::offload::offload;
 use crate::outputs::http::{ANSWER_BYTES_MAX, Reply, exchange};
@@ -43,7 +43,7 @@ impl Prometheus {
     async fn write(&self, series: Vec<Series>) -> Outcome {
         let request = self.target.authenticated_post(self.write.clone()).map(|post| {
             let post = post.header("content-type", "application/x-protobuf").header("content-encoding", "snappy");
-            post.header("x-prometheus-remote-write-version", "0.1.0").body(request(&series))
+            post.header("x-prometheus-remote-write-version", "0.1.0").body(request(series))
         });
         exchange(request, ANSWER_BYTES_MAX).await.map_or_else(Outcome::RetryLater, |reply| classify(&reply))
     }
@@ -74,9 +74,10 @@ impl Output for Prometheus {
     /// Writes a staleness marker, which no query returns. It goes to a dedicated series, because a real series would
     /// afterwards refuse earlier samples.
     fn probe_time<'a>(&'a self, point: &'a Point) -> BoxFuture<'a, Outcome> {
-        let labels = [("__name__", "sensorctl_retention_probe".to_owned()), ("at", timestamp(point).to_string())];
-        let labels = labels.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
-        Box::pin(self.write(vec![Series { labels, samples: vec![(STALE, timestamp(point))] }]))
+        let timestamp = timestamp(point);
+        let labels =
+            vec![Label::new("__name__", "sensorctl_retention_probe"), Label::new("at", &timestamp.to_string())];
+        Box::pin(self.write(vec![Series { labels, samples: vec![Sample { value: STALE, timestamp }] }]))
     }
 
     fn stored<'a>(&'a self, points: &'a [Point]) -> BoxFuture<'a, Option<Vec<bool>>> {
@@ -182,7 +183,7 @@ type Name<'a> = (&'a str, &'a [(&'static str, String)]);
 
 /// The points by series. They have the names that the gateway's own `/metrics` has.
 fn series(points: &[Point]) -> Vec<Series> {
-    let mut all: BTreeMap<Name<'_>, Vec<(f64, i64)>> = BTreeMap::new();
+    let mut all: BTreeMap<Name<'_>, Vec<Sample>> = BTreeMap::new();
     for point in points {
         let fields = [point.value, point.quality, point.sigma, point.calibrated];
         for (name, field) in metric_names(point.what).iter().zip(fields) {
@@ -191,13 +192,13 @@ fn series(points: &[Point]) -> Vec<Series> {
                 Field::Ended => STALE,
                 Field::Absent => continue,
             };
-            all.entry((name, &point.labels)).or_default().push((value, timestamp(point)));
+            all.entry((name, &point.labels)).or_default().push(Sample { value, timestamp: timestamp(point) });
         }
     }
 
     let series = all.into_iter().map(|((name, labels), samples)| {
-        let name = ("__name__".to_owned(), name.to_owned());
-        let labels = labels.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
+        let name = Label::new("__name__", name);
+        let labels = labels.iter().map(|(name, value)| Label::new(name, value));
         Series { labels: [name].into_iter().chain(labels).collect(), samples }
     });
     series.collect()
@@ -237,11 +238,11 @@ mod tests {
         let first = Point { labels, ..Point::example(1000) };
         let last = Point { at: Wall::from_millis(2000), value: Field::Ended, quality: Field::Is(0.0), ..first.clone() };
         let all = series(&[first, last]);
-        let names: Vec<&str> = all.iter().map(|series| &*series.labels[0].1).collect();
+        let names: Vec<&str> = all.iter().map(|series| &*series.labels[0].value).collect();
         assert_eq!(names, ["sensorctl_estimate", "sensorctl_estimate_ok"]);
-        assert_eq!(all[0].labels[1], ("group".to_owned(), "main".to_owned()));
-        assert_eq!(all[0].samples[0], (21.0, 1000));
-        assert_eq!((all[0].samples[1].0.to_bits(), all[0].samples[1].1), (STALE.to_bits(), 2000));
-        assert_eq!(all[1].samples, [(1.0, 1000), (0.0, 2000)]);
+        assert_eq!(all[0].labels[1], Label::new("group", "main"));
+        assert_eq!(all[0].samples[0], Sample { value: 21.0, timestamp: 1000 });
+        assert_eq!((all[0].samples[1].value.to_bits(), all[0].samples[1].timestamp), (STALE.to_bits(), 2000));
+        assert_eq!(all[1].samples, [Sample { value: 1.0, timestamp: 1000 }, Sample { value: 0.0, timestamp: 2000 }]);
     }
 }
