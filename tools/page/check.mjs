@@ -15,7 +15,7 @@ const AXE = { withAxe: true };
 /** Requests that a proxy has passed on do not count as those of this machine. */
 const ELSEWHERE = { 'X-Forwarded-For': '127.0.0.9' };
 /** Budget of the first useful view, over the network. */
-const FIRST_BYTES_MAX = 48 * 1024;
+const FIRST_BYTES_MAX = 80 * 1024;
 /** The page, its script, alarms and the overview. A cluster without a past takes two more, to open on an hour. */
 const FIRST_REQUESTS_MAX = 6;
 const MARKUP = '<img src=x onerror=alert(1)>';

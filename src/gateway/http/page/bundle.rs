@@ -4,7 +4,6 @@
 //! the script, which makes imports needless: no two modules may export the same name.
 //!
 //! Modules are processed as plain text: imports and exports must start a line, in the few forms that [`bundle`] knows.
-//! Comments must have their own lines, and a template must end on its line. Comments and most white space are stripped.
 
 use std::collections::BTreeSet;
 
@@ -26,65 +25,29 @@ fn add(modules: &[(&'static str, &'static str)], name: &'static str, done: &mut 
 
     let mut lines = Vec::new();
     let mut exports = Vec::new();
-    let mut in_comment = false;
     for line in text.lines() {
-        let code = line.trim_start();
-        if in_comment || code.starts_with("/*") {
-            in_comment = !code.ends_with("*/");
-        } else if let Some(import) = line.strip_prefix("import ") {
+        if let Some(import) = line.strip_prefix("import ") {
             let (names, from) = import.split_once(" from './").expect("an import names its module");
             let from = from.strip_suffix("';").expect("an import is one line");
             add(modules, from, done, script);
             let renamed = names.trim_matches(['{', '}']).split(',').filter_map(|name| name.trim().split_once(" as "));
-            lines.extend(renamed.map(|(exported, local)| format!("const {local}={exported};")));
+            lines.extend(renamed.map(|(exported, local)| format!("const {local} = {exported};")));
         } else if let Some(export) = line.strip_prefix("export ") {
             exports.extend(exported_name(export));
-            lines.push(without_spaces(export));
-        } else if !code.starts_with("//") && !code.is_empty() {
-            lines.push(without_spaces(code));
+            lines.push(export.to_owned());
+        } else {
+            lines.push(line.to_owned());
         }
     }
 
-    let mut code = lines.join("\n");
-    // A closing bracket needs no separator before it, and JavaScript inserts no semicolon at the other line breaks.
-    let before_brackets = [(";\n}", "}"), (",\n}", "}"), (",\n]", "]"), ("\n}", "}")];
-    let others = [("=>\n", "=>"), (";\n", ";"), ("{\n", "{"), (",\n", ","), ("(\n", "("), ("[\n", "[")];
-    for (spread, joined) in before_brackets.into_iter().chain(others) {
-        code = code.replace(spread, joined);
-    }
-    let exports = exports.join(",");
-    script.push_str(&format!("const{{{exports}}}=(()=>{{{code}\nreturn{{{exports}}}}})();"));
+    let (code, exports) = (lines.join("\n"), exports.join(", "));
+    script.push_str(&format!("const {{{exports}}} = (() => {{\n{code}\nreturn {{{exports}}};\n}})();\n"));
 }
 
 /// The name that a declaration defines, given the rest of its line after `export`.
 pub(super) fn exported_name(declaration: &str) -> Option<&str> {
     let mut words = declaration.split(|c: char| !c.is_alphanumeric() && c != '_');
     words.find(|word| !["async", "function", "const", "class"].contains(word))
-}
-
-/// A line of code without the spaces beside punctuation. Strings and templates keep theirs. So does all from a slash
-/// on, or from the first of several templates, since only a parser finds the end of a regular expression or of nested templates.
-fn without_spaces(code: &str) -> String {
-    let may_nest = code.matches('`').count() > 2;
-    let mut stripped = String::new();
-    let mut open_quote = None;
-    let mut is_escaped = false;
-    for (at, c) in code.char_indices() {
-        match (open_quote, c) {
-            (None, '`' | '/') if c == '/' || may_nest => return stripped + &code[at..],
-            (None, ' ') if stripped.ends_with(is_punctuation) || code[at + 1..].starts_with(is_punctuation) => continue,
-            (None, '\'' | '"' | '`') => open_quote = Some(c),
-            (Some(quote), _) if c == quote && !is_escaped => open_quote = None,
-            _ => {}
-        }
-        is_escaped = c == '\\' && !is_escaped;
-        stripped.push(c);
-    }
-    stripped
-}
-
-fn is_punctuation(c: char) -> bool {
-    "=,:;?(){}[]&|<>*!".contains(c)
 }
 
 #[cfg(test)]
@@ -96,20 +59,12 @@ mod tests {
         let modules = [
             ("page.js", "import { a } from './a.js';\nimport { b as c } from './b.js';\na(c);"),
             ("a.js", "// About a.\nimport { b } from './b.js';\nexport function a() {}"),
-            ("b.js", "/**\n * About b.\n */\nexport const b = 1;\n  /** The end. */\n"),
+            ("b.js", "export const b = 1; // The end."),
         ];
         let script = bundle(&modules, "page.js");
-        let expected = "const{b}=(()=>{const b=1;\nreturn{b}})();\
-            const{a}=(()=>{function a(){}\nreturn{a}})();\
-            const{}=(()=>{const c=b;a(c);\nreturn{}})();";
+        let expected = "const {b} = (() => {\nconst b = 1; // The end.\nreturn {b};\n})();\n\
+            const {a} = (() => {\n// About a.\nfunction a() {}\nreturn {a};\n})();\n\
+            const {} = (() => {\nconst c = b;\na(c);\nreturn {};\n})();\n";
         assert_eq!(script, expected);
-    }
-
-    #[test]
-    fn strings_templates_and_regular_expressions_keep_their_spaces() {
-        assert_eq!(without_spaces("const a = f('b, \\', c', d ? 1 - -1 : e);"), "const a=f('b, \\', c',d?1 - -1:e);");
-        assert_eq!(without_spaces("f(a, `b = ${g(`c, d`)}`, e);"), "f(a,`b = ${g(`c, d`)}`, e);");
-        assert_eq!(without_spaces("f(a, `b = ${c / 2}, `, d);"), "f(a,`b = ${c / 2}, `,d);");
-        assert_eq!(without_spaces("f(a, /, '/, b);"), "f(a,/, '/, b);");
     }
 }

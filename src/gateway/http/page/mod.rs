@@ -46,13 +46,7 @@ struct File {
 }
 
 const INDEX: &str = include_str!("index.html");
-/// The stylesheets, without comments and the spaces around blocks and declarations. A comment must be one whole line.
-static STYLE: LazyLock<String> = LazyLock::new(|| {
-    let lines = include_str!("page.css").lines().map(str::trim).filter(|line| !line.starts_with("/*"));
-    let own = lines.collect::<Vec<_>>().join(" ");
-    let own = own.replace(" { ", "{").replace("; }", "}").replace("; ", ";").replace("} ", "}").replace(": ", ":");
-    include_str!("vendor/uPlot.min.css").to_owned() + &own
-});
+const STYLE: &str = concat!(include_str!("vendor/uPlot.min.css"), include_str!("page.css"));
 /// The chart library as a module, with its licence. The page loads it when it first shows a chart.
 const UPLOT: &str = concat!(
     "/*\n",
@@ -79,7 +73,7 @@ const MODULES: &[(&str, &str)] = modules! {
 
 static FILES: LazyLock<[File; 4]> = LazyLock::new(|| {
     let script = bundle::bundle(MODULES, "page.js");
-    let index = INDEX.replace(STYLE_LINK, &format!("<style>{}</style>", *STYLE));
+    let index = INDEX.replace(STYLE_LINK, &format!("<style>{STYLE}</style>"));
     [
         File { path: "/", kind: HTML, text: index.clone() },
         File { path: "/login", kind: HTML, text: index },
@@ -196,7 +190,7 @@ mod tests {
     fn each_file_that_the_page_names_is_there_and_each_module_is_part_of_it() {
         let referenced: Vec<&str> = FILES[0].text.split('"').filter(|text| text.starts_with("page/")).collect();
         assert_eq!(referenced, ["page/page.js"]);
-        assert!(fetch(Method::GET, "/page/page.js", &[]).is_some() && FILES[0].text.contains(&*STYLE));
+        assert!(fetch(Method::GET, "/page/page.js", &[]).is_some() && FILES[0].text.contains(STYLE));
         let is_imported = |name: &str| MODULES.iter().any(|(_, text)| text.contains(&format!(" from './{name}';")));
         let unused: Vec<&str> = MODULES.iter().map(|(name, _)| *name).filter(|name| !is_imported(name)).collect();
         assert_eq!(unused, ["page.js"]);
