@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::description::{meaning_of, stated_interval};
 use crate::profile::{Content, Envelope, Origin, Profiles, Transport};
-use crate::{Readings, path, payload, topics, value};
+use crate::{Readings, path, payload, text, topics};
 use sensorctl_fusion::groups::{is_meant, quantity};
 use sensorctl_values::id::Channel;
 use sensorctl_values::reading::{Meaning, Reading, SeriesKind, UNIT_BYTES_MAX};
@@ -205,7 +205,7 @@ impl Announced {
                 _ => return false,
             }
         } else if let Some(property) = topic.strip_suffix("/$unit") {
-            self.learn_unit(property, json!(0), value::text_of(payload).trim());
+            self.learn_unit(property, json!(0), text::decode(payload).trim());
         } else if let Some(device) = topic.strip_suffix("/$description") {
             self.homie_device(device, &json());
         } else {

@@ -336,8 +336,6 @@ pub fn is_whole(line: &[u8]) -> bool {
 /// Why bytes are not UTF-8 text.
 #[derive(Debug, thiserror::Error)]
 pub enum EncodingError {
-    #[error("it is UTF-16: save UTF-16 text as UTF-8")]
-    Utf16,
     #[error(
         "it has trailing zero bytes: send a string without the zero that ends it in C; a file may be torn by a power cut"
     )]
@@ -353,20 +351,15 @@ pub enum EncodingError {
 /// # Errors
 /// If it is not UTF-8.
 fn json(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
+    let text = crate::text::utf8(bytes);
     // Every other byte of UTF-16 is zero.
-    if bytes.starts_with(b"\xFF\xFE") || bytes.starts_with(b"\xFE\xFF") {
-        return Err(EncodingError::Utf16);
-    }
-    if bytes.contains(&0)
-        && let Some(zero) = bytes.iter().position(|byte| *byte == 0)
-    {
-        let is_trailing = zero > 1 && bytes[zero..].iter().all(|byte| *byte == 0);
-        let error = if is_trailing { EncodingError::TrailingZeros } else { EncodingError::ZeroBytes };
-        return Err(error);
+    if bytes.contains(&0) {
+        let before_zeros = text.map(|text| text.trim_end_matches('\0'));
+        let is_trailing = before_zeros.is_ok_and(|text| text.len() > 1 && !text.contains('\0'));
+        return Err(if is_trailing { EncodingError::TrailingZeros } else { EncodingError::ZeroBytes });
     }
 
-    let text = std::str::from_utf8(bytes).map_err(|error| EncodingError::Invalid { error })?;
-    let text = text.trim_start_matches('\u{FEFF}').trim();
+    let text = text.map_err(|error| EncodingError::Invalid { error })?.trim();
     let has_not_finite = NOT_FINITE.iter().any(|word| text.contains(word));
     Ok(if has_not_finite { quote_not_finite(text).into() } else { text.into() })
 }
@@ -564,6 +557,7 @@ mod tests {
         assert_eq!(read_line(line.as_bytes(), NOW).unwrap().0.as_str(), "a");
         assert!(read_line(b"{\"channel\":\"a\",\"unit\":\"\xB0C\"}", NOW).unwrap_err().contains("not UTF-8"));
         assert!(read_line(b"\xFF\xFE{\0\"\0", NOW).unwrap_err().contains("save UTF-16 text as UTF-8"));
+        assert!(read_line(b"\xFF\xFE{\0", NOW).unwrap_err().contains("UTF-16"));
         assert!(read_line(b"\0{\0}\0", NOW).unwrap_err().contains("UTF-16"));
         assert!(read_line(b"{\0}\0", NOW).unwrap_err().contains("UTF-16"));
         assert!(read_line(b"{}\0", NOW).unwrap_err().contains("trailing zero bytes"));

@@ -2,6 +2,7 @@
 //!
 //! | module | reads |
 //! |---|---|
+//! | [`text`] | UTF-8, UTF-16 and Windows-1252 |
 //! | [`lines`] | lines of a limited length, out of bytes |
 //! | [`json`] | a reading in JSON. Only this module decides what a unit, a time or a missing value means |
 //! | [`value`], [`times`], [`names`] | numbers with units, dates, and channel names as devices write them |
@@ -19,7 +20,6 @@ pub mod columns;
 pub(crate) mod conventions;
 pub mod description;
 pub mod exposition;
-pub mod gunzip;
 pub mod json;
 pub mod line_protocol;
 pub mod lines;
@@ -34,6 +34,7 @@ pub mod registers;
 pub mod sunspec;
 pub mod table;
 mod telegraf;
+pub mod text;
 pub mod times;
 pub mod topics;
 pub mod value;

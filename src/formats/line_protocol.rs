@@ -142,7 +142,7 @@ pub struct Lines<'a> {
 impl<'a> Lines<'a> {
     /// A parser for a write to `database`.
     pub fn new(body: &'a str, database: &'a str, precision: Precision) -> Self {
-        Self { rest: body.trim_start_matches('\u{FEFF}'), database, precision, refused: Vec::new(), refused_count: 0 }
+        Self { rest: body, database, precision, refused: Vec::new(), refused_count: 0 }
     }
 
     /// The readings of the next lines, until there are `enough`; none at the end.

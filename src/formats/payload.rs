@@ -160,7 +160,7 @@ pub struct BrokenJson(serde_json::Error);
 
 /// Reads JSON in which devices may have written `nan` and the like. A message that is no object and no list is one text.
 pub fn parse(text: &str) -> Result<Value, BrokenJson> {
-    let text = text.trim_matches(|c: char| c.is_whitespace() || c == '\0' || c == '\u{FEFF}');
+    let text = text.trim_matches(|c: char| c.is_whitespace() || c == '\0');
     // A line of a log may begin with `[INFO]`.
     let looks_like_list = text.starts_with("[{") || (text.starts_with('[') && text.ends_with(']'));
     let is_text = !text.starts_with('{') && !looks_like_list;

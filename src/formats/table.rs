@@ -1,9 +1,8 @@
 //! Tables in files, as spreadsheets and loggers write them: with commas, semicolons or tabs, title rows and further
-//! columns; in UTF-8, Latin-1 or UTF-16; plain, gzip or `.xlsx`.
+//! columns; in UTF-8, Windows-1252 or UTF-16; plain, gzip or `.xlsx`.
 
 mod flux;
 mod fridge_tag;
-mod utf16;
 mod error;
 mod workbook;
 
@@ -13,14 +12,14 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use csv::{ByteRecord, ReaderBuilder};
+use flate2::bufread::MultiGzDecoder;
 
-use crate::gunzip::Gunzip;
 use crate::lines::{LINE_BYTES_MAX, LimitLines, is_line_end};
 use crate::names::composed;
+use crate::text::{decode, transcode};
 use error::SplitDecimals;
 pub use error::TableError;
 
-use utf16::Utf16;
 use workbook::Workbook;
 
 /// The header and the first row must lie within this many bytes.
@@ -65,7 +64,7 @@ impl Cells<'_> {
 
     /// The text of a cell with the blanks around it.
     pub(crate) fn verbatim(&self, column: usize) -> Cow<'_, str> {
-        decoded(self.record.get(column).unwrap_or_default())
+        decode(self.record.get(column).unwrap_or_default())
     }
 
     /// The texts of all cells.
@@ -434,18 +433,31 @@ impl<R: Read> Read for QuoteWatch<R> {
     }
 }
 
+/// Adds the way out to the errors of a gzip file. Unlike gzip(1), the decoder takes no zeros after the last member.
+struct Gzip<R>(MultiGzDecoder<R>);
+
+impl<R: BufRead> Read for Gzip<R> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        self.0.read(bytes).map_err(|error| {
+            let why = format!("the gzip file is damaged, or padded with zeros ({error}): unpack it first");
+            io::Error::new(error.kind(), why)
+        })
+    }
+}
+
 /// Opens a file as text, decompressing it and transcoding UTF-16.
 fn open(path: &Path) -> io::Result<impl Read> {
     let mut file = BufReader::with_capacity(64 * 1024, File::open(path)?);
     let mut bytes: Box<dyn BufRead> = if file.fill_buf()?.starts_with(&[0x1F, 0x8B]) {
-        Box::new(BufReader::new(Gunzip::new(file)))
+        Box::new(BufReader::new(Gzip(MultiGzDecoder::new(file))))
     } else {
         Box::new(file)
     };
-    let text: Box<dyn Read> = match utf16::byte_order(bytes.fill_buf()?) {
-        Some(order) => Box::new(Utf16::new(bytes, order)),
-        None if fridge_tag::is_report(bytes.fill_buf()?) => Box::new(io::Cursor::new(fridge_tag::to_csv(bytes)?)),
-        None => Box::new(bytes),
+    let head = bytes.fill_buf()?.to_vec();
+    let text: Box<dyn Read> = if fridge_tag::is_report(&head) {
+        Box::new(io::Cursor::new(fridge_tag::to_csv(bytes)?))
+    } else {
+        Box::new(transcode(&head, bytes))
     };
     Ok(LimitLines::new(text))
 }
@@ -471,16 +483,11 @@ fn text(field: &[u8]) -> Cow<'_, str> {
     let is_text = |byte: &u8| *byte != b' ' && !byte.is_ascii_control();
     let start = field.iter().position(is_text).unwrap_or(0);
     let end = field.iter().rposition(is_text).map_or(0, |last| last + 1);
-    match decoded(&field[start..end]) {
+    match decode(&field[start..end]) {
         Cow::Borrowed(text) => composed(text.trim()),
         Cow::Owned(text) => text.trim().to_owned().into(),
     }
 }
 
-/// Invalid UTF-8 is decoded as Latin-1, which many loggers write.
-fn decoded(field: &[u8]) -> Cow<'_, str> {
-    match std::str::from_utf8(field) {
-        Ok(text) => text.into(),
-        Err(_) => field.iter().map(|byte| char::from(*byte)).collect::<String>().into(),
-    }
-}
+#[cfg(test)]
+mod tests;

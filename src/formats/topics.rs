@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::payload::{BrokenJson, Decoded};
 use crate::profile::{Availability, Content, Envelope, Origin, Profiles, Transport};
-use crate::{Readings, payload, value};
+use crate::{Readings, payload, text};
 use sensorctl_values::time::Wall;
 
 pub use crate::payload::Pick;
@@ -83,7 +83,7 @@ pub enum PayloadError {
 
 /// Parses the payload as JSON.
 pub fn parse(topic: &str, payload: &[u8]) -> Result<Value, PayloadError> {
-    payload::parse(&value::text_of(payload)).map_err(|error| PayloadError::Json { topic: topic.to_owned(), error })
+    payload::parse(&text::decode(payload)).map_err(|error| PayloadError::Json { topic: topic.to_owned(), error })
 }
 
 #[cfg(test)]

@@ -2,8 +2,6 @@
 //!
 //! A text that can be read in two ways is refused: a wrong value that looks right is worse than none.
 
-use std::borrow::Cow;
-
 use sensorctl_values::reading::UNIT_BYTES_MAX;
 
 /// A parsed text.
@@ -101,15 +99,6 @@ pub(crate) fn may_be_unit(text: &str) -> bool {
     text.len() <= UNIT_BYTES_MAX && !is_service && !is_number
 }
 
-/// A text in UTF-8, in which other bytes count as Latin-1.
-pub fn text_of(bytes: &[u8]) -> Cow<'_, str> {
-    if let Ok(text) = std::str::from_utf8(bytes) {
-        return text.into();
-    }
-    let chunks = bytes.utf8_chunks();
-    chunks.flat_map(|chunk| chunk.valid().chars().chain(chunk.invalid().iter().copied().map(char::from))).collect()
-}
-
 /// Whether this may be a unit: one word that begins with no digit, and has digits for powers alone, as in `kg/m3`.
 fn is_unit(text: &str) -> bool {
     let has_unit_letters = text.chars().all(|c| c.is_alphanumeric() || "%‰°˚℃℉'/·*^-".contains(c));
@@ -165,11 +154,6 @@ fn number_of(text: &str) -> Result<Option<f64>, NumberError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_byte_that_is_no_utf_8_is_latin_1() {
-        assert_eq!(text_of(b"\xB0C and \xC2\xB0F"), "°C and °F");
-    }
 
     #[test]
     fn numbers_are_read_as_they_are_written() {

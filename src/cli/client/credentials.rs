@@ -189,8 +189,7 @@ pub(crate) fn read_token(path: &Path) -> Result<String, CliError> {
     };
     read.map_err(|error| CliError::usage(format!("cannot read a token from {name}: {error}")))?;
 
-    // A token is ASCII, so dropping other bytes also handles a byte order mark and UTF-16.
-    let text: String = bytes.iter().filter(|byte| (1..0x80).contains(*byte)).map(|byte| char::from(*byte)).collect();
+    let text = sensorctl_gateway::formats::text::decode(&bytes);
     let token = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').find(|word| is_token(word));
     token.map(str::to_owned).ok_or_else(|| {
         CliError::usage(format!("{name} has no token")).hint("a token begins with sctl_; `sensorctl token` makes one")

@@ -2,13 +2,15 @@
 
 use std::io::{self, Read};
 
+use crate::text::decode;
+
 /// A report of two months has some 20 kB.
 const BYTES_MAX: u64 = 4 << 20;
 
 /// Whether a file begins as a report does.
 pub(crate) fn is_report(head: &[u8]) -> bool {
     let line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    line.starts_with(b"Device:") && String::from_utf8_lossy(line).contains("Fridge-tag")
+    line.starts_with(b"Device:") && decode(line).contains("Fridge-tag")
 }
 
 /// Converts the report to a long-format table, preserving line numbers. A day's mean is timestamped at noon.
@@ -17,7 +19,7 @@ pub(crate) fn to_csv(report: impl Read) -> io::Result<Vec<u8>> {
     if report.take(BYTES_MAX).read_to_end(&mut bytes)? as u64 == BYTES_MAX {
         return Err(io::Error::other("it begins as the report of a Fridge-tag, and is too long for one"));
     }
-    let text = String::from_utf8_lossy(&bytes);
+    let text = decode(&bytes);
     let mut csv = csv::Writer::from_writer(Vec::new());
     csv.write_record(["time", "sensor", "value", "unit"])?;
     let mut date = "";

@@ -5,6 +5,8 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use crate::formats::text;
+
 /// The credentials of a source, an output or a receiver. An empty string means that the setting is unset.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Credentials<'a> {
@@ -91,9 +93,9 @@ impl SecretFormat {
     /// Reads the secret in a file.
     pub(crate) fn read(self, file: impl AsRef<Path>) -> Result<String, SecretError> {
         let file = file.as_ref();
-        let text =
-            fs::read_to_string(file).map_err(|error| SecretError::Unreadable { file: file.to_owned(), error })?;
-        let text = text.trim_start_matches('\u{FEFF}');
+        let unreadable = |error| SecretError::Unreadable { file: file.to_owned(), error };
+        let bytes = fs::read(file).map_err(unreadable)?;
+        let text = text::utf8(&bytes).map_err(|error| unreadable(io::Error::other(error)))?;
         let secret = match self {
             Self::Line => text.trim_end_matches(['\r', '\n']),
             Self::NonEmpty if text.trim().is_empty() => return Err(SecretError::Empty { file: file.to_owned() }),

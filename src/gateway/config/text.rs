@@ -6,16 +6,6 @@ use std::path::Path;
 use crate::config::error::ConfigError;
 use crate::config::value_limit;
 
-/// Magic bytes of files that are not UTF-8, with their descriptions. Longer prefixes come first.
-const KINDS: &[(&[u8], &str)] = &[
-    (b"\xFF\xFE\0\0", "UTF-32 text; save it as UTF-8"),
-    (b"\0\0\xFE\xFF", "UTF-32 text; save it as UTF-8"),
-    (b"\xFF\xFE", "UTF-16 text; save it as UTF-8"),
-    (b"\xFE\xFF", "UTF-16 text; save it as UTF-8"),
-    (b"\x1F\x8B", "compressed (gzip); unpack it first"),
-    (b"PK\x03\x04", "a zip file or a document of an office program; save it as plain text"),
-];
-
 /// Characters that look like nothing or like a space.
 const HIDDEN: &[(char, &str)] = &[
     ('\u{A0}', "a no-break space"),
@@ -41,7 +31,7 @@ const BYTES_MAX: u64 = 2 << 20;
 /// The file's text.
 ///
 /// # Errors
-/// If the file is unreadable, too large or not UTF-8. The error names the detected format or the first invalid line.
+/// If the file is unreadable, too large or not UTF-8. The error names the first invalid line.
 pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
     let text = read_at_most(path, BYTES_MAX, "settings")?;
     value_limit::check(&text, &path.display().to_string())?;
@@ -59,36 +49,13 @@ pub(super) fn read_at_most(path: &Path, bytes_max: u64, what: &str) -> Result<St
         let limit = bytes_max >> 20;
         return Err(ConfigError::new(format!("{file}: {what} have at most {limit} MiB; is this the right file?")));
     }
-    decode(bytes).map_err(|(line, why)| match line {
-        Some(line) => ConfigError::new(format!("{file}:{line}: {why}")),
-        None => ConfigError::new(format!("{file}: {why}")),
-    })
-}
-
-/// Identifies a file that is not UTF-8 by its first bytes.
-pub(super) fn kind_of(path: &str) -> Option<&'static str> {
-    let mut start = Vec::new();
-    std::fs::File::open(path).ok()?.take(4).read_to_end(&mut start).ok()?;
-    kind(&start)
-}
-
-fn kind(bytes: &[u8]) -> Option<&'static str> {
-    KINDS.iter().find(|(start, _)| bytes.starts_with(start)).map(|(_, what)| *what)
-}
-
-fn decode(bytes: Vec<u8>) -> Result<String, (Option<usize>, String)> {
-    if let Some(what) = kind(&bytes) {
-        return Err((None, format!("the file is {what}")));
-    }
-    // Latin text in UTF-16 without a byte order mark has a zero in every second byte.
-    if matches!(bytes.as_slice(), [0, 1..=255, ..] | [1..=255, 0, ..]) {
-        return Err((None, "the file is UTF-16 text without a byte order mark; save it as UTF-8".into()));
-    }
     String::from_utf8(bytes).map_err(|error| {
-        let good = error.utf8_error().valid_up_to();
-        let line = error.as_bytes()[..good].iter().filter(|byte| **byte == b'\n').count() + 1;
-        let byte = error.as_bytes()[good];
-        (Some(line), format!("the byte {byte:#04X} is not UTF-8; save the file as UTF-8"))
+        let (valid, rest) = error.as_bytes().split_at(error.utf8_error().valid_up_to());
+        let line = valid.iter().filter(|byte| **byte == b'\n').count() + 1;
+        ConfigError::new(format!(
+            "{file}:{line}: the byte {:#04X} is not UTF-8; save the file as plain text in UTF-8, not UTF-16 or ANSI",
+            rest[0]
+        ))
     })
 }
 
@@ -143,19 +110,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_is_no_utf_8_says_what_it_is() {
-        let utf_16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
-        for (bytes, line, expected) in [
-            (utf_16("\u{FEFF}[node]\n"), None, "UTF-16"),
-            (utf_16("[node]\n"), None, "UTF-16"),
-            (b"PK\x03\x04".to_vec(), None, "zip"),
-            (b"a = 1\nb = \"\xB0C\"\n".to_vec(), Some(2), "0xB0 is not UTF-8"),
-        ] {
-            let (found, why) = decode(bytes).unwrap_err();
-            assert!(found == line && why.contains(expected), "{found:?} {why}");
-        }
-        assert_eq!(decode("°C".into()).as_deref(), Ok("°C"));
-        assert_eq!(decode(Vec::new()).as_deref(), Ok(""));
+    fn a_file_that_is_not_utf_8_is_refused_with_its_line() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text_of = |bytes: &[u8]| {
+            std::fs::write(file.path(), bytes).unwrap();
+            read(file.path()).map_err(|error| error.to_string())
+        };
+
+        assert!(text_of(b"\xFF\xFE#\0").unwrap_err().contains("UTF-16"));
+        assert!(text_of(b"a = 1\nb = \"\xB0C\"\n").unwrap_err().contains(":2: the byte 0xB0 is not UTF-8"));
+        assert_eq!(text_of("# °C".as_bytes()).unwrap(), "# °C");
+        assert_eq!(text_of(b"").unwrap(), "");
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::connect::device_page::{FetchError, Page};
 use crate::formats::description::{Description, Identity};
 use crate::formats::payload::{BrokenJson, Decoded};
 use crate::formats::profile::{Content, Envelope, Origin, Transport};
-use crate::formats::{payload, value};
+use crate::formats::{payload, text};
 use crate::sensors::feed::Feed;
 use sensorctl_core::time::Wall;
 
@@ -74,7 +74,7 @@ fn read(config: &HttpSource, identity: &Identity, page: &[u8], now: Wall, feed: 
     if page.len() > JSON_BYTES_MAX {
         return Err(PageError::TooLarge);
     }
-    let text = value::text_of(page);
+    let text = text::decode(page);
     if text.trim_start().starts_with('<') {
         return Err(PageError::Markup);
     }

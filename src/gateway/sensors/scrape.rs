@@ -13,7 +13,7 @@ use crate::connect::device_page::Page;
 use crate::formats::description::Identity;
 use crate::formats::exposition::Sample;
 use crate::formats::names::{NAME_BYTES_MAX, beside, channel_of, short};
-use crate::formats::{Readings, columns, exposition, value};
+use crate::formats::{Readings, columns, exposition, text};
 use crate::sensors::feed::Feed;
 use crate::sensors::tracker::CHANNELS_MAX;
 use sensorctl_core::id::Channel;
@@ -24,7 +24,6 @@ use sensorctl_core::time::Wall;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// What an exporter is asked for: the format that all of them know.
 const FORMAT: &str = "text/plain;version=0.0.4";
-const BYTE_ORDER_MARK: char = '\u{FEFF}';
 
 /// Scrapes the exporter at each interval, until the source is stopped.
 pub async fn run(config: ScrapeSource, feed: &Feed) {
@@ -37,8 +36,8 @@ pub async fn run(config: ScrapeSource, feed: &Feed) {
         ticks.tick().await;
         match page.fetch().await.map_err(|error| error.to_string()) {
             Ok(body) => {
-                let (readings, refused) =
-                    selection.read(&value::text_of(&body), feed.now(), |what, why| feed.skip(what, why));
+                let lines: String = body.split_inclusive(|byte| *byte == b'\n').map(text::decode).collect();
+                let (readings, refused) = selection.read(&lines, feed.now(), |what, why| feed.skip(what, why));
                 feed.find();
                 feed.send_all(readings, refused).await;
             }
@@ -124,7 +123,7 @@ impl Selection {
 
     fn parse(&self, text: &str, skip: impl Fn(&str, &str)) -> ParsedPage {
         let mut page = ParsedPage::default();
-        for line in text.trim_start_matches(BYTE_ORDER_MARK).lines() {
+        for line in text.lines() {
             let metric = exposition::metric_of(line);
             let is_selected = !metric.is_empty() && self.metrics.iter().any(|pattern| pattern.matches(metric));
             match exposition::read(line) {

@@ -23,6 +23,7 @@ use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::fleet::Reloaded;
 use sensorctl_gateway::api::warning::Warning;
 use sensorctl_gateway::config::{NodeConfig, Overrides};
+use sensorctl_gateway::formats::text::utf8;
 
 const SECRET_BYTES_MAX: u64 = 4096;
 
@@ -177,11 +178,11 @@ fn read_secret(file: &Path) -> Result<String, CliError> {
     let failed = |error: io::Error| file_error(file, "read", &error);
     let source: Box<dyn io::Read> =
         if file == Path::new("-") { Box::new(io::stdin()) } else { Box::new(fs::File::open(file).map_err(failed)?) };
-    let mut text = String::new();
-    source.take(SECRET_BYTES_MAX + 1).read_to_string(&mut text).map_err(failed)?;
+    let mut bytes = Vec::new();
+    source.take(SECRET_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(failed)?;
 
-    let secret = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
-    if secret.is_empty() || text.len() as u64 > SECRET_BYTES_MAX {
+    let secret = utf8(&bytes).map_err(|error| failed(io::Error::other(error)))?.trim_end_matches(['\r', '\n']);
+    if secret.is_empty() || bytes.len() as u64 > SECRET_BYTES_MAX {
         return Err(CliError::usage(format!("--secret-file must have between 1 and {SECRET_BYTES_MAX} bytes")));
     }
     Ok(secret.to_owned())

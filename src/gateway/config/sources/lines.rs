@@ -9,7 +9,6 @@ use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Setting, Source, channel, interval, not_negative, path};
 use crate::config::duration::Span;
 use crate::config::path_settings::{PathKind, PathSetting, program};
-use crate::config::text;
 use sensorctl_core::id::Channel;
 
 source_settings! {
@@ -118,9 +117,7 @@ impl Source for FileSource {
         }
         let why = match std::fs::metadata(&self.path) {
             Ok(metadata) if metadata.is_dir() => Some(format!("names {:?}, which is a folder", self.path)),
-            // Inspecting a pipe would consume its data.
-            Ok(metadata) if !metadata.is_file() => None,
-            Ok(_) => text::kind_of(&self.path).map(|what| format!("names {:?}: it is {what}", self.path)),
+            Ok(_) => None,
             Err(error) => Some(format!("names {:?}, which cannot be read yet: {error}", self.path)),
         };
         why.map(|why| ("path", why)).into_iter().collect()

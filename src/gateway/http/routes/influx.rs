@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 use crate::api::model::ApiErrorBody;
 use crate::formats::json::BATCH_MAX;
 use crate::formats::line_protocol::{Lines, Precision};
+use crate::formats::text::decode;
 use crate::http::ask::stamps;
 use crate::http::budget::Budget;
 use crate::http::error::Failure;
@@ -81,9 +82,9 @@ async fn write_lines(
     let database = query.db.or(query.bucket).filter(|name| !name.is_empty());
     let database = database.ok_or_else(|| Failure::bad_request("database is required: name it by db= or bucket="))?;
     let body = as_utf_8(&api.budget, unpacked(&api.budget, headers, body)?)?;
-    let text = std::str::from_utf8(&body).map_err(|error| Failure::bad_request(format!("not UTF-8 text: {error}")))?;
+    let text = decode(&body);
 
-    let mut lines = Lines::new(text, &database, precision);
+    let mut lines = Lines::new(&text, &database, precision);
     let mut is_any_accepted = false;
     loop {
         let now = api.node.clock().now().wall;
@@ -107,14 +108,14 @@ async fn write_lines(
     }
 }
 
-/// A body in which bytes that are no UTF-8 count as Latin-1, as InfluxDB takes them too.
+/// Decodes line by line, so that one line in Windows-1252 leaves the names in the others as they are.
 fn as_utf_8(budget: &Budget, body: Bytes) -> Result<Bytes, Failure> {
     if std::str::from_utf8(&body).is_ok() {
         return Ok(body);
     }
     let mut text = budget.buffer();
     for line in body.split_inclusive(|byte| *byte == b'\n') {
-        text.push(crate::formats::value::text_of(line).as_bytes())?;
+        text.push(decode(line).as_bytes())?;
     }
     Ok(text.into())
 }
