@@ -23,6 +23,7 @@ impl Reading {
             quantity,
             retry_s,
             queued_s,
+            cached_since,
             meaning,
             kind: _,
             first_read: _,
@@ -42,6 +43,7 @@ impl Reading {
         write_field(into, r#","quantity":"#, quantity.as_deref());
         write_field(into, r#","retry_s":"#, retry_s.as_ref());
         write_field(into, r#","queued_s":"#, queued_s.as_ref());
+        write_field(into, r#","cached_since":"#, cached_since.as_ref());
         write_field(into, r#","meaning":"#, meaning.as_ref());
 
         // Overwrites the first field's leading comma.
@@ -91,9 +93,10 @@ mod tests {
             let (time, device) = (Wall::from_millis(time), device.map(Into::into));
             let quantity = quantity.map(Into::into);
             let [retry_s, queued_s] = if quality.is_good() { [None; 2] } else { waits };
+            let cached_since = retry_s.map(|millis| Wall::from_millis(millis.into()));
             let reading = Reading {
                 value, unit, sigma, quality, note, time, step, device, machine, interval_s, quantity, retry_s, queued_s,
-                meaning, kind: None, first_read: None,
+                cached_since, meaning, kind: None, first_read: None,
             };
             let (json, mut written) = (serde_json::to_string(&reading).unwrap(), Vec::new());
             reading.write_json(&mut written);

@@ -64,6 +64,9 @@ pub struct Reading {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queued_s: Option<u32>,
+    /// For an on/off value that a bridge has merged from its cache into a later report: when it first came from there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cached_since: Option<Wall>,
     /// What its values stand for, if a profile or an announcement says so.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -197,6 +200,7 @@ impl Reading {
             quantity: None,
             retry_s: None,
             queued_s: None,
+            cached_since: None,
             meaning: None,
             kind: None,
             first_read: None,

@@ -73,6 +73,7 @@ impl From<RawReading<'_>> for Reading {
             quantity: quantity.map(Into::into),
             retry_s: None,
             queued_s: None,
+            cached_since: None,
             meaning: None,
             kind: None,
             first_read: None,
