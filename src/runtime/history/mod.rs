@@ -70,7 +70,7 @@ use index::Index;
 #[doc(hidden)]
 pub use search::ChannelSearch;
 #[doc(hidden)]
-pub use simulated::SimulatedFolder;
+pub use simulated::{BlockPart, SimulatedFolder};
 pub use sums::SummaryQuery;
 use tail::Tail;
 #[doc(hidden)]

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::history::folder::{Files, Folder};
 use crate::history::open::Contents;
-use crate::history::{History, payloads};
+use crate::history::{History, headers, payloads};
 use sensorctl_core::id::ChainId;
 use sensorctl_core::keeping::{Block, RecoveredHistory, Segment};
 use sensorctl_core::time::Wall;
@@ -36,7 +36,32 @@ impl SimulatedFolder {
     }
 }
 
+/// Where a simulated disk damages a block.
+#[derive(Clone, Copy, Debug)]
+pub enum BlockPart {
+    Header,
+    Payload,
+}
+
 impl History {
+    /// Overwrites the first byte of a part of a block, and lets the history find that.
+    pub fn damage_block(&self, chain: &ChainId, number: u64, part: BlockPart) {
+        let Some(entry) = self.index().get(chain, number) else { return };
+        let (file, extent) = match (part, entry.payload) {
+            (BlockPart::Payload, Some((file, extent))) => (payloads(file), extent),
+            _ => (headers::FILE.to_owned(), entry.line),
+        };
+        let byte = self.0.folder.read_at(&file, extent.at, 1).expect("files in memory can be read")[0];
+        self.0.folder.write_at(&file, extent.at, &[!byte]).expect("files in memory can be written");
+        self.load(entry);
+    }
+
+    /// The segments that are stored in the copies, each with its chain.
+    pub fn stored_copies(&self) -> Vec<(ChainId, Arc<Segment>)> {
+        let tails = self.0.tails.lock().expect("the lock is not poisoned");
+        tails.copies.segments().map(|(chain, segment)| (chain.clone(), Arc::clone(segment))).collect()
+    }
+
     /// The blocks of all chains, each chain's in order.
     #[doc(hidden)]
     pub fn all_blocks(&self) -> impl Iterator<Item = Block> {
@@ -49,10 +74,7 @@ impl History {
     #[doc(hidden)]
     pub fn sample_payloads(&self) -> impl Iterator<Item = Vec<u8>> {
         let entries = self.index().raw_by_file().into_values().flatten();
-        entries.filter_map(|entry| {
-            let (file, extent) = entry.payload?;
-            self.0.folder.read_at(&payloads(file), extent.at, extent.length as usize).ok()
-        })
+        entries.filter_map(|entry| self.load(entry)?.payload)
     }
 
     /// The segments that are stored in the own tail, and those in the copies.

@@ -316,11 +316,13 @@ impl Cluster {
         self.check("merge", restored);
 
         self.note_start(m);
+        self.note_filling(m);
         if self.plan.scenario.history && !self.plan.scenario.year {
             self.start_delivery(m);
         }
         self.step(m, Event::Wake);
         self.report_hours(m);
+        self.report_damage(m);
     }
 
     /// Tells the merge oracle which entries of other gateways the new process has taken from the checkpoints on its

@@ -18,6 +18,7 @@ mod inject;
 mod load;
 mod outputs;
 mod past;
+mod new_disks;
 mod alarms;
 mod turns;
 mod queries;
@@ -26,6 +27,8 @@ mod admission;
 mod convergence;
 mod phases;
 mod processor;
+#[cfg(test)]
+mod new_disk_tests;
 #[cfg(test)]
 mod slow_disk_tests;
 #[cfg(test)]
@@ -276,6 +279,7 @@ impl Cluster {
             SimEvent::BlockRead { member, life, chain, number } => {
                 if self.members[member].life == life {
                     let block = self.members[member].store.history.block(&chain, number).map(Into::into);
+                    self.report_damage(member);
                     self.step(member, Event::BlockRead { chain, number, block });
                 }
             }
@@ -351,7 +355,9 @@ impl Cluster {
 
         self.check_access(m);
         self.check_rules(m);
-        if cut.is_some() {
+        if cut.is_none() {
+            self.check_filling_is_shown(m);
+        } else {
             self.injected[Fault::CrashMidStep] += 1;
             self.crash_for_a_while(m, true);
         }
@@ -362,6 +368,7 @@ impl Cluster {
         let at = self.queue.now();
         self.trace.effect(at, self.members[m].id.as_str(), &effect);
         self.check_confirmation(m, &effect);
+        self.check_end_of_filling(m, &effect);
 
         match effect {
             Effect::Dial { addr } => self.dial(m, addr),

@@ -39,6 +39,7 @@ impl Cluster {
                 node.request_rollup();
             }
             self.step(m, Event::Kept { seq, outcome: Ok(()) });
+            self.report_damage(m);
         }
     }
 
@@ -67,7 +68,7 @@ impl Cluster {
     }
 
     /// Whether every reading must stay on some disk. In a year, retention deletes readings.
-    fn keeps_all_readings(&self) -> bool {
+    pub(super) fn keeps_all_readings(&self) -> bool {
         self.plan.scenario.history && !self.plan.scenario.year
     }
 

@@ -16,12 +16,19 @@ pub(super) struct Site(pub Cluster);
 
 impl Site {
     pub(super) fn of_voters(voters: usize) -> Self {
-        Self::start(Scenario { voters, ..Self::scenario(CHECKPOINT_MS) })
+        Self::start(Scenario { voters, ..Self::scenario(CHECKPOINT_MS) }, 1)
     }
 
     /// Three voters with a history, of which the last is behind a link of this bandwidth.
     pub(super) fn with_slow_link(slow_link_kbit: u64, checkpoint_ms: u64) -> Self {
-        Self::start(Scenario { slow_link_kbit, history: true, ..Self::scenario(checkpoint_ms) })
+        Self::start(Scenario { slow_link_kbit, history: true, ..Self::scenario(checkpoint_ms) }, 1)
+    }
+
+    /// One voter and these observers, with a history.
+    pub(super) fn with_history(observers: usize, seed: u64) -> Self {
+        let scenario = Self::scenario(CHECKPOINT_MS);
+        let timing = Timing { voters_max: 1, ..scenario.timing.clone() };
+        Self::start(Scenario { voters: 1, observers, history: true, timing, ..scenario }, seed)
     }
 
     fn scenario(checkpoint_ms: u64) -> Scenario {
@@ -30,8 +37,8 @@ impl Site {
         Scenario { swarm: false, load, timing, ..Scenario::default() }
     }
 
-    fn start(scenario: Scenario) -> Self {
-        let mut site = Self(Cluster::new(&Plan::draw(&scenario, 1, &Cut::default()), Trace::default()));
+    fn start(scenario: Scenario, seed: u64) -> Self {
+        let mut site = Self(Cluster::new(&Plan::draw(&scenario, seed, &Cut::default()), Trace::default()));
         site.0.populate();
 
         site.pass(10 * SECOND);

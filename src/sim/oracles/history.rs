@@ -84,6 +84,8 @@ pub struct History {
     rolled_up: BTreeMap<ChainId, BTreeSet<(Kind, Wall, Wall)>>,
     /// The copies that were written: the replica's own chain, the copied chain, and the segment.
     copied: BTreeSet<(ChainId, ChainId, TailPosition)>,
+    /// The blocks that were damaged on some disk.
+    damaged: BTreeSet<(ChainId, u64)>,
     /// When a fault struck or ended last.
     disturbed: Option<u64>,
 }
@@ -133,6 +135,12 @@ impl History {
         for write in self.requested.values_mut().chain(&mut self.promised) {
             write.wiped.insert(node.clone());
         }
+    }
+
+    /// A block is damaged on some disk, so that another disk may get the next one without it.
+    #[cfg(test)]
+    pub(crate) fn damaged(&mut self, chain: &ChainId, number: u64) {
+        self.damaged.insert((chain.clone(), number));
     }
 
     /// The acknowledged readings that must have survived all faults so far.
@@ -277,7 +285,9 @@ impl History {
             return Err(format!("{chain:?} has two blocks with number {number}"));
         }
         let parent = if number == 1 { Some(Header::no_parent()) } else { previous };
-        if parent != Some(header.parent) {
+        let before = (chain.clone(), number - 1);
+        let lost_parent = if self.damaged.contains(&before) { self.sealed.get(&before).copied() } else { None };
+        if parent.or(lost_parent) != Some(header.parent) {
             return Err(format!("block {number} of {chain:?} does not follow {parent:?}, which is held before it"));
         }
         Ok(())

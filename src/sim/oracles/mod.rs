@@ -24,6 +24,7 @@ pub mod hierarchy;
 pub mod memory;
 pub mod written;
 pub mod history;
+pub(crate) mod filling;
 pub(crate) mod reading_times;
 pub mod alarms;
 pub(crate) mod alarm_truth;
@@ -84,6 +85,8 @@ pub struct Oracles {
     pub hierarchy: hierarchy::Hierarchy,
     /// Readings are retained unaltered.
     pub history: history::History,
+    /// A new disk is healthy only once it has the history.
+    pub(crate) filling: filling::Filling,
     /// W3, W4.
     pub alarms: alarms::Alarms,
     /// U1.

@@ -59,7 +59,8 @@ use storing::Storing;
 #[doc(hidden)]
 pub use writers::Safety;
 use writers::Writers;
-pub(crate) use {gone::is_correction_chain, replicas::replicas_among};
+pub(crate) use gone::is_correction_chain;
+pub use replicas::replicas_among;
 
 /// Readings gather for this long before they go to the replicas.
 const SEGMENT_INTERVAL: Duration = Duration::from_secs(1);

@@ -48,7 +48,7 @@ impl Ring {
 }
 
 /// For each of `origins`, its replicas while all of `members` are alive.
-pub(crate) fn replicas_among(members: impl IntoIterator<Item = NodeId>, origins: &[NodeId]) -> Vec<Vec<NodeId>> {
+pub fn replicas_among(members: impl IntoIterator<Item = NodeId>, origins: &[NodeId]) -> Vec<Vec<NodeId>> {
     let ring = Ring::new(members);
     origins.iter().map(|origin| ring.replicas_of(origin).cloned().collect()).collect()
 }

@@ -1,0 +1,176 @@
+//! Disks are replaced amid long outages and damaged blocks. The filling oracle judges each step.
+
+use std::ops::RangeInclusive;
+
+use crate::cluster::inject::pairs;
+use crate::cluster::test_site::{SECOND, Site};
+use sensorctl_core::event::{Ack, Command};
+use sensorctl_core::id::ChainId;
+use sensorctl_core::rng::Rng;
+use sensorctl_runtime::history::BlockPart;
+
+/// Longer than the ten minutes after which a replica is replaced.
+const OUTAGE: u64 = 660 * SECOND;
+const FILLED_WITHIN: u64 = 120 * SECOND;
+
+impl Site {
+    /// One voter and some observers. Each has sealed several blocks, and has a short tail.
+    fn with_blocks(gateways: usize, seed: u64) -> Self {
+        let mut site = Self::with_history(gateways - 1, seed);
+        for round in 0..8 {
+            for member in 0..gateways {
+                let sensors = if round < 7 { 60 } else { 1 };
+                site.0.put_values(member, (0..sensors).map(|n| format!("shelf-{n}/temp")), Ack::Disk);
+            }
+            site.pass(2 * SECOND);
+        }
+        site.pass(10 * SECOND);
+        site
+    }
+
+    fn replace_disk(&mut self, member: usize) {
+        self.0.crash(member, false);
+        self.0.lose_disk(member);
+        self.0.start(member);
+    }
+
+    fn cut_off(&mut self, member: usize, time: u64) {
+        self.0.block(pairs(self.0.members.len(), |a, b| a == member || b == member), time);
+    }
+
+    fn is_filling(&self, member: usize) -> bool {
+        self.node(member).history_lag_of(&self.0.members[member].id).is_some_and(|lag| lag.is_filling)
+    }
+
+    fn await_filled(&mut self, member: usize) {
+        let took = self.until(FILLED_WITHIN, |site| !site.is_filling(member));
+        assert!(took.is_some(), "{:?}", self.node(member).history_lag_of(&self.0.members[member].id));
+    }
+
+    fn blocks_of(&self, member: usize, chain: &ChainId) -> u64 {
+        self.node(member).history().unwrap().heads().get(chain).map_or(0, |head| head.number)
+    }
+
+    /// Damages blocks on the disk of a gateway, which then restarts.
+    fn damage(&mut self, member: usize, chain: &ChainId, numbers: RangeInclusive<u64>, part: BlockPart) {
+        self.0.crash(member, true);
+        for number in numbers {
+            self.0.members[member].store.history.damage_block(chain, number, part);
+            self.0.oracles.history.damaged(chain, number);
+        }
+        self.0.start(member);
+    }
+}
+
+/// One seed: a disk is replaced, while another gateway has damaged blocks and one is cut off or down for long.
+fn replace_a_disk_amid_faults(seed: u64) {
+    println!("seed {seed}");
+    let mut rng = Rng::new(seed);
+    let gateways = 2 + rng.below(4);
+    let mut site = Site::with_blocks(gateways, seed);
+    let new = 1 + rng.below(gateways - 1);
+    let other = (new + 1 + rng.below(gateways - 1)) % gateways;
+
+    site.0.crash(new, false);
+    if rng.chance(0.7) {
+        let chain = site.0.members[other].voter.clone();
+        let first = 1 + rng.below_u64(site.blocks_of(other, &chain) - 2);
+        let part = if rng.chance(0.5) { BlockPart::Header } else { BlockPart::Payload };
+        site.damage(other, &chain, first..=first + rng.below_u64(2), part);
+    }
+    site.pass(rng.below_u64(5 * SECOND));
+    site.replace_disk(new);
+    site.pass(rng.below_u64(SECOND / 10));
+
+    let away = rng.below(gateways);
+    match rng.below(3) {
+        0 => site.cut_off(away, OUTAGE),
+        1 => site.0.crash(away, false),
+        _ => return site.await_filled(new),
+    }
+    site.pass(OUTAGE);
+    site.0.start(away);
+    site.await_filled(new);
+}
+
+#[test]
+fn a_disk_that_is_replaced_amid_faults_gets_all_that_is_intact() {
+    (1..=6).for_each(replace_a_disk_amid_faults);
+}
+
+#[test]
+#[ignore = "long"]
+fn many_disks_that_are_replaced_amid_faults_get_all_that_is_intact() {
+    (7..=60).for_each(replace_a_disk_amid_faults);
+}
+
+#[test]
+fn filling_outlasts_an_outage_of_the_link_and_a_restart() {
+    let mut site = Site::with_blocks(2, 1);
+    let chain = site.0.members[0].voter.clone();
+    site.0.net.limit_bandwidth(1, 64);
+    site.replace_disk(1);
+    site.until(FILLED_WITHIN, |site| site.node(1).group().is_some()).expect("it joins");
+
+    site.cut_off(1, 2 * OUTAGE);
+    site.pass(OUTAGE);
+    assert!(site.is_filling(1));
+    site.0.crash(1, true);
+    site.0.start(1);
+    site.pass(OUTAGE - SECOND);
+    assert!(site.is_filling(1));
+
+    site.await_filled(1);
+    assert_eq!(site.blocks_of(1, &chain), site.blocks_of(0, &chain));
+}
+
+#[test]
+fn the_copy_goes_on_behind_blocks_that_nobody_has() {
+    for part in [BlockPart::Header, BlockPart::Payload] {
+        for numbers in [1..=1, 3..=4] {
+            let mut site = Site::with_blocks(2, 1);
+            let chain = site.0.members[0].voter.clone();
+            site.0.crash(1, false);
+            site.damage(0, &chain, numbers.clone(), part);
+
+            site.replace_disk(1);
+            site.await_filled(1);
+
+            assert_eq!(site.blocks_of(1, &chain), site.blocks_of(0, &chain));
+            let lost = site.0.members[1].store.history.damage().pop();
+            assert_eq!(lost.map(|damage| damage.number), Some(*numbers.end()), "the new disk knows what it lacks");
+        }
+    }
+}
+
+#[test]
+fn a_dead_holder_is_awaited_until_it_is_forgotten_or_has_a_new_disk() {
+    for is_forgotten in [true, false] {
+        let mut site = Site::with_blocks(3, 1);
+        site.0.crash(2, false);
+        site.replace_disk(1);
+        site.pass(OUTAGE);
+        assert!(site.is_filling(1));
+
+        if is_forgotten {
+            site.0.on_operate(Some(0), Command::Forget { node: site.0.members[2].id.clone() });
+        } else {
+            site.replace_disk(2);
+        }
+        site.await_filled(1);
+    }
+}
+
+#[test]
+fn a_reboot_makes_no_gateway_filling() {
+    let mut site = Site::with_blocks(3, 1);
+    site.0.crash(2, false);
+    site.0.crash(1, false);
+    site.0.start(1);
+
+    let shows_filling = |site: &Site| {
+        let mut lags = [0, 1].into_iter().filter_map(|at| site.node(at).history_lag_of(&site.0.members[1].id));
+        lags.any(|lag| lag.is_filling)
+    };
+    assert_eq!(site.until(30 * SECOND, shows_filling), None);
+}

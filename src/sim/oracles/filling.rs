@@ -1,0 +1,56 @@
+//! Filling: when it ends, a new disk has every reading that it is to hold, and that was intact on another member's disk
+//! when it began. No gateway that knows the new store calls it healthy earlier.
+//!
+//! A reading that no other member has any more at the end is not required.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::oracles::OracleResult;
+use crate::oracles::history::Times;
+use sensorctl_core::id::{NodeId, Voter};
+
+/// Readings on disks, by the gateway in whose chain or tail they are.
+pub(crate) type Stored = BTreeMap<NodeId, Times>;
+
+/// The stores that are filling.
+#[derive(Debug, Default)]
+pub(crate) struct Filling {
+    /// What the other members had when each began.
+    at_start: BTreeMap<Voter, Stored>,
+    begun: BTreeSet<Voter>,
+}
+
+impl Filling {
+    pub(crate) fn has_begun(&self, store: &Voter) -> bool {
+        self.begun.contains(store)
+    }
+
+    pub(crate) fn begin(&mut self, store: &Voter, elsewhere: Stored) {
+        self.begun.insert(store.clone());
+        self.at_start.retain(|former, _| former.node != store.node);
+        self.at_start.insert(store.clone(), elsewhere);
+    }
+
+    /// The stores that have not ended their filling, and had something to copy.
+    pub(crate) fn stores(&self) -> impl Iterator<Item = &Voter> {
+        self.at_start.iter().filter(|(_, stored)| stored.values().any(|all| !all.is_empty())).map(|(store, _)| store)
+    }
+
+    /// A store that has `own` ends its filling. `elsewhere` is what the other members have now of the chains that it is
+    /// to hold.
+    pub(crate) fn end(&mut self, store: &Voter, own: &Times, elsewhere: &Stored) -> OracleResult {
+        for (chain, at_start) in self.at_start.remove(store).unwrap_or_default() {
+            let Some(remaining) = elsewhere.get(&chain) else { continue };
+            let lacking: Vec<_> = at_start.intersection(remaining).filter(|reading| !own.contains(*reading)).collect();
+            if let Some(((origin, channel), time)) = lacking.first() {
+                return Err(format!(
+                    "{} ends its filling without {} readings in the history of {chain}, such as {origin}/{channel} of \
+                     {time:?}",
+                    store.node,
+                    lacking.len()
+                ));
+            }
+        }
+        Ok(())
+    }
+}
