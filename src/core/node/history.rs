@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::data::fusion::params::Rules;
 use crate::data::state::entry::{Key, Value};
-use crate::data::system::{self, Chains, HistoryLag, LagReport};
+use crate::data::system::{self, Chains, LagReport};
 use crate::id::{Channel, LinkId, NodeId, RequestId};
 use crate::interface::cx::Cx;
 use crate::interface::event::{Ack, RefusedCommand, Reply};
@@ -163,21 +163,6 @@ impl Node {
         }
     }
 
-    /// How far the history of a gateway is behind, if that is worth reporting. Of another gateway, that is its last report.
-    #[doc(hidden)]
-    pub fn history_lag_of(&self, node: &NodeId) -> Option<HistoryLag> {
-        if *node != self.me.node {
-            return self.replica().system::<LagReport>(node)?.lag;
-        }
-
-        let history = self.history.as_ref()?;
-        let has_peers = || self.replication.confirming().iter().any(|other| other != node);
-        if history.lag().is_none() && history.may_lack_blocks(self.replication.is_filled()) && has_peers() {
-            return Some(HistoryLag { is_filling: true, blocks: 0, blocks_total: 0 });
-        }
-        history.lag()
-    }
-
     /// Whether there is a direct link to that gateway. Its tail comes by no other route.
     pub(crate) fn has_link_to(&self, node: &NodeId) -> bool {
         self.sessions.link_of(node).is_some()
@@ -255,9 +240,6 @@ pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: 
     history.on_starts(cx.now.mono, |node| Some(replication.info_of(node)?.start));
     history.drop_removed_guests(topology.access.roster());
     history.on_members(cx, alive, steady, |chain| !stores.contains(chain));
-    if replication.is_filled() && topology.region.group().is_some() {
-        history.finish_filling(cx);
-    }
 }
 
 /// The copies in the history that an acknowledgement promises. `None` if it promises none.

@@ -50,6 +50,7 @@ mod commands;
 mod forgetting;
 mod delivery;
 mod history;
+mod filling;
 mod queries;
 mod probes;
 mod viewing;
@@ -220,6 +221,7 @@ impl Node {
             Cx { now: node.believed(now), raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx: &mut fx };
 
         node.replication.keeps_history = node.history.is_some();
+        node.replication.is_history_filling = node.history.as_ref().is_some_and(History::is_filling);
         for own in &recovered.own {
             node.alerting.recall(&own.channel, &own.value);
         }
@@ -435,6 +437,7 @@ impl Node {
             && let Some(history) = &mut self.history
         {
             history::choose_replicas(cx, topology!(self), history, self.rule_state.fusion().clone());
+            self.advance_filling(cx);
         }
         if is_tick_due {
             self.tick(cx);

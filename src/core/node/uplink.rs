@@ -77,7 +77,7 @@ impl Node {
     }
 
     /// Lets the hub keep our history while we are alone in the region (M6).
-    fn choose_host(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn choose_host(&mut self, cx: &mut Cx<'_>) {
         let host = self.wanted_host();
         if let Some(history) = &mut self.history
             && history.set_host(cx, host)
@@ -87,16 +87,45 @@ impl Node {
         }
     }
 
-    fn wanted_host(&self) -> Option<NodeId> {
-        let topology = self.topology();
+    /// True if this gateway is alone in a site whose history the hub is to keep.
+    fn wants_host(&self) -> bool {
         let is_metered = self.params.uplink.metered;
         let wants_copy = self.access.roster().has_copy_at_hub(&self.params.region, is_metered);
         let stays_in_region = self.params.scope == Scope::Region && !is_metered;
-        if !wants_copy || stays_in_region || !topology.is_alone_in(&self.params.region, &self.me.node) {
+        wants_copy && !stays_in_region && self.topology().is_alone_in(&self.params.region, &self.me.node)
+    }
+
+    /// False if it is known that no hub keeps a copy of our history.
+    pub(super) fn may_have_copy_at_hub(&self) -> bool {
+        let has_joined_a_hub = !self.params.initial_voters.contains_key(&self.params.region);
+        if !(has_joined_a_hub || self.replication.has_other_regions()) || !self.wants_host() {
+            return false;
+        }
+
+        let keeps_history = |hub: &NodeId| self.replication.info_of(hub).is_none_or(|info| info.confirms);
+        if let Some(host) = self.history.as_ref().and_then(History::host) {
+            return keeps_history(host);
+        }
+
+        let hubs = self.topology().hubs();
+        let knows_hubs = !hubs.is_empty() || (self.hierarchy.is_some() && !has_joined_a_hub);
+        if !knows_hubs || !self.replication.is_filled() {
+            return true;
+        }
+        if self.params.uplink.metered || self.replication.is_metered() {
+            hubs.iter().any(keeps_history)
+        } else {
+            hubs.iter().any(|hub| self.replica().system::<Chains>(hub).is_some())
+        }
+    }
+
+    fn wanted_host(&self) -> Option<NodeId> {
+        if !self.wants_host() {
             return None;
         }
 
-        if is_metered || self.replication.is_metered() {
+        let topology = self.topology();
+        if self.params.uplink.metered || self.replication.is_metered() {
             return topology.own_uplink().and_then(|link| self.sessions.name_on(link)).cloned();
         }
 

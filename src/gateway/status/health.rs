@@ -105,7 +105,7 @@ impl Health {
     pub fn reasons(&self, condition: &Condition, now: Now) -> Vec<String> {
         let problems = self.problems(condition, now).into_iter().map(|problem| problem.text);
         // A history that is filling is not among the published problems, since those ring the `unhealthy` alarm.
-        problems.chain(history_lag::reason(condition.history_lag)).collect()
+        problems.chain(history_lag::reason(condition.history_lag.as_ref())).collect()
     }
 
     fn problems(&self, condition: &Condition, now: Now) -> Vec<Problem> {

@@ -7,14 +7,28 @@ use sensorctl_core::system::HistoryLag;
 /// Maximum gateways named in the note.
 const LISTED_MAX: usize = 8;
 
-pub(crate) fn copy(HistoryLag { is_filling, blocks, blocks_total }: HistoryLag) -> HistoryCopy {
-    HistoryCopy { filling: is_filling, blocks, blocks_total }
+pub(crate) fn copy(lag: &HistoryLag) -> HistoryCopy {
+    HistoryCopy { filling: lag.is_filling, blocks: lag.blocks, blocks_total: lag.blocks_total }
 }
 
 /// The reason for a gateway whose history is filling.
-pub(super) fn reason(lag: Option<HistoryLag>) -> Option<String> {
-    let copy = copy(lag?);
-    copy.filling.then(|| format!("its new history is {copy}. Keep the disks of the other gateways until it has all"))
+pub(super) fn reason(lag: Option<&HistoryLag>) -> Option<String> {
+    let lag = lag.filter(|lag| lag.is_filling)?;
+    let progress = format!("its new history is {}. Keep the disks of the other gateways until it has all", copy(lag));
+
+    Some(if let Some(first) = lag.waits_for.first() {
+        let names = first_few(&lag.waits_for, LISTED_MAX);
+        format!(
+            "{progress}. It waits for {names}, which must run and be reachable from it; if {first} is lost, run \
+             `sensorctl remove {first}`"
+        )
+    } else if lag.waits_for_hub {
+        format!(
+            "{progress}. It waits for the copy at the hub; to do without that, run `sensorctl regions copy REGION off`"
+        )
+    } else {
+        progress
+    })
 }
 
 /// The note on the gateways that are behind for another reason.
@@ -36,14 +50,24 @@ mod tests {
     #[test]
     fn filling_is_a_reason_and_another_lag_is_a_note() {
         let texts = |is_filling| {
-            let lag = HistoryLag { is_filling, blocks: 999, blocks_total: 1000 };
-            let own = OwnStatus { history_copy: Some(copy(lag)), ..OwnStatus::default() };
-            (reason(Some(lag)), note(&[NodeStatus { id: "gw-2".into(), own, ..NodeStatus::default() }]))
+            let lag = HistoryLag { is_filling, blocks: 999, blocks_total: 1000, ..HistoryLag::default() };
+            let own = OwnStatus { history_copy: Some(copy(&lag)), ..OwnStatus::default() };
+            (reason(Some(&lag)), note(&[NodeStatus { id: "gw-2".into(), own, ..NodeStatus::default() }]))
         };
 
         let (reason, note) = texts(true);
         assert!(reason.unwrap().contains("99% copied (999 of 1000 blocks)") && note.is_none());
         let (reason, note) = texts(false);
         assert!(note.unwrap().ends_with("gw-2 has 99% copied (999 of 1000 blocks)") && reason.is_none());
+    }
+
+    #[test]
+    fn the_reason_names_what_the_filling_waits_for_and_the_way_out() {
+        let waits_for = ["gw-3", "gw-4"].map(|name| name.parse().unwrap()).to_vec();
+        let text = reason(Some(&HistoryLag { waits_for, ..HistoryLag::filling() })).unwrap();
+        assert!(text.contains("waits for gw-3, gw-4") && text.contains("`sensorctl remove gw-3`"), "{text}");
+
+        let text = reason(Some(&HistoryLag { waits_for_hub: true, ..HistoryLag::filling() })).unwrap();
+        assert!(text.contains("the hub") && text.contains("`sensorctl regions copy"), "{text}");
     }
 }

@@ -16,7 +16,7 @@ pub(crate) fn view(node: &Node, now: Now) -> View {
     view.members.retain(|member| member.node == params.node || !removed.contains(&member.node));
 
     for member in view.members.iter_mut().filter(|member| is_alive(member)) {
-        member.ails.extend(history_lag::reason(node.history_lag_of(&member.node)));
+        member.ails.extend(history_lag::reason(node.history_lag_of(&member.node).as_ref()));
     }
 
     let mut unseen = node.roster().members();

@@ -5,7 +5,7 @@
 //! copies-0, copies-1  replicas of the tails of other gateways
 //! inventory           the segments in the own blocks, so that none is sealed twice
 //! watermarks          how far the copies reach
-//! filling             exists from an empty start until the blocks of the other gateways have arrived
+//! filling             exists from an empty start until the history of the other gateways has arrived
 //! thinned             the numbers of the payload files that were pruned: see `pruned`
 //! retained-deleted    when readings were last deleted that a rule retained
 //! headers             a line for each block, for ever: see `headers`
@@ -151,7 +151,7 @@ impl History {
 
         let blocks = items.iter().filter_map(|item| if let Keep::Block(block) = item { Some(&**block) } else { None });
         let blocks: Vec<&Block> = blocks.collect();
-        self.write_blocks(&blocks)?;
+        self.write_blocks(&blocks, &|block| is_damaged(items, block))?;
         // The blocks are durable even if this fails, and the next write retries.
         if (!blocks.is_empty() || self.needs_rollup())
             && let Err(error) = self.make_room()
@@ -180,6 +180,7 @@ impl History {
                     // The blocks are durable, and must not be sealed again. An outdated inventory costs only duplicates.
                     let _ = self.0.folder.replace(INVENTORY, &serde_json::to_vec(inventory)?, None);
                 }
+                Keep::Damaged { .. } => {}
                 Keep::Watermarks(newest) => watermarks = Some(newest),
                 Keep::Filled => {
                     // If the file stays, the next start compares the history with the others once more.
@@ -273,6 +274,13 @@ pub fn room(dir: Option<&Path>, size_max: u64) -> u64 {
         Some(disk) if size_max == SIZE_MAX => size_max.min(disk / 10),
         _ => size_max,
     }
+}
+
+/// Whether a block of this write lacks its payload because of damage.
+fn is_damaged(items: &[Keep], block: &Block) -> bool {
+    items.iter().any(|item| {
+        matches!(item, Keep::Damaged { chain, numbers } if *chain == block.chain() && numbers.contains(&block.header.number))
+    })
 }
 
 fn payloads(file: u32) -> String {

@@ -105,7 +105,7 @@ impl History {
 
         if let Some(file) = expendable {
             let blocks: Vec<Block> = protected(file).filter_map(|entry| self.load(*entry)).collect();
-            self.write_classified(blocks.iter().map(|block| (Class::Retained, block)).collect())?;
+            self.write_classified(blocks.iter().map(|block| (Class::Retained, block)).collect(), &|_| false)?;
         }
         Ok(expendable.or(closed.first().copied()))
     }

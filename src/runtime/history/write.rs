@@ -11,11 +11,13 @@ use sensorctl_core::series::{Kind, has_details, has_tallies};
 /// Number of payload files in a full history. Pruning deletes one at a time.
 const FILES: u64 = 64;
 const FILE_BYTES_MAX: u64 = 16 << 20;
+/// No payload file has this number, so each start finds a block damaged whose line names it.
+const NO_FILE: u32 = 0;
 
 impl History {
-    /// Writes each block to a file of its class.
-    pub(super) fn write_blocks(&self, blocks: &[&Block]) -> io::Result<()> {
-        self.write_classified(blocks.iter().map(|block| (self.class_of(block), *block)).collect())
+    /// Writes each block to a file of its class. `is_damaged` tells those without a payload from pruned ones.
+    pub(super) fn write_blocks(&self, blocks: &[&Block], is_damaged: &dyn Fn(&Block) -> bool) -> io::Result<()> {
+        self.write_classified(blocks.iter().map(|block| (self.class_of(block), *block)).collect(), is_damaged)
     }
 
     fn class_of(&self, block: &Block) -> Class {
@@ -29,7 +31,11 @@ impl History {
     }
 
     /// Writes all payloads first, and then all headers at once, so that no header refers to an unwritten payload.
-    pub(super) fn write_classified(&self, mut blocks: Vec<(Class, &Block)>) -> io::Result<()> {
+    pub(super) fn write_classified(
+        &self,
+        mut blocks: Vec<(Class, &Block)>,
+        is_damaged: &dyn Fn(&Block) -> bool,
+    ) -> io::Result<()> {
         if blocks.is_empty() {
             return Ok(());
         }
@@ -39,6 +45,10 @@ impl History {
         let mut lines = Vec::new();
         while lines.len() < blocks.len() {
             lines.extend(self.write_payloads(&blocks[lines.len()..])?);
+        }
+
+        for line in lines.iter_mut().filter(|line| line.payload.is_none() && is_damaged(&line.block)) {
+            line.payload = Some((NO_FILE, 0));
         }
 
         lines.sort_by_key(|line| line.block.header.number);
@@ -54,6 +64,11 @@ impl History {
             index.headers += text.len() as u64;
             index.insert(line, extent);
             index.find_hole_before(&line.block.header);
+            if line.payload == Some((NO_FILE, 0))
+                && let Some(entry) = index.get(&line.block.chain(), line.block.header.number)
+            {
+                index.mark_damaged(&entry);
+            }
         }
         Ok(())
     }

@@ -20,7 +20,7 @@ impl Site {
         for round in 0..8 {
             for member in 0..gateways {
                 let sensors = if round < 7 { 60 } else { 1 };
-                site.0.put_values(member, (0..sensors).map(|n| format!("shelf-{n}/temp")), Ack::Disk);
+                site.0.put_values(member, (0..sensors).map(|n| format!("shelf-{n}/temp")), Ack::Memory);
             }
             site.pass(2 * SECOND);
         }

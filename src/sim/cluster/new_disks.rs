@@ -70,7 +70,8 @@ impl Cluster {
         let is_member =
             |other: &usize| self.members[*other].disk.store().cluster.is_some() && !self.expelled.contains(other);
         let mut all = Stored::new();
-        for (chain, readings) in self.neighbours_of(m).filter(is_member).flat_map(|other| self.on_disk_of(other, true)) {
+        for (chain, readings) in self.neighbours_of(m).filter(is_member).flat_map(|other| self.on_disk_of(other, true))
+        {
             all.entry(chain).or_default().extend(readings);
         }
 
@@ -89,7 +90,10 @@ impl Cluster {
         let history = &member.store.history;
         let mut stored = Stored::new();
         for block in history.all_blocks().filter(|block| block.header.kind == Kind::Raw) {
-            stored.entry(block.header.node).or_default().extend(block.payload.iter().flat_map(|payload| times(payload)));
+            stored
+                .entry(block.header.node)
+                .or_default()
+                .extend(block.payload.iter().flat_map(|payload| times(payload)));
         }
 
         if with_tails {

@@ -168,6 +168,12 @@ impl Cluster {
             }
         }
 
+        for Gateway { id, node, .. } in &self.members {
+            if let Some(lag) = node.as_ref().and_then(|node| node.history_lag_of(id)).filter(|lag| lag.is_filling) {
+                return Some(("filling", format!("{id} is still filling: {lag:?}")));
+            }
+        }
+
         let oracle = &self.oracles.history;
         let stored: Vec<Times> = (0..self.members.len()).map(|m| self.stored_by(m)).collect();
         let lacking = oracle

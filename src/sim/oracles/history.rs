@@ -194,7 +194,11 @@ impl History {
                 Keep::Tail(segments) | Keep::Copy { pieces: segments, .. } => {
                     segments.iter().try_for_each(|segment| self.invented(&segment.samples))?;
                 }
-                Keep::Release { .. } | Keep::Inventory(_) | Keep::Watermarks(_) | Keep::Filled => {}
+                Keep::Release { .. }
+                | Keep::Damaged { .. }
+                | Keep::Inventory(_)
+                | Keep::Watermarks(_)
+                | Keep::Filled => {}
                 Keep::Block(block) => {
                     let before = previous.replace(block.header.id());
                     let is_new = !self.sealed.contains_key(&(block.chain(), block.header.number));

@@ -50,6 +50,7 @@ fn info(n: u8) -> system::NodeInfo {
         filtered: false,
         level: 0,
         confirms: false,
+        filling: false,
         regional: false,
         left: false,
         cross_ms: None,

@@ -71,6 +71,9 @@ pub struct NodeInfo {
     /// True if it keeps a history, and confirms the segments of others. An older version does not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub confirms: bool,
+    /// True while its history is filling. It is here, so that nobody learns of a new store without it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub filling: bool,
     /// True if its readings stay in its region. Older versions omit it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub regional: bool,
@@ -315,7 +318,7 @@ pub struct Chains {
 }
 
 /// How far a gateway's blocks are behind those of the others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryLag {
     /// True if its history has begun empty, and has not caught up since.
     pub is_filling: bool,
@@ -323,10 +326,23 @@ pub struct HistoryLag {
     pub blocks: u64,
     /// 0 while that is not known.
     pub blocks_total: u64,
+    /// The first of the gateways for which its filling waits.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waits_for: Vec<NodeId>,
+    /// True if its filling waits to learn what the hub keeps for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub waits_for_hub: bool,
+}
+
+impl HistoryLag {
+    /// That of a history that is filling, and of which nothing else is known.
+    pub fn filling() -> Self {
+        Self { is_filling: true, ..Self::default() }
+    }
 }
 
 /// The part of `@history` that follows the [`Chains`]. It is not in `@health`, which rings the `unhealthy` alarm.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct LagReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<HistoryLag>,

@@ -40,6 +40,7 @@ impl MemoryHistory {
                 }
                 Keep::Inventory(inventory) => self.inventory = inventory,
                 Keep::Watermarks(watermarks) => self.watermarks = watermarks,
+                Keep::Damaged { .. } => {}
                 Keep::Filled => self.is_filled = true,
                 Keep::Release { chain, places } => {
                     for position in places {

@@ -92,6 +92,8 @@ pub enum Keep {
     Tail(Vec<Arc<Segment>>),
     /// A block, of its own or of another chain. Segments of the own tail that an own block covers may be deleted.
     Block(Arc<Block>),
+    /// These blocks of the same write lack their payload because of damage, and not because it was pruned.
+    Damaged { chain: ChainId, numbers: Vec<u64> },
     /// New segments of another store's tail.
     Copy { chain: ChainId, pieces: Vec<Arc<Segment>> },
     /// These segments of another store's tail may be deleted.

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::data::base64_bytes;
+use crate::data::hlc::Hlc;
+use crate::data::system::Chain;
 use crate::id::ChainId;
 use crate::interface::keeping::{Block, Segment, TailPosition};
 
@@ -77,8 +79,20 @@ pub enum Part {
 
 /// The offset that stands for a block without its payload.
 const HEADER_ONLY: u64 = u64::MAX;
+/// The lowest block number that stands for an inquiry. Version 0.1.7 answers that it has no such block.
+const FIRST_INQUIRY: u64 = 1 << 63;
 
 impl Part {
+    /// The block number that identifies an inquiry and its answer.
+    pub(crate) fn inquiry_id(random: u64) -> u64 {
+        random | FIRST_INQUIRY
+    }
+
+    /// Whether a request for this block asks for the receiver's [`Holdings`].
+    pub(crate) fn is_inquiry(number: u64) -> bool {
+        number >= FIRST_INQUIRY
+    }
+
     /// The segments of the incarnations after that of `position`: no segment of its own has a higher number.
     pub(crate) fn after_restart(position: TailPosition) -> Self {
         Self::After(TailPosition { number: u64::MAX, ..position })
@@ -111,9 +125,38 @@ pub struct HistoryBlock {
     /// The chunk.
     #[serde(with = "base64_bytes")]
     pub data: Vec<u8>,
+    /// The answer to an inquiry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub holdings: Option<Box<Holdings>>,
+}
+
+/// What a gateway holds, as it tells one that is filling.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Holdings {
+    /// The heads of its chains.
+    pub chains: Vec<Chain>,
+    /// The chains of other stores of which it has unsealed readings, each with the incarnation that they are from.
+    pub tails: Vec<(ChainId, Hlc)>,
+    /// True if it may yet get more of the receiver's blocks from the gateways of its own region.
+    pub is_fetching: bool,
 }
 
 impl HistoryBlock {
+    pub(crate) fn answer_to_inquiry(chain: ChainId, id: u64, holdings: Holdings) -> Self {
+        let holdings = Some(Box::new(holdings));
+        Self {
+            chain,
+            number: id,
+            block: None,
+            thinned: false,
+            damaged: false,
+            offset: HEADER_ONLY,
+            data: Vec::new(),
+            holdings,
+        }
+    }
+
     /// Whether it answers [`Part::header`].
     pub(crate) fn is_header(&self) -> bool {
         self.offset == HEADER_ONLY

@@ -46,6 +46,7 @@ fn introduce(node: &mut Node, other: &str) {
         filtered: false,
         level: 0,
         confirms: false,
+        filling: false,
         regional: false,
         left: false,
         cross_ms: None,

@@ -670,6 +670,7 @@ fn doubted(suspect: &str, home: &str, now: Wall) -> Message {
         filtered: false,
         level: 0,
         confirms: false,
+        filling: false,
         regional: false,
         left: false,
         cross_ms: None,

@@ -147,6 +147,7 @@ fn info(region: &str) -> NodeInfo {
         filtered: false,
         level: 0,
         confirms: false,
+        filling: false,
         regional: false,
         left: false,
         cross_ms: None,

@@ -225,8 +225,34 @@ impl History {
         segments
     }
 
+    /// The segment up to which nothing of another gateway's tail is missing here.
+    pub(super) fn complete_up_to(&self, chain: &ChainId) -> TailPosition {
+        let contiguous = self.copies.get(chain).map(|copy| copy.contiguous).unwrap_or_default();
+        contiguous.max(self.covered_by_blocks(chain))
+    }
+
+    /// The chains of this region of which unsealed readings are held here: for each copy its newest incarnation, and for
+    /// the segments that are being returned their oldest.
+    pub(super) fn unsealed_copies(&self) -> Vec<(ChainId, Hlc)> {
+        let copies = self.copies.iter().filter_map(|(chain, copy)| {
+            let covered = self.covered_by_blocks(chain);
+            let mut unsealed = copy.segments().filter(|segment| segment.place > covered);
+            let (newest, _) = copy.segments.last_key_value()?;
+            unsealed.any(|segment| series::count(&segment.samples) > 0).then_some((chain, newest.life))
+        });
+        let mut returning: Vec<_> =
+            self.returns.segments().map(|(chain, segment)| (chain, segment.place.life)).collect();
+        returning.dedup_by_key(|(chain, _)| *chain);
+
+        let of_region = copies.chain(returning).filter(|(chain, _)| !self.is_guest(&chain.node));
+        of_region.map(|(chain, incarnation)| (chain.clone(), incarnation)).collect()
+    }
+
     /// There is a new link to that gateway.
     pub(crate) fn on_peer_up(&mut self, node: &NodeId) {
+        if let Some(filling) = &mut self.filling {
+            filling.on_peer_up(node);
+        }
         if self.held().iter().any(|chain| chain.node == *node) {
             self.reconnected.insert(node.clone());
         }

@@ -3,17 +3,21 @@
 //!
 //! Missing blocks are written in [batches](super::batch), and repairs singly. Nothing is fetched during such a write, so
 //! other writes wait for one of them at most.
+//!
+//! The transfer goes on behind a block that is damaged on all holders. The store then counts that block as damaged here
+//! too, so that answers name it, and it is repaired if a holder with a copy returns.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::data::congestion::postponed;
-use crate::data::system::Chains;
+use crate::data::system::{Chain, Chains};
 use crate::id::{ChainId, Hash, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
-use crate::interface::keeping::Block;
+use crate::interface::keeping::{Block, Keep};
 use crate::interface::message::HistoryMessage;
 use crate::interface::message::history::{HistoryBlock, HistoryFetch, Part};
 use crate::protocol::history::batch::Batch;
@@ -47,10 +51,16 @@ pub(super) struct Fetching {
     damaged: BTreeMap<(ChainId, u64), Hash>,
     /// Blocks whose payload may exist only on a gateway that has just died.
     postponed: BTreeSet<(ChainId, u64)>,
+    /// The blocks after the head of a chain of which no running holder has a header.
+    skipped: BTreeMap<ChainId, RangeInclusive<u64>>,
+    /// The blocks of the batch whose payload is damaged on all running holders.
+    damaged_in_batch: Vec<u64>,
+    /// The chains in which a block was left out since the start, or fetched without its damaged payload.
+    incomplete: BTreeSet<ChainId>,
     /// Requests waiting for our disk: requester, block and byte offset.
     requested: Vec<(NodeId, ChainId, u64, u64)>,
     /// The block that was last read for others.
-    served: Option<(ChainId, u64, Option<Arc<Block>>)>,
+    served: Option<(ChainId, u64, Arc<Block>)>,
 }
 
 impl Default for Fetching {
@@ -67,6 +77,9 @@ impl Default for Fetching {
             silent: BTreeSet::new(),
             damaged,
             postponed: BTreeSet::new(),
+            skipped: BTreeMap::new(),
+            damaged_in_batch: Vec::new(),
+            incomplete: BTreeSet::new(),
             requested: Vec::new(),
             served: None,
         }
@@ -79,11 +92,18 @@ struct InFlight {
     chain: ChainId,
     number: u64,
     from: NodeId,
-    /// Holders that have only the block's header.
-    without_payload: BTreeSet<NodeId>,
+    lacking: Lacking,
+    payload: Vec<u8>,
+}
+
+/// The answers of the holders that lack a block's payload.
+#[derive(Debug, Default)]
+struct Lacking {
+    holders: BTreeSet<NodeId>,
+    /// The block without its payload, if one of them has its header.
+    header: Option<Box<Block>>,
     /// True if one of them has deleted the payload to make room.
     is_pruned: bool,
-    payload: Vec<u8>,
 }
 
 /// The write of fetched blocks.
@@ -117,6 +137,20 @@ impl Fetching {
 
         let answering: Vec<&NodeId> = holders.iter().filter(|holder| !self.silent.contains(*holder)).collect();
         cx.rng.pick(&answering).map(|holder| (*holder).clone())
+    }
+
+    /// A gateway holds these chains at least so far.
+    pub(super) fn add_chains(&mut self, holder: &NodeId, chains: &[Chain]) {
+        for chain in chains {
+            let id = ChainId { node: chain.node.clone(), store: chain.store };
+            let number = self.holders.entry(id).or_default().entry(holder.clone()).or_default();
+            *number = chain.number.max(*number);
+        }
+    }
+
+    /// The length of a chain at one gateway.
+    fn number_at(&self, chain: &ChainId, holder: &NodeId) -> u64 {
+        self.holders.get(chain).and_then(|holders| holders.get(holder)).copied().unwrap_or(0)
     }
 
     /// The greatest length of a chain at any holder.
@@ -192,10 +226,26 @@ impl History {
         if !self.ring.has(by) {
             self.members_due = self.members_due.min(cx.now.mono + MEMBERS_DELAY);
         }
+
+        let skipped = self.fetching.skipped.keys();
+        let before: Vec<_> = skipped.map(|chain| (chain.clone(), self.fetching.number_at(chain, by))).collect();
         self.forget_holder(by);
-        for chain in &announced.chains {
-            let id = ChainId { node: chain.node.clone(), store: chain.store };
-            self.fetching.holders.entry(id).or_default().insert(by.clone(), chain.number);
+        self.fetching.add_chains(by, &announced.chains);
+
+        let is_host = self.host() == Some(by);
+        if let Some(filling) = &mut self.filling {
+            // Its answer to an inquiry may be newer than this announcement.
+            self.fetching.add_chains(by, filling.holdings_of(by).map_or(&[], |holdings| &holdings.chains));
+            if is_host {
+                filling.set_has_chains_of_host(true);
+            }
+        }
+
+        // It may now have a block that was skipped.
+        for (chain, number) in before {
+            if self.fetching.number_at(&chain, by) != number {
+                self.fetching.skipped.remove(&chain);
+            }
         }
         self.fetch_next(cx);
     }
@@ -211,6 +261,7 @@ impl History {
     /// Gateways have died or come back. No answer of a dead one is waited for.
     pub(super) fn on_holders_changed(&mut self) {
         self.fetching.postponed.clear();
+        self.fetching.skipped.clear();
         if self.fetching.in_flight.as_ref().is_some_and(|in_flight| !self.is_reachable(&in_flight.from)) {
             self.fetching.in_flight = None;
         }
@@ -226,6 +277,27 @@ impl History {
             return Vec::new();
         }
         self.fetching.with(chain, number).into_iter().filter(|holder| self.is_reachable(holder)).collect()
+    }
+
+    /// The newest block of a chain that is stored here, or was skipped.
+    pub(super) fn fetched_up_to(&self, chain: &ChainId) -> u64 {
+        let head = self.number_of(chain);
+        self.fetching.skipped.get(chain).filter(|skipped| *skipped.start() == head + 1).map_or(head, |it| *it.end())
+    }
+
+    /// True if a gateway has announced a block that is to be held here, and is missing or may be damaged here.
+    pub(super) fn may_hold_more(&self, holder: &NodeId) -> bool {
+        self.fetching.chains().filter(|chain| self.replicates_chain(chain)).any(|chain| {
+            let theirs = self.fetching.number_at(chain, holder);
+            let mut damaged = self.fetching.damaged.range((chain.clone(), 0)..=(chain.clone(), theirs));
+            let is_incomplete = theirs > 0 && self.fetching.incomplete.contains(chain);
+            theirs > self.number_of(chain) || is_incomplete || damaged.next().is_some()
+        })
+    }
+
+    /// True while a running holder can be asked for a block that is damaged here.
+    pub(super) fn has_repairs(&self) -> bool {
+        self.fetching.damaged.keys().any(|(chain, number)| !self.sources_of(chain, *number).is_empty())
     }
 
     /// The id that the next block of a chain has as its parent.
@@ -263,35 +335,26 @@ impl History {
             if holders.is_empty() || self.fetching.batch.is_full(cx.now.mono) {
                 return self.write_batch(cx);
             }
-            return self.ask_for(cx, chain, number, holders, None);
+            return self.ask_for(cx, chain, number, holders, Lacking::default());
         }
 
         let chains = self.fetching.holders.keys().filter(|chain| self.replicates_chain(chain));
-        let missing = chains.map(|chain| (chain, self.number_of(chain) + 1));
+        let missing = chains.map(|chain| (chain, self.fetched_up_to(chain) + 1));
         let damaged = self.fetching.damaged.keys().map(|(chain, number)| (chain, *number));
         let mut next =
             missing.chain(damaged).map(|(chain, number)| (chain.clone(), number, self.sources_of(chain, number)));
         let Some((chain, number, holders)) = next.find(|(.., holders)| !holders.is_empty()) else {
             return self.fetching.silent.clear();
         };
-        self.ask_for(cx, chain, number, holders, None);
+        self.ask_for(cx, chain, number, holders, Lacking::default());
     }
 
-    fn ask_for(
-        &mut self,
-        cx: &mut Cx<'_>,
-        chain: ChainId,
-        number: u64,
-        holders: Vec<NodeId>,
-        before: Option<InFlight>,
-    ) {
+    fn ask_for(&mut self, cx: &mut Cx<'_>, chain: ChainId, number: u64, holders: Vec<NodeId>, lacking: Lacking) {
         // A metered link is the last choice.
-        let near: Vec<NodeId> = holders.iter().filter(|holder| !self.is_guest(holder)).cloned().collect();
+        let is_near = |holder: &&NodeId| !self.is_guest(holder) && !self.fetching.silent.contains(*holder);
+        let near: Vec<NodeId> = holders.iter().filter(is_near).cloned().collect();
         let Some(from) = self.fetching.pick_holder(cx, if near.is_empty() { &holders } else { &near }) else { return };
-        let (without_payload, is_pruned) =
-            before.map(|before| (before.without_payload, before.is_pruned)).unwrap_or_default();
-        self.fetching.in_flight =
-            Some(InFlight { chain, number, from, without_payload, is_pruned, payload: Vec::new() });
+        self.fetching.in_flight = Some(InFlight { chain, number, from, lacking, payload: Vec::new() });
         self.ask_chunk(cx);
     }
 
@@ -319,23 +382,22 @@ impl History {
             return;
         };
 
-        let chain = in_flight.chain.clone();
-        let number = in_flight.number;
-        let damaged = self.fetching.damaged.get(&(chain.clone(), number)).copied();
-        let parent = self.fetching.batch.last().map_or_else(|| self.head_id(&chain), |last| last.header.id());
-        let block = chunk.block.filter(|block| match damaged {
-            Some(id) => block.header.id() == id,
-            None => follows(block, &chain, number, parent),
-        });
-        let Some(block) = block else {
-            // It holds no such block, or another chain of the same name.
-            return self.skip_holder(cx, &chain, from);
+        let Some(block) = chunk.block else {
+            in_flight.lacking.holders.insert(from.clone());
+            return self.on_payload_missing(cx, in_flight);
         };
 
+        let chain = in_flight.chain.clone();
+        if !self.is_wanted(&block, &chain, in_flight.number) {
+            // It holds another chain of the same name.
+            return self.skip_holder(cx, &chain, from);
+        }
+
         if chunk.thinned {
-            in_flight.without_payload.insert(from.clone());
-            in_flight.is_pruned |= !chunk.damaged;
-            return self.on_payload_missing(cx, in_flight, *block);
+            in_flight.lacking.holders.insert(from.clone());
+            in_flight.lacking.header = Some(block);
+            in_flight.lacking.is_pruned |= !chunk.damaged;
+            return self.on_payload_missing(cx, in_flight);
         }
 
         in_flight.payload.extend_from_slice(&chunk.data);
@@ -359,34 +421,69 @@ impl History {
         self.fetch_next(cx);
     }
 
-    /// A holder has only the header of a block. Asks another one, waits for one, or stores the block without its payload.
-    fn on_payload_missing(&mut self, cx: &mut Cx<'_>, in_flight: InFlight, block: Block) {
-        let chain = in_flight.chain.clone();
-        let number = in_flight.number;
-        let others =
-            self.fetching.with(&chain, number).into_iter().filter(|node| !in_flight.without_payload.contains(node));
+    /// True if this is the block with that number: the one that is damaged here, or the next of the chain.
+    fn is_wanted(&self, block: &Block, chain: &ChainId, number: u64) -> bool {
+        let header = &block.header;
+        if let Some(id) = self.fetching.damaged.get(&(chain.clone(), number)) {
+            return header.id() == *id;
+        }
+
+        let follows = match self.fetching.batch.last() {
+            Some(last) => header.parent == last.header.id(),
+            None => self.follows_head(block),
+        };
+        follows && block.chain() == *chain && header.number == number && header.len <= PAYLOAD_BYTES_MAX
+    }
+
+    /// True if a block is the next after the head of its chain, or after skipped ones, whose ids are unknown.
+    fn follows_head(&self, block: &Block) -> bool {
+        let chain = block.chain();
+        block.header.parent == self.head_id(&chain) || block.header.number > self.number_of(&chain) + 1
+    }
+
+    /// A holder lacks the payload of a block, or all of it. Asks another one, waits for one, or goes on without it.
+    fn on_payload_missing(&mut self, cx: &mut Cx<'_>, InFlight { chain, number, lacking, .. }: InFlight) {
+        let others = self.fetching.with(&chain, number).into_iter().filter(|node| !lacking.holders.contains(node));
         let (alive, dead): (Vec<_>, Vec<_>) = others.partition(|node| self.is_reachable(node));
         if !alive.is_empty() {
-            return self.ask_for(cx, chain, number, alive, Some(in_flight));
+            return self.ask_for(cx, chain, number, alive, lacking);
         }
 
         // Later blocks do not depend on a repair, so the repair can wait indefinitely. A block that is damaged on all
         // its holders stays damaged, so that answers name it.
         let is_repair = self.fetching.is_damaged(&chain, number);
-        let is_lost = is_repair && !in_flight.is_pruned;
+        let is_lost = is_repair && !lacking.is_pruned;
         let awaits_holder = dead.iter().any(|node| is_repair || self.steady.has(node));
         if is_lost || awaits_holder {
             self.fetching.postponed.insert((chain, number));
             return self.fetch_next(cx);
         }
 
-        // Nobody has the payload any more.
-        self.on_block_complete(cx, block);
+        let Some(block) = lacking.header else { return self.skip_block(cx, chain, number) };
+        if !lacking.is_pruned {
+            self.fetching.damaged_in_batch.push(number);
+            self.fetching.incomplete.insert(chain);
+        }
+        self.on_block_complete(cx, *block);
+    }
+
+    /// Goes on behind a block of which no running holder has the header.
+    fn skip_block(&mut self, cx: &mut Cx<'_>, chain: ChainId, number: u64) {
+        // The blocks before it are written first, and then it is asked for once more.
+        if self.fetching.batch.last().is_some() {
+            return self.write_batch(cx);
+        }
+
+        if number == self.fetched_up_to(&chain) + 1 {
+            self.fetching.skipped.insert(chain.clone(), self.number_of(&chain) + 1..=number);
+            self.fetching.incomplete.insert(chain);
+        }
+        self.fetch_next(cx);
     }
 
     fn on_block_complete(&mut self, cx: &mut Cx<'_>, block: Block) {
         if self.fetching.is_damaged(&block.chain(), block.header.number) {
-            return self.write_fetched(cx, &[Arc::new(block)]);
+            return self.write_fetched(cx, &[Arc::new(block)], None);
         }
         self.fetching.batch.push(cx.now.mono, block);
         self.fetch_next(cx);
@@ -394,18 +491,17 @@ impl History {
 
     fn write_batch(&mut self, cx: &mut Cx<'_>) {
         let blocks = self.fetching.batch.take();
+        let numbers = std::mem::take(&mut self.fetching.damaged_in_batch);
         // This gateway may have appended to a chain of its own meanwhile.
-        let follows_head = blocks.first().is_some_and(|first| first.header.parent == self.head_id(&first.chain()));
-        if follows_head {
-            self.write_fetched(cx, &blocks);
-        } else {
-            self.fetch_next(cx);
-        }
+        let Some(first) = blocks.first().filter(|first| self.follows_head(first)) else { return self.fetch_next(cx) };
+
+        let damaged = (!numbers.is_empty()).then(|| Keep::Damaged { chain: first.chain(), numbers });
+        self.write_fetched(cx, &blocks, damaged);
     }
 
     /// There is no timeout: the driver answers each write, and a second one would only queue up behind a slow disk.
-    fn write_fetched(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>]) {
-        self.store_blocks(cx, blocks, None);
+    fn write_fetched(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>], damaged: Option<Keep>) {
+        self.store_blocks(cx, blocks, damaged);
         self.fetching.writing = Writing::Pending(self.seq);
         self.fetching.due = Mono::NEVER;
     }
@@ -422,7 +518,7 @@ impl History {
         if let Some((cached, of, block)) = &self.fetching.served
             && (cached, *of) == (&chain, number)
         {
-            let message = chunk(&chain, number, offset, block.as_deref(), self.fetching.is_damaged(&chain, number));
+            let message = chunk(&chain, number, offset, Some(block), self.fetching.is_damaged(&chain, number));
             return self.facts.push(Fact::Send { to: from.clone(), message });
         }
         if self.fetching.requested.len() < REQUESTS_MAX {
@@ -441,13 +537,8 @@ impl History {
         for (to, _, _, offset) in requested {
             self.facts.push(Fact::Send { to, message: chunk(&chain, number, offset, block.as_deref(), is_damaged) });
         }
-        self.fetching.served = Some((chain, number, block));
+        self.fetching.served = block.map(|block| (chain, number, block));
     }
-}
-
-fn follows(block: &Block, chain: &ChainId, number: u64, parent: Hash) -> bool {
-    let header = &block.header;
-    block.chain() == *chain && header.number == number && header.parent == parent && header.len <= PAYLOAD_BYTES_MAX
 }
 
 pub(super) fn chunk(
@@ -468,5 +559,6 @@ pub(super) fn chunk(
         damaged: is_damaged && payload.is_none(),
         offset,
         data: data[..data.len().min(CHUNK_BYTES)].to_vec(),
+        holdings: None,
     })
 }

@@ -15,6 +15,7 @@ mod batch;
 mod catch_up;
 mod copies;
 mod fetch;
+mod filling;
 mod gone;
 mod hosting;
 mod replicas;
@@ -51,7 +52,11 @@ use crate::vec_map::{VecMap, VecSet};
 
 use copies::TailCopy;
 use fetch::Fetching;
+use filling::Filling;
+pub(crate) use filling::{Incarnation, Sources};
+pub(crate) use gone::is_correction_chain;
 use lag::Lagging;
+pub use replicas::replicas_among;
 use replicas::{COPIES, Ring};
 use returns::Returns;
 use seal::until_next_hour;
@@ -59,8 +64,6 @@ use storing::Storing;
 #[doc(hidden)]
 pub use writers::Safety;
 use writers::Writers;
-pub(crate) use gone::is_correction_chain;
-pub use replicas::replicas_among;
 
 /// Readings gather for this long before they go to the replicas.
 const SEGMENT_INTERVAL: Duration = Duration::from_secs(1);
@@ -170,6 +173,8 @@ pub struct History {
     /// When each other replica was last asked for the tail of a dead gateway's chain.
     catch_up_asked: VecMap<(ChainId, NodeId), Mono>,
     fetching: Fetching,
+    /// `None` once the history has caught up with the other gateways.
+    filling: Option<Filling>,
     lagging: Lagging,
     /// Peers to which nothing is sent a second time, since the first copy or its answer is still on its way.
     congestion: Congestion,
@@ -248,6 +253,7 @@ impl History {
             catch_up_due: Mono::ZERO,
             catch_up_asked: VecMap::new(),
             fetching: Fetching::default(),
+            filling: found.is_filling.then(Filling::default),
             lagging: Lagging::new(found.is_filling),
             congestion: Congestion::default(),
             members_due: Mono::NEVER,
@@ -519,8 +525,14 @@ impl History {
             HistoryMessage::HistoryFetch(HistoryFetch { chain, part: Part::After(after) }) => {
                 self.on_copy_request(from, chain, after)
             }
+            HistoryMessage::HistoryFetch(HistoryFetch { chain, part: Part::Block(id, _) }) if Part::is_inquiry(id) => {
+                self.on_inquiry(from, chain, id);
+            }
             HistoryMessage::HistoryFetch(HistoryFetch { chain, part: Part::Block(number, offset) }) => {
                 self.on_block_request(cx, from, chain, number, offset);
+            }
+            HistoryMessage::HistoryBlock(answer) if Part::is_inquiry(answer.number) => {
+                self.on_holdings(cx, from, answer.number, answer.holdings);
             }
             HistoryMessage::HistoryBlock(chunk) => self.on_block(cx, from, chunk),
             HistoryMessage::HistoryConfirm(confirm) if confirm.chain == self.me => {

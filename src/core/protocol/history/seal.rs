@@ -9,7 +9,7 @@ use crate::data::fusion::params::Rules;
 use crate::id::{ChainId, Hash, RegionId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
-use crate::interface::keeping::{Block, Inventory, TailPosition};
+use crate::interface::keeping::{Block, Inventory, Keep, TailPosition};
 use crate::interface::work::Work;
 use crate::protocol::history::History;
 use crate::series::{self, Header, Sealed, Span};
@@ -101,7 +101,7 @@ impl History {
     /// True if others hold more of our chain than we do: then our disk is an older copy, and what is missing is fetched
     /// before the chain goes on.
     fn is_behind(&self) -> bool {
-        self.fetching.newest_of(&self.me).is_some_and(|number| number > self.number_of(&self.me))
+        self.fetching.newest_of(&self.me).is_some_and(|number| number > self.fetched_up_to(&self.me))
     }
 
     /// The payloads of new blocks are made: one, or more if there were readings of several days.
@@ -118,7 +118,7 @@ impl History {
     fn append(&mut self, cx: &mut Cx<'_>, blocks: Vec<Sealed>, up_to: TailPosition) {
         let blocks = self.next_blocks(&self.me, blocks, up_to);
         let inventory = self.record_sealed(up_to);
-        self.store_blocks(cx, &blocks, inventory);
+        self.store_blocks(cx, &blocks, inventory.map(Keep::Inventory));
     }
 
     /// Adds the tail up to `up_to` to the inventory. Returns the inventory unless the chain's new head implies it.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::id::{ChainId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
-use crate::interface::keeping::{Block, Inventory, Keep, Segment, TailPosition};
+use crate::interface::keeping::{Block, Keep, Segment, TailPosition};
 use crate::interface::message::HistoryMessage;
 use crate::interface::message::history::HistoryConfirm;
 use crate::protocol::history::{Fact, History};
@@ -50,6 +50,11 @@ struct Release {
 impl Storing {
     pub(super) fn new(durable: TailPosition) -> Self {
         Self { durable, requested: durable, due: Mono::NEVER, in_flight: VecDeque::new(), releases: Vec::new() }
+    }
+
+    /// True if no write of segments up to this number is in flight.
+    pub(super) fn is_written(&self, seq: u64) -> bool {
+        self.in_flight.front().is_none_or(|write| write.seq > seq)
     }
 }
 
@@ -150,10 +155,11 @@ impl History {
         cx.fx.push(Effect::Keep { seq: self.seq, items });
     }
 
-    /// Writes consecutive blocks of one chain atomically, so that none is stored without its predecessors.
-    pub(super) fn store_blocks(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>], inventory: Option<Inventory>) {
+    /// Writes consecutive blocks of one chain atomically, so that none is stored without its predecessors. `along` is an
+    /// item about them.
+    pub(super) fn store_blocks(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>], along: Option<Keep>) {
         self.seq += 1;
-        let items = blocks.iter().cloned().map(Keep::Block).chain(inventory.map(Keep::Inventory)).collect();
+        let items = blocks.iter().cloned().map(Keep::Block).chain(along).collect();
         self.pending_blocks.insert(self.seq, blocks.to_vec());
         cx.fx.push(Effect::Keep { seq: self.seq, items });
     }
@@ -183,11 +189,15 @@ impl History {
         self.on_blocks_stored(cx, &blocks);
         self.fetch_next(cx);
         self.answer_writers(cx);
+        self.on_filling_written(cx.now.mono);
     }
 
     fn on_failed(&mut self, cx: &Cx<'_>, blocks: &[Arc<Block>], why: String) {
         self.refuse_writers(&why);
         self.trouble = Some(why);
+        if let Some(filling) = &mut self.filling {
+            filling.on_write_failed();
+        }
 
         self.storing.in_flight.clear();
         self.storing.requested = self.storing.durable;

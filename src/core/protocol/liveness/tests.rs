@@ -47,6 +47,7 @@ impl World {
             filtered: false,
             level: 0,
             confirms: false,
+            filling: false,
             regional: false,
             left: false,
             cross_ms: None,

@@ -68,6 +68,8 @@ pub(crate) struct Replication {
     own: Own,
     /// True if this node keeps a history.
     pub keeps_history: bool,
+    /// What `@node` says about the filling of the history.
+    pub is_history_filling: bool,
     /// True if there are so many regions that a gateway's death is reported by its own neighbours (L10).
     pub has_many_regions: bool,
     /// True while our region depends on the top level for new voters, so that the top level must know this node (H17).
@@ -118,6 +120,7 @@ impl Replication {
             liveness: Liveness::new(params),
             own: Own::default(),
             keeps_history: false,
+            is_history_filling: false,
             has_many_regions: false,
             needs_top: false,
             signing: Signing::default(),

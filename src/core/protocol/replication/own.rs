@@ -272,6 +272,7 @@ impl Replication {
             shares_tree: true,
             level: system::LEVEL,
             confirms: self.keeps_history,
+            filling: self.is_history_filling,
             regional: self.params.scope == Scope::Region,
             cross_ms: Some((millis(self.params.uplink.keepalive_interval), millis(self.params.uplink.silence_max))),
             metered: if self.is_metered() {

@@ -71,7 +71,7 @@ pub(super) async fn history(api: &Api) -> Result<Option<HistoryUse>, Failure> {
 
     let Usage { bytes, size_max, mut earliest, mut summed_up, written } = api.node.history().usage();
     // Clients take these times to mean that all is here since then. A copy begins with the oldest blocks.
-    if lag.is_some_and(|lag| lag.is_filling) {
+    if lag.as_ref().is_some_and(|lag| lag.is_filling) {
         earliest = None;
         summed_up = [None; 2];
     }
@@ -92,7 +92,7 @@ pub(super) async fn history(api: &Api) -> Result<Option<HistoryUse>, Failure> {
         retention_bytes: None,
         excess_header_bytes,
         pruned_copies: Vec::new(),
-        copy: lag.map(history_lag::copy),
+        copy: lag.as_ref().map(history_lag::copy),
     }))
 }
 

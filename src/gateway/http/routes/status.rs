@@ -64,7 +64,7 @@ pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQue
 
     let mut nodes: Vec<_> = view.members.iter().map(|member| member_status(&api, &view, member, now)).collect();
     for (node, lag) in nodes.iter_mut().zip(lags).filter(|(node, _)| node.is_alive()) {
-        node.own.history_copy = lag.map(history_lag::copy);
+        node.own.history_copy = lag.as_ref().map(history_lag::copy);
     }
 
     let scope = api.node.params().scope;
@@ -380,7 +380,7 @@ fn own_status(api: &Api, view: &View, now: Now) -> OwnStatus {
         neighbours: Some(neighbours(api, view)),
         border_links: view.border_links.iter().map(ToString::to_string).collect(),
         reasons: api.health.reasons(&view.condition, now),
-        history_copy: view.condition.history_lag.map(history_lag::copy),
+        history_copy: view.condition.history_lag.as_ref().map(history_lag::copy),
         faults: faults(api),
     }
 }

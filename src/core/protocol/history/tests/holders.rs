@@ -53,3 +53,20 @@ fn a_holder_that_was_silent_is_asked_again_if_no_other_answers() {
         assert!((2..=3).contains(&timeouts), "{returning}: {timeouts}");
     }
 }
+
+#[test]
+fn a_guest_is_asked_once_the_holders_of_the_region_are_silent() {
+    let all = blocks("shop-1", 1, 10);
+    let Header { node, store, number, .. } = all[0].header.clone();
+    let mut gateway = Gateway::start(RecoveredHistory::default());
+    gateway.meet(&["gw-2"], &[]);
+    gateway.announce("gw-2", &all);
+    let chains = Chains { chains: vec![Chain { node, store, number, id: Hash::of(b"") }] };
+    gateway.act(|history, cx| assert!(history.on_guest(cx, chain("shop-1"), chains)));
+    assert_eq!(gateway.take_requests()[0].0, name("gw-2"));
+
+    gateway.pass(ANSWER_MAX);
+    gateway.act(|history, cx| history.tick_fetch(cx));
+
+    assert_eq!(gateway.take_requests()[0].0, name("shop-1"));
+}

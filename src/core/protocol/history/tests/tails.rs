@@ -40,6 +40,7 @@ fn a_stand_in_does_not_deliver_past_blocks_that_it_lacks() {
         damaged: false,
         offset: u64::MAX,
         data: Vec::new(),
+        holdings: None,
     };
     gateway.receive("gw-2", HistoryMessage::HistoryBlock(header));
 

@@ -1,0 +1,79 @@
+//! Tells a history that is filling which gateways may hold data for it, and tells clients who is filling.
+
+use std::collections::BTreeMap;
+
+use crate::data::state::entry::Key;
+use crate::data::system::{self, HistoryLag, LagReport};
+use crate::id::NodeId;
+use crate::interface::cx::Cx;
+use crate::node::{Node, uplink};
+use crate::protocol::history::{History, Incarnation, Sources};
+
+impl Node {
+    pub(super) fn advance_filling(&mut self, cx: &mut Cx<'_>) {
+        if !self.history.as_ref().is_some_and(History::is_filling) {
+            return;
+        }
+
+        self.choose_host(cx);
+        let sources = Sources {
+            members: self.other_holders(),
+            has_hub: self.may_have_copy_at_hub(),
+            is_known: self.replication.is_filled() && self.region.group().is_some(),
+        };
+        let Some(history) = &mut self.history else { return };
+        history.advance_filling(cx, sources);
+
+        if !history.is_filling() {
+            self.replication.is_history_filling = false;
+            self.replication.publish_self(cx, self.region.part(), self.replication.is_leaving());
+            uplink::flush_soon(self.replication.gossip_mut(), &self.params.region);
+        }
+    }
+
+    /// The other gateways of this region that keep a history, or may. One counts until it is removed, forgotten or
+    /// moved. Its incarnation is given if it has announced its chains.
+    pub(crate) fn other_holders(&self) -> BTreeMap<NodeId, Option<Incarnation>> {
+        let home = &self.params.region;
+        let replica = self.replica();
+        let mut holders = BTreeMap::new();
+        for (node, info) in self.replication.local_members().filter(|(_, info)| info.confirms) {
+            let has_announced = replica.get(&Key::new(node.clone(), system::channel(system::HISTORY))).is_some();
+            holders.insert(node.clone(), has_announced.then_some(Incarnation { store: info.store, start: info.start }));
+        }
+
+        // Entries expire and are lost in a restart, but the voters and the roster are on disk.
+        let voters = self.region.group().map(|group| group.voters());
+        let voters = voters.iter().flat_map(|voters| voters.iter()).map(|voter| &voter.node);
+        let admitted = self.access.roster().members();
+        let is_flat = self.topology().count_regions() <= 1 && self.params.initial_voters.contains_key(home);
+        let of_region = admitted.iter().filter(|(node, region)| {
+            region.map_or(is_flat, |region| region == home)
+                && replica.of_channel(system::forget_channel(node).as_str()).next().is_none()
+        });
+        let unheard = voters.chain(of_region.map(|(node, _)| *node)).filter(|node| replica.member(node).is_none());
+        holders.extend(unheard.map(|node| (node.clone(), None)));
+
+        let removed = self.access.roster().removed_names();
+        let has_moved = |node: &NodeId| admitted.get(node).copied().flatten().is_some_and(|region| region != home);
+        holders.retain(|node, _| *node != self.me.node && !removed.contains(node) && !has_moved(node));
+        holders
+    }
+
+    /// How far the history of a gateway is behind, if that is worth reporting. Of another gateway, that is its last report.
+    pub fn history_lag_of(&self, node: &NodeId) -> Option<HistoryLag> {
+        if *node == self.me.node {
+            // A gateway that is alone never learns that nobody holds anything for it.
+            let is_alone =
+                || self.region.group().is_some() && self.other_holders().is_empty() && !self.may_have_copy_at_hub();
+            return self.history.as_ref()?.lag().filter(|lag| !(lag.is_filling && is_alone()));
+        }
+
+        let reported = self.replica().system::<LagReport>(node).and_then(|report| report.lag);
+        if self.replication.info_of(node).is_some_and(|info| info.filling) {
+            // The report may be that of its former store.
+            return Some(reported.filter(|lag| lag.is_filling).unwrap_or_else(HistoryLag::filling));
+        }
+        reported
+    }
+}
