@@ -36,12 +36,14 @@ pub struct CliError {
     pub message: String,
     /// A suggested fix.
     pub hint: Option<String>,
+    /// Whether the request may have ended gateways, so that it must not be repeated.
+    pub is_harmful: bool,
 }
 
 impl CliError {
     /// An error of this kind.
     pub fn new(kind: Kind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), hint: None }
+        Self { kind, message: message.into(), hint: None, is_harmful: false }
     }
 
     /// A general failure.

@@ -3,7 +3,8 @@
 //! While other addresses remain, a gateway gets little time for the check that precedes a request. The request itself
 //! always gets its whole timeout.
 //!
-//! Invariant: a write that may have arrived is not sent to a second gateway.
+//! Invariants: a write that may have arrived is not sent to a second gateway. A request that may have ended two gateways
+//! is not sent to a third.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
@@ -20,6 +21,8 @@ use sensorctl_core::vec_map::VecSet;
 const QUICK_CHECK_TIMEOUT: Duration = Duration::from_millis(2500);
 /// How long an address has to itself when several are checked at once.
 const HEAD_START: Duration = Duration::from_millis(300);
+/// After this many gateways have accepted a request and closed the connection, no other gets it.
+const DROPS_MAX: usize = 2;
 /// Maximum addresses listed in the error when none responds.
 const FAILURES_LISTED: usize = 5;
 
@@ -64,6 +67,7 @@ impl Client {
         let mut slow = VecDeque::new();
         let mut failures = Vec::new();
         let mut offline = None;
+        let mut dropped_by = Vec::new();
 
         while let Some(addr) = untried.pop_front().or_else(|| slow.pop_front()) {
             let (method, timeout) = match build(&addr).build() {
@@ -94,7 +98,15 @@ impl Client {
                     return Err(CliError::unreachable(unreachable(&addr, &error))
                         .hint("the request may have been carried out, so it was not sent to another gateway"));
                 }
-                Err(error) => failures.push((addr, error)),
+                Err(error) => {
+                    if error.is_dropped() {
+                        dropped_by.push(addr.clone());
+                    }
+                    failures.push((addr, error));
+                }
+            }
+            if dropped_by.len() == DROPS_MAX {
+                return Err(dropped(&dropped_by));
             }
         }
 
@@ -145,6 +157,13 @@ impl Client {
     }
 }
 
+fn dropped(addrs: &[String]) -> CliError {
+    let message = format!("{} accepted the request, and closed the connection without an answer", addrs.join(" and "));
+    CliError { is_harmful: true, ..CliError::unreachable(message) }.hint(
+        "the request may have ended these gateways, so it was sent to no other. Check their logs and `sensorctl status`",
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -152,6 +171,7 @@ mod tests {
 
     use axum::Router;
     use axum::routing::any;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
     use crate::client::Target;
@@ -210,6 +230,51 @@ mod tests {
 
         assert!(answers.iter().all(Result::is_ok), "{answers:?}");
         assert_eq!(spare.requests.load(Ordering::SeqCst), 0);
+    }
+
+    /// A mock gateway that closes the connection of each request, and of each check unless it `passes_checks`.
+    async fn dropping(passes_checks: bool) -> String {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addr = listener.local_addr().unwrap().to_string();
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let mut head = Vec::new();
+                while !head.ends_with(b"\r\n\r\n") {
+                    head.push(stream.read_u8().await.unwrap());
+                }
+                if passes_checks && head.starts_with(b"GET /livez") {
+                    stream
+                        .write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n")
+                        .await
+                        .unwrap();
+                }
+            }
+        });
+        addr
+    }
+
+    #[tokio::test]
+    async fn a_request_that_two_gateways_have_dropped_goes_to_no_third() {
+        let (first, second) = (dropping(true).await, dropping(true).await);
+        let spare = mock(Duration::ZERO, Duration::ZERO).await;
+
+        let client = client(&[&first, "127.0.0.1:1", &second, &spare.addr]);
+        let failure = CliError::from(client.send(&endpoints::STATUS.request, PATIENT).await.unwrap_err());
+
+        assert!(failure.message.starts_with(&format!("{first} and {second} accepted the request")), "{failure:?}");
+        assert!(!crate::client::retry::is_transient(&failure));
+        assert_eq!(spare.requests.load(Ordering::SeqCst), 0);
+    }
+
+    #[tokio::test]
+    async fn gateways_that_are_off_hang_or_restart_do_not_count_as_dropping_a_request() {
+        let (ending, restarting) = (dropping(true).await, dropping(false).await);
+        let (stuck, spare) = (mock(Duration::ZERO, NEVER).await, mock(Duration::ZERO, Duration::ZERO).await);
+
+        let client = client(&[&ending, "127.0.0.1:1", &restarting, &restarting, &stuck.addr, &spare.addr]);
+        client.send(&endpoints::STATUS.request, Duration::from_secs(2)).await.unwrap();
+
+        assert_eq!(spare.requests.load(Ordering::SeqCst), 1);
     }
 
     #[tokio::test]

@@ -88,6 +88,11 @@ impl NoAnswer {
     fn is_timeout(&self) -> bool {
         matches!(self, Self::Http(error) | Self::Unanswered(error) if error.is_timeout())
     }
+
+    /// Whether the gateway has accepted the request, and then closed the connection.
+    fn is_dropped(&self) -> bool {
+        matches!(self, Self::Unanswered(error) if !error.is_timeout())
+    }
 }
 
 /// Prints which cluster this command acts on, once.
@@ -377,6 +382,12 @@ impl Client {
     /// Opens a stream of changes.
     pub async fn stream(&self, call: &Call<Raw>) -> Result<Response, CliError> {
         Ok(checked(self.ask(&call.request).await?).await?)
+    }
+
+    /// Begins an answer that may take long to read, so that `timeout` applies only to its head.
+    pub(crate) async fn begin(&self, request: &Request, timeout: Duration) -> Result<Response, CliError> {
+        let response = tokio::time::timeout(timeout, self.ask(request)).await;
+        Ok(checked(response.map_err(|_| CliError::unreachable("the answer did not come in time"))??).await?)
     }
 
     /// A client pinned to the first address that responds, and that response.

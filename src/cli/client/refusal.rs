@@ -49,7 +49,7 @@ impl From<RequestError> for CliError {
             "no_turn" => Kind::Unhealthy,
             _ => Kind::Failed,
         };
-        Self { kind, message, hint }
+        Self { hint, ..Self::new(kind, message) }
     }
 }
 

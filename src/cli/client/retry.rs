@@ -14,7 +14,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 
 /// Whether a retry can succeed once the gateway is back.
 pub(crate) fn is_transient(error: &CliError) -> bool {
-    error.kind == Kind::Unreachable
+    error.kind == Kind::Unreachable && !error.is_harmful
 }
 
 /// Waits for an unavailable gateway.
