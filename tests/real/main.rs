@@ -32,6 +32,7 @@ mod library;
 mod life;
 mod local_clusters;
 mod lost_stores;
+mod long_answers;
 mod maintenance;
 mod monitor;
 mod outcomes;

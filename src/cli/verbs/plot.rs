@@ -21,8 +21,7 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{fixed_point, print_note, print_notes, printable, value_text};
 use crate::print::{output, time};
 use crate::values::seconds;
-use crate::verbs::fuse::history;
-use crate::verbs::fuse::history::BandArgs;
+use crate::verbs::fuse::history::{Answer, BandArgs};
 use crate::verbs::fuse::subject::Subject;
 use crate::verbs::get::pages::PastArgs;
 use crate::verbs::get::view::View;
@@ -34,9 +33,11 @@ use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_gateway::api::backtest::Gap;
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::estimate_parts::Part;
 use sensorctl_gateway::api::model::{CheckpointRow, HistoryPage, Outage, PastEstimate, ReadingRow};
 use sensorctl_gateway::api::rfc3339;
 use sensorctl_gateway::formats::parse_quality;
+use sensorctl_gateway::spans::Spans;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// More lines than this cannot be told apart.
@@ -45,6 +46,14 @@ const SERIES_MAX: usize = 12;
 const FRAME: Duration = Duration::from_millis(250);
 /// Maximum points per line for a long period.
 const POINTS_MAX: i64 = 400;
+/// Maximum points per line of a chart, whatever `--every` says. No screen has as many columns.
+const CHART_POINTS_MAX: i64 = 10_000;
+/// Maximum points of all lines together.
+const ALL_POINTS_MAX: usize = 1_000_000;
+/// The points are counted after this many estimates.
+const COUNT_AFTER: usize = 10_000;
+/// Larger values are drawn as this one, since the arithmetic of the chart would overflow.
+const DRAWN_MAX: f64 = 1e300;
 /// An interval without readings is a gap if it is this many times as long as its neighbours, and longer than a value
 /// stays valid by default.
 const GAP: i64 = 3;
@@ -69,6 +78,9 @@ pub struct PlotArgs {
     /// Draw new readings for this long (Ctrl-C ends it earlier)
     #[arg(long = "watch", alias = "follow", value_parser = seconds, value_name = "SECONDS")]
     follow: Option<f64>,
+    /// Whether the lines are drawn, and not printed as data.
+    #[arg(skip)]
+    is_chart: bool,
 }
 
 /// One line of the chart.
@@ -113,6 +125,7 @@ type Lines = BTreeMap<(String, String), Series>;
 type Missing = Vec<String>;
 
 pub async fn run(cx: &Context, args: PlotArgs) -> Result<(), CliError> {
+    let args = PlotArgs { is_chart: cx.format.is_for_people(), ..args };
     let client = cx.client()?;
     if let Some(since) = args.past.begin {
         since.warn_if_empty(args.past.until);
@@ -166,9 +179,8 @@ async fn past(
     lines: &mut Lines,
 ) -> Result<Missing, CliError> {
     let until = args.past.until.unwrap_or_else(Timestamp::now);
-    let each_ms = (until.as_millisecond() - since.as_millisecond()).max(0) / POINTS_MAX;
     let every =
-        args.past.every.clone().or_else(|| (each_ms > 1000).then(|| format!("{}s", whole_units(each_ms / 1000))));
+        step(args.past.every.as_deref(), (until.as_millisecond() - since.as_millisecond()).max(0), args.is_chart);
 
     let mut view = View::new(client, selection, pattern, &PastArgs { every, ..args.past.clone() }, since);
     while let Some(page) = view.next().await? {
@@ -178,6 +190,7 @@ async fn past(
             let sample = Sample { time: &row.time, unit: row.unit.as_deref(), value, range: row.range(), every_ms };
             add_point(lines, &row.node, &row.channel, &sample);
         }
+        limit_points(lines, args.is_chart)?;
     }
 
     let (gaps, notes) = view.omissions().await;
@@ -189,6 +202,37 @@ async fn past(
         print_notes(notes);
     }
     Ok(view.pages.silent)
+}
+
+/// The span of each point in a period of this length; `None` for single readings.
+fn step(asked: Option<&str>, period_ms: i64, is_chart: bool) -> Option<String> {
+    let Some(asked) = asked else {
+        let each_ms = period_ms / POINTS_MAX;
+        return (each_ms > 1000).then(|| format!("{}s", whole_units(each_ms / 1000)));
+    };
+
+    let shortest_ms = period_ms / CHART_POINTS_MAX;
+    let is_too_short =
+        is_chart && Spans::parse(asked, None).is_ok_and(|spans| spans.millis() < shortest_ms.unsigned_abs());
+    Some(if is_too_short { format!("{}s", whole_units(shortest_ms / 1000 + 1)) } else { asked.to_owned() })
+}
+
+/// Drops the points of the lines that a chart does not show, and fails if too many others are left.
+fn limit_points(lines: &mut Lines, is_chart: bool) -> Result<(), CliError> {
+    if is_chart {
+        for line in lines.values_mut().skip(SERIES_MAX) {
+            *line = Series { unit: line.unit.take(), ..Series::default() };
+        }
+    }
+
+    if lines.values().map(|line| line.points.len().max(line.ranges.len()) + line.breaks.len()).sum::<usize>()
+        > ALL_POINTS_MAX
+    {
+        let hint =
+            "make --every longer, or the time shorter. `get --since` and `fuse --since` print any number of rows";
+        return Err(CliError::usage(format!("a plot has at most {ALL_POINTS_MAX} points")).hint(hint));
+    }
+    Ok(())
 }
 
 /// Rounds a long step up to whole minutes or hours, for which the history has stored summaries.
@@ -212,36 +256,49 @@ const FUSED_LINES: [(&str, f64); 3] = [("", 0.0), (" + 2 sigma", 2.0), (" - 2 si
 async fn fused(client: &Client, args: &PlotArgs, since: time::Since, lines: &mut Lines) -> Result<Missing, CliError> {
     let PastArgs { until, every, .. } = args.past.clone();
     let query = Subject { quantity: Some(args.pattern.clone()), group: None }.resolve(client).await?.query();
-    let found = history::ask(client, &query, since, &BandArgs { since: None, until, every }).await?;
-    for PastEstimate { time, estimate, sensors_min, sensors_max } in &found.estimates {
-        // Only the first line has it.
-        let mut range = sensors_min.zip(*sensors_max).map(Into::into);
-        for (name, sigmas) in FUSED_LINES {
-            let value = estimate.value.map(|value| value + sigmas * estimate.sigma.unwrap_or(0.0));
-            let sample = Sample {
-                time,
-                unit: estimate.unit.as_deref(),
-                value,
-                range: range.take(),
-                every_ms: Some(found.every_ms),
-            };
-            add_point(lines, &estimate.group, &format!("{}{name}", estimate.quantity), &sample);
-        }
-    }
+    let mut answer = Answer::ask(client, &query, since, &BandArgs { since: None, until, every }).await?;
 
-    for Outage { quantity, group, region, from, until } in &found.outages {
-        // Of a group with estimates for several regions, the first is drawn.
-        let mut rows = found.estimates.iter().map(|past| &past.estimate);
-        let drawn = rows.find(|row| row.group == *group && row.quantity == *quantity);
-        if drawn.is_some_and(|row| row.region == *region) {
-            for (name, _) in FUSED_LINES {
-                add_gap(lines, group, &format!("{quantity}{name}"), from, until);
+    let mut every_ms = None;
+    // Of a group with estimates for several regions, the first is drawn.
+    let mut drawn_regions = BTreeMap::new();
+    let mut count = 0_usize;
+    while let Some(part) = answer.next().await? {
+        match part {
+            Part::Head(head) => every_ms = Some(head.every_ms),
+            Part::Estimate(past) => {
+                add_estimate(lines, &past, every_ms);
+                drawn_regions.entry((past.estimate.group, past.estimate.quantity)).or_insert(past.estimate.region);
             }
+            Part::Outage(Outage { quantity, group, region, from, until }) => {
+                if drawn_regions.get(&(group.clone(), quantity.clone())) == Some(&region) {
+                    for (name, _) in FUSED_LINES {
+                        add_gap(lines, &group, &format!("{quantity}{name}"), &from, &until);
+                    }
+                }
+            }
+            Part::Silent(_) | Part::Gap(_) | Part::End { .. } => {}
+        }
+
+        count += 1;
+        if count.is_multiple_of(COUNT_AFTER) {
+            limit_points(lines, args.is_chart)?;
         }
     }
 
-    print_notes(history::omissions(&found));
-    Ok(found.silent)
+    let (notes, silent) = answer.omissions();
+    print_notes(notes);
+    Ok(silent)
+}
+
+fn add_estimate(lines: &mut Lines, past: &PastEstimate, every_ms: Option<u64>) {
+    let PastEstimate { time, estimate, sensors_min, sensors_max } = past;
+    // Only the first line has it.
+    let mut range = sensors_min.zip(*sensors_max).map(Into::into);
+    for (name, sigmas) in FUSED_LINES {
+        let value = estimate.value.map(|value| value + sigmas * estimate.sigma.unwrap_or(0.0));
+        let sample = Sample { time, unit: estimate.unit.as_deref(), value, range: range.take(), every_ms };
+        add_point(lines, &estimate.group, &format!("{}{name}", estimate.quantity), &sample);
+    }
 }
 
 /// The readings of the newest checkpoints, oldest first, then the current ones.
@@ -326,9 +383,12 @@ async fn follow(
                 WatchEvent::Unreachable(region) => return answered(&[format!("region {region}")]),
                 _ => {}
             },
-            _ = frames.tick(), if live && !lines.is_empty() => {
-                write!(std::io::stdout(), "\x1b[H\x1b[J")?;
-                draw(lines)?;
+            _ = frames.tick() => {
+                limit_points(lines, cx.format.is_for_people())?;
+                if live && !lines.is_empty() {
+                    write!(std::io::stdout(), "\x1b[H\x1b[J")?;
+                    draw(lines)?;
+                }
             }
             () = tokio::time::sleep_until(end) => return Ok(()),
         }
@@ -462,7 +522,9 @@ fn points(series: &[Series]) -> Vec<Point<'_>> {
 }
 
 fn draw(lines: &Lines) -> Result<(), CliError> {
-    let (width, height) = ratatui::crossterm::terminal::size().unwrap_or(SIZE);
+    // Unlike `size`, this does not fall back on `tput`, whose answer can make crossterm panic.
+    let window = ratatui::crossterm::terminal::window_size().ok().filter(|size| size.columns > 0);
+    let (width, height) = window.map_or(SIZE, |size| (size.columns, size.rows));
     let listed: Vec<&Series> = lines.values().take(SERIES_MAX).collect();
     let charts = by_unit(&listed);
     let height = height.saturating_sub(3 + listed.len() as u16) / charts.len().max(1) as u16;
@@ -515,7 +577,10 @@ fn chart(lines: &[&Series], area: Rect) -> Buffer {
     let bars = ranges.map(|(at, min, max)| (Color::DarkGray, vec![(*at as f64, *min), (*at as f64, *max)]));
     let colored = lines.iter().zip(COLORS.into_iter().cycle());
     let curves = colored.flat_map(|(line, color)| parts(line).into_iter().map(move |points| (color, points)));
-    let strokes: Vec<_> = bars.chain(curves).collect();
+    let mut strokes: Vec<_> = bars.chain(curves).collect();
+    for (_, value) in strokes.iter_mut().flat_map(|(_, points)| points) {
+        *value = value.clamp(-DRAWN_MAX, DRAWN_MAX);
+    }
 
     let points = strokes.iter().flat_map(|(_, points)| points);
     // The axis also shows a gap at the end.
@@ -551,7 +616,7 @@ fn bounds(values: impl Iterator<Item = f64>, margin: f64) -> (f64, f64) {
     match (low.is_finite(), high - low) {
         (false, _) => (0.0, 1.0),
         (true, width) if width > 0.0 => (low - width * margin, high + width * margin),
-        (true, _) => (low - 1.0, high + 1.0),
+        (true, _) => ((low - 1.0).min(low.next_down()), (high + 1.0).max(high.next_up())),
     }
 }
 
@@ -588,6 +653,35 @@ fn ansi(color: Color) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_chart_widens_a_step_that_gives_more_points_than_can_be_seen() {
+        let day_ms = 86_400_000;
+        assert_eq!(step(Some("1ms"), day_ms, true).as_deref(), Some("9s"));
+        assert_eq!(step(Some("1m"), day_ms, true).as_deref(), Some("1m"));
+        assert_eq!(step(Some("1s"), day_ms, false).as_deref(), Some("1s"));
+        assert_eq!(step(None, 60_000, true), None);
+    }
+
+    #[test]
+    fn only_lines_that_are_shown_count_towards_the_limit_on_points() {
+        let line = || Series { points: vec![(0, 0.0); ALL_POINTS_MAX / SERIES_MAX], ..Series::default() };
+        let mut lines: Lines = (0..=SERIES_MAX).map(|n| (("gw-1".to_owned(), format!("{n:02}")), line())).collect();
+
+        assert!(limit_points(&mut lines, false).unwrap_err().hint.unwrap().contains("--every"));
+        limit_points(&mut lines, true).unwrap();
+        assert_eq!(lines.values().filter(|line| !line.points.is_empty()).count(), SERIES_MAX);
+        assert_eq!(lines.len(), SERIES_MAX + 1);
+    }
+
+    #[test]
+    fn the_largest_values_are_drawn() {
+        for values in [[f64::MAX, f64::MIN], [f64::INFINITY, 0.0], [f64::MAX, f64::MAX]] {
+            let line = Series { points: vec![(0, values[0]), (1000, values[1])], ..Series::default() };
+            let buffer = chart(&[&line], Rect::new(0, 0, 100, 20));
+            assert!(buffer.content.iter().any(|cell| cell.fg == COLORS[0]), "{values:?}");
+        }
+    }
 
     fn row(node: &str, second: u32, value: Option<f64>) -> ReadingRow {
         let time = format!("2026-01-01T00:00:{second:02}Z");

@@ -28,20 +28,15 @@ pub fn write(rows: &[PageRow], zone: Option<&TimeZone>, into: &mut Vec<u8>) {
     }
 }
 
-/// Estimates over time, with their header. The columns have the names of those of `sensorctl fuse --since -o csv`.
-pub(crate) fn of_estimates(rows: &[PastEstimate]) -> Vec<u8> {
-    let mut text = Vec::from(ESTIMATES_HEADER);
-    let mut csv = csv::WriterBuilder::new().has_headers(false).from_writer(&mut text);
-    let mut digits = Vec::new();
-    for row in rows {
-        write_estimate(&mut csv, row, &mut digits).expect("writing to a Vec cannot fail");
-    }
-    drop(csv);
-    text
+/// Appends the line of an estimate.
+pub(crate) fn write_past_estimate(past: &PastEstimate, into: &mut Vec<u8>) {
+    let mut csv = csv::WriterBuilder::new().has_headers(false).buffer_capacity(256).from_writer(into);
+    write_estimate(&mut csv, past, &mut Vec::new()).expect("writing to a Vec cannot fail");
 }
 
-const ESTIMATES_HEADER: &str = "time,quantity,group,label,region,unit,status,\
-                                value,sigma,interval_low,interval_high,sensors_min,sensors_max,n,used\n";
+/// The columns of estimates have the names of those of `sensorctl fuse --since -o csv`.
+pub(crate) const ESTIMATES_HEADER: &str = "time,quantity,group,label,region,unit,status,\
+                                           value,sigma,interval_low,interval_high,sensors_min,sensors_max,n,used\n";
 
 fn write_estimate(csv: &mut Writer<'_>, past: &PastEstimate, digits: &mut Vec<u8>) -> csv::Result<()> {
     let row = &past.estimate;
@@ -145,8 +140,9 @@ mod tests {
         let (group, label, status) = ("hall".into(), Some("=A1, B".into()), "ok".into());
         let estimate = EstimateRow { group, label, status, interval: Some((1.0, 2.5)), n: 3, ..EstimateRow::default() };
         let past = PastEstimate { time: "T".into(), estimate, sensors_min: Some(-4.0), sensors_max: None };
-        let text = String::from_utf8(of_estimates(&[past])).unwrap();
-        assert_eq!(text.strip_prefix(ESTIMATES_HEADER), Some("T,,hall,\"'=A1, B\",,,ok,,,1.0,2.5,-4.0,,3,0\n"));
+        let mut text = Vec::new();
+        write_past_estimate(&past, &mut text);
+        assert_eq!(String::from_utf8(text).unwrap(), "T,,hall,\"'=A1, B\",,,ok,,,1.0,2.5,-4.0,,3,0\n");
         assert_eq!(ESTIMATES_HEADER.split(',').count(), 15);
     }
 

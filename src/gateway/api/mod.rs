@@ -15,6 +15,7 @@ pub mod devices;
 pub mod effective_rules;
 #[doc(hidden)]
 pub mod endpoints;
+pub mod estimate_parts;
 pub mod events;
 #[doc(hidden)]
 pub mod fleet;

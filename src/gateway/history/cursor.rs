@@ -59,6 +59,11 @@ impl Cursor {
         Self { unneeded: Arc::new(unneeded), ..self }
     }
 
+    /// The time for which no page has been read.
+    pub(crate) fn unread(&self) -> Range<Wall> {
+        self.unread.clone()
+    }
+
     /// The rows of the next page, in order of time; `None` after the last.
     pub(crate) async fn next_page<S: PageSource>(&mut self, source: &mut S) -> Result<Option<Rows>, S::Error> {
         if self.unread.is_empty() {

@@ -85,83 +85,104 @@ async fn emptied<'a, S: PageSource>(
 }
 
 /// Spans are counted from 1970, so all time before `until` is in the first of these.
-fn one_span(until: Wall) -> Spans {
+pub(crate) fn one_span(until: Wall) -> Spans {
     Spans::fixed(until.as_millis().max(1).next_multiple_of(HOUR_MS))
 }
 
-/// The summaries of a room's members.
-pub(crate) struct Summaries<'a> {
-    pub patterns: &'a [Pattern],
-    /// It must not reach into the future.
-    pub period: Range<Wall>,
-    pub now: Wall,
-    pub spans: &'a Spans,
-    /// See [`earlier_rows`].
-    pub earlier: Rows,
-    /// In order of time.
-    pub rows: Rows,
+/// Finds the gaps of a room's members in their summaries, page by page: whole hours, or whole spans if those are shorter.
+pub(crate) struct GapSearch<'a> {
+    patterns: &'a [Pattern],
+    spans: &'a Spans,
+    /// The rest of the period.
+    unsearched: Range<Wall>,
+    /// The last row of each sensor before that, by gateway and channel. Only long spans need them.
+    last_rows: BTreeMap<(String, String), PageRow>,
+    gaps: Gaps,
 }
 
-impl Summaries<'_> {
-    /// The gaps of all members: whole hours, or whole spans if those are shorter.
-    pub(crate) async fn gaps<S: PageSource>(
-        &self,
-        source: &mut S,
-        members: &mut Members<'_>,
-    ) -> Result<Gaps, S::Error> {
-        let hours = Spans::fixed(HOUR_MS);
-        let has_long_spans = self.spans.millis() > HOUR_MS;
-        let finest = if has_long_spans { &hours } else { self.spans };
-        let mut gaps = Gaps::new(self.period.clone(), Some(finest.clone()));
-        let unseen = members.add_live_ones();
-        let emptied = emptied(source, &unseen, self.now).await?;
-        for sensor in unseen.into_iter().filter(|sensor| !emptied.contains(sensor)) {
-            gaps.expect(sensor.node.as_str(), &sensor.channel.written());
-        }
-        for row in &self.earlier {
+impl<'a> GapSearch<'a> {
+    /// `period` must not reach into the future. `earlier` are the [`earlier_rows`].
+    pub(crate) fn new(patterns: &'a [Pattern], period: Range<Wall>, spans: &'a Spans, earlier: Rows) -> Self {
+        let finest = if spans.millis() > HOUR_MS { Spans::fixed(HOUR_MS) } else { spans.clone() };
+        let mut gaps = Gaps::new(period.clone(), Some(finest));
+        for row in &earlier {
             gaps.add(row);
         }
 
-        let incomplete = if has_long_spans { self.incomplete_times() } else { Vec::new() };
-        let mut rows = self.rows.iter().peekable();
+        let last_rows = earlier.into_iter().map(with_sensor).collect();
+        Self { patterns, spans, unsearched: period, last_rows, gaps }
+    }
+
+    /// Adds the next rows, which are in order of time and cover all spans before `until`.
+    pub(crate) async fn add<S: PageSource>(
+        &mut self,
+        source: &mut S,
+        members: &mut Members<'_>,
+        page: Rows,
+        until: Wall,
+    ) -> Result<(), S::Error> {
+        let period = self.unsearched.start..until.min(self.unsearched.end);
+        self.unsearched.start = until;
+        let has_long_spans = self.spans.millis() > HOUR_MS;
+
+        let incomplete = if has_long_spans { self.incomplete_times(&page, &period) } else { Vec::new() };
+        let mut rows = page.iter().peekable();
         for time in incomplete {
             while let Some(row) = rows.next_if(|row| row.time < time.end) {
                 if row.time < time.start {
-                    gaps.add_covered(row, self.spans);
+                    self.gaps.add_covered(row, self.spans);
                 }
             }
 
-            let within_period = time.start.max(self.period.start)..time.end.min(self.period.end);
-            let mut cursor = Cursor::new(self.patterns, within_period, Some(hours.clone()), PAGE_ROWS);
-            while let Some(page) = cursor.next_page(source).await? {
-                for row in page.iter().filter(|row| members.admit(row)) {
-                    gaps.add(row);
+            let within_period = time.start.max(period.start)..time.end.min(period.end);
+            let mut cursor = Cursor::new(self.patterns, within_period, Some(Spans::fixed(HOUR_MS)), PAGE_ROWS);
+            while let Some(hours) = cursor.next_page(source).await? {
+                for row in hours.iter().filter(|row| members.admit(row)) {
+                    self.gaps.add(row);
                 }
             }
         }
-
         for row in rows {
-            gaps.add_covered(row, self.spans);
+            self.gaps.add_covered(row, self.spans);
         }
-        Ok(gaps)
+
+        if has_long_spans {
+            self.last_rows.extend(page.into_iter().map(with_sensor));
+        }
+        Ok(())
     }
 
-    /// The runs of spans in which a gap may begin or end, in order.
-    fn incomplete_times(&self) -> Vec<Range<Wall>> {
+    /// The gaps of all members, also of those that have no rows.
+    pub(crate) async fn finish<S: PageSource>(
+        mut self,
+        source: &mut S,
+        members: &mut Members<'_>,
+        now: Wall,
+    ) -> Result<Gaps, S::Error> {
+        let unseen = members.add_live_ones();
+        let emptied = emptied(source, &unseen, now).await?;
+        for sensor in unseen.into_iter().filter(|sensor| !emptied.contains(sensor)) {
+            self.gaps.expect(sensor.node.as_str(), &sensor.channel.written());
+        }
+        Ok(self.gaps)
+    }
+
+    /// The runs of spans of a page in which a gap may begin or end, in order.
+    fn incomplete_times(&self, page: &[PageRow], period: &Range<Wall>) -> Vec<Range<Wall>> {
         let mut incomplete = Vec::new();
         let mut next_rows = BTreeMap::new();
-        for row in self.rows.iter().rev().chain(&self.earlier) {
+        for row in page.iter().rev().chain(self.last_rows.values()) {
             let PageRow { time, template, .. } = row;
-            let next = next_rows.insert((&template.node, &template.channel), *time).unwrap_or(self.period.end);
+            let next = next_rows.insert((&template.node, &template.channel), *time).unwrap_or(period.end);
             let (start, end) = self.spans.around(*time);
 
-            let length_ms = end.min(self.period.end).millis_after(start.max(self.period.start));
+            let length_ms = end.min(period.end).millis_after(start.max(period.start));
             if length_ms as f64 * (1.0 - template.coverage.unwrap_or(0.0)) >= UNCOVERED_MS_MIN {
                 incomplete.push(start..end);
             }
 
             // The last value may hold for some hours of a span, and yet not for long enough to give it a row.
-            let following = end.max(self.period.start);
+            let following = end.max(period.start);
             let valid_until = template.valid_until.as_deref().and_then(parse_time);
             if following < next && valid_until.is_some_and(|valid_until| valid_until > following) {
                 let (start, end) = self.spans.around(following);
@@ -179,4 +200,8 @@ impl Summaries<'_> {
         }
         runs
     }
+}
+
+fn with_sensor(row: PageRow) -> ((String, String), PageRow) {
+    ((row.template.node.clone(), row.template.channel.clone()), row)
 }

@@ -107,17 +107,19 @@ impl Gaps {
 
     /// All gaps, by sensor and time, once all rows are added.
     pub fn list(&self) -> Vec<Gap> {
-        let mut all = Vec::new();
-        for (node, channels) in &self.sensors {
-            for (channel, progress) in channels {
-                all.extend(self.times(progress).map(|time| Gap {
-                    sensor: format!("{node}:{channel}"),
-                    from: rfc3339(time.start),
-                    until: rfc3339(time.end),
-                }));
-            }
-        }
-        all
+        self.iter().collect()
+    }
+
+    /// Like [`Gaps::list`], one at a time.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Gap> + Send {
+        let sensors = self.sensors.iter().flat_map(|(node, channels)| channels.iter().map(move |of| (node, of)));
+        sensors.flat_map(|(node, (channel, progress))| {
+            self.times(progress).map(move |time| Gap {
+                sensor: format!("{node}:{channel}"),
+                from: rfc3339(time.start),
+                until: rfc3339(time.end),
+            })
+        })
     }
 
     /// The times in which each of these sensors has a gap, once all rows are added.

@@ -72,18 +72,16 @@ impl<'a> Members<'a> {
     }
 
     /// The times in which all sensors of an estimate have a gap.
-    pub(crate) fn outages(&self, gaps: &Gaps) -> Vec<Outage> {
-        let mut outages = Vec::new();
-        for (subject, sensors) in &self.by_subject {
-            outages.extend(gaps.shared_by(sensors).into_iter().map(|time| Outage {
+    pub(crate) fn outages(&self, gaps: &Gaps) -> impl Iterator<Item = Outage> + Send {
+        self.by_subject.iter().flat_map(|(subject, sensors)| {
+            gaps.shared_by(sensors).into_iter().map(|time| Outage {
                 quantity: written(&subject.quantity).into_owned(),
                 group: subject.group.clone(),
                 region: subject.region.as_ref().map(ToString::to_string),
                 from: rfc3339(time.start),
                 until: rfc3339(time.end),
-            }));
-        }
-        outages
+            })
+        })
     }
 
     /// Returns whether this reading takes part in a wanted estimate.
@@ -184,7 +182,7 @@ mod tests {
                 ));
             }
 
-            let outages = members.outages(&gaps);
+            let outages = Vec::from_iter(members.outages(&gaps));
             assert!(outages.iter().all(|outage| outage.from == rfc3339(day(2)) && outage.until == rfc3339(day(3))));
             Vec::from_iter(outages.into_iter().map(|outage| outage.region.unwrap_or("all".into())))
         };

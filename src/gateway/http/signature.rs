@@ -198,6 +198,8 @@ impl<A: JsonSchema> Responder for Json<A> {
 /// An answer in the form that the client has asked for.
 pub(super) enum JsonOrCsv<A> {
     Json(A),
+    /// The JSON of an `A`, which may still be in the making.
+    JsonBody(Body),
     Csv(Body),
 }
 
@@ -206,9 +208,9 @@ impl<A: serde::Serialize> axum::response::IntoResponse for JsonOrCsv<A> {
         match self {
             Self::Json(answer) => {
                 // These answers have megabytes, and a vector takes small writes faster than the buffer of `Json`.
-                let body = serde_json::to_vec(&answer).expect("an answer is JSON");
-                ([(axum::http::header::CONTENT_TYPE, "application/json")], body).into_response()
+                Self::JsonBody(serde_json::to_vec(&answer).expect("an answer is JSON").into()).into_response()
             }
+            Self::JsonBody(body) => ([(axum::http::header::CONTENT_TYPE, "application/json")], body).into_response(),
             Self::Csv(body) => ([(axum::http::header::CONTENT_TYPE, "text/csv; charset=utf-8")], body).into_response(),
         }
     }

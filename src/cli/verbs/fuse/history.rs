@@ -1,24 +1,30 @@
 //! `fuse --since`: estimates over time.
 
+use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
 use clap::Args;
 use jiff::Timestamp;
+use reqwest::Response;
 use schemars::JsonSchema;
 use serde::Serialize;
+use serde_json::ser::PrettyFormatter;
 
 use crate::client::Client;
 use crate::error::{CliError, Kind};
 use crate::print::output::{Column, Format, number, or_dash, print_note, text, value_text};
 use crate::print::time::Since;
-use crate::print::{fields, output, time};
+use crate::print::{escape, fields, flat, output, time, wrap};
 use crate::verbs::fuse::{SHARED_ERROR_NOTE, estimate_text, interval, notes, rests_on_agreement};
-use crate::verbs::get::view::{gap_notes, print_notes};
+use crate::verbs::get::view::{GapNotes, print_notes};
 use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{EstimateRow, PastEstimate, PastEstimates};
+use sensorctl_gateway::api::estimate_parts::{Part, Reader, Writer};
+use sensorctl_gateway::api::model::{EstimateRow, PastEstimate};
 
-/// Request timeout. Long periods are read from disk.
+/// How long the gateway may send nothing. Long periods are read from disk.
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// The rows of a table that are laid out together.
+const TABLE_ROWS: usize = 20_000;
 
 #[derive(Args, Clone)]
 pub struct BandArgs {
@@ -42,55 +48,152 @@ struct Flat<'a> {
     interval_high: Option<f64>,
 }
 
-/// Fetches the estimates that `query` selects since a time.
-pub async fn ask(client: &Client, query: &str, since: Since, args: &BandArgs) -> Result<PastEstimates, CliError> {
-    let every = args.every.as_deref().map(|every| since.spans(every)).unwrap_or_default();
-    let call = endpoints::FUSE_HISTORY.with("since", since.time).with_some("until", args.until);
-    client.get(&call.with_encoded(&every).with_encoded(query), TIMEOUT).await
+/// The gateway's answer, which is read as it arrives.
+pub(crate) struct Answer {
+    /// `None` after the last part.
+    response: Option<Response>,
+    reader: Reader,
+    silent: Vec<String>,
+    notes: Vec<String>,
+    gaps: GapNotes,
 }
 
-/// What a reader must know besides the estimates, as `alarms try` says it.
-pub(crate) fn omissions(found: &PastEstimates) -> Vec<String> {
-    let of_gaps = match &found.gaps {
-        Some(gaps) => gap_notes(gaps),
-        None => vec!["this gateway runs an older version, which names no gaps: `get --since` does".to_owned()],
-    };
-    [found.notes.clone(), of_gaps].concat()
+impl Answer {
+    /// Asks for the estimates that `query` selects since a time.
+    pub(crate) async fn ask(client: &Client, query: &str, since: Since, args: &BandArgs) -> Result<Self, CliError> {
+        let every = args.every.as_deref().map(|every| since.spans(every)).unwrap_or_default();
+        let call = endpoints::FUSE_HISTORY.with("since", since.time).with_some("until", args.until);
+        let response = Some(client.begin(&call.with_encoded(&every).with_encoded(query).request, TIMEOUT).await?);
+        Ok(Self {
+            response,
+            reader: Reader::default(),
+            silent: Vec::new(),
+            notes: Vec::new(),
+            gaps: GapNotes::default(),
+        })
+    }
+
+    /// The next part; `None` after the last.
+    pub(crate) async fn next(&mut self) -> Result<Option<Part>, CliError> {
+        let Some(response) = &mut self.response else { return Ok(None) };
+        let part = loop {
+            let part = self.reader.next_part();
+            let unparsed = |error| CliError::because("this version of sensorctl cannot parse the response", &error);
+            if let Some(part) = part.map_err(unparsed)? {
+                break part;
+            }
+
+            let Ok(Ok(Some(bytes))) = tokio::time::timeout(TIMEOUT, response.chunk()).await else {
+                let hint = "check the gateways with `sensorctl status`, and ask again";
+                return Err(CliError::unreachable("the answer broke off, so the estimates are incomplete").hint(hint));
+            };
+            self.reader.push(&bytes);
+        };
+
+        match &part {
+            Part::Silent(silent) => self.silent.clone_from(silent),
+            Part::Gap(gap) => self.gaps.add(gap.clone()),
+            Part::End { notes } => {
+                self.notes.clone_from(notes);
+                self.response = None;
+            }
+            Part::Head(_) | Part::Estimate(_) | Part::Outage(_) => {}
+        }
+        Ok(Some(part))
+    }
+
+    /// After the last part: what a reader must know besides the estimates, as `alarms try` says it, and the gateways and
+    /// regions whose readings are missing.
+    pub(crate) fn omissions(self) -> (Vec<String>, Vec<String>) {
+        ([self.notes, self.gaps.finish()].concat(), self.silent)
+    }
 }
 
 /// Prints the estimates since a time.
 pub async fn run(format: Format, client: &Client, query: &str, since: Since, args: &BandArgs) -> Result<(), CliError> {
     since.warn_if_empty(args.until);
-    let found = ask(client, query, since, args).await?;
+    let mut answer = Answer::ask(client, query, since, args).await?;
 
-    let released = ["time", fields::ESTIMATE, fields::PAST_ESTIMATE].join(",");
-    let rows = &found.estimates;
-    if format == Format::Csv {
-        let flat = rows.iter().map(|row| {
-            let (interval_low, interval_high) = row.estimate.interval.unzip();
-            Flat { row, interval_low, interval_high }
-        });
-        // The extremes follow the columns that released versions have.
-        let header = fields::of::<EstimateRow>(&released).join(",");
-        output::print_all_fields(format, &found, (&header, &Vec::from_iter(flat)), |_| {
-            unreachable!("CSV has no table")
-        })?;
-    } else {
-        output::print(format, &found, rows, COLUMNS)?;
+    let mut printer = Printer::new(format);
+    let mut out = BufWriter::new(io::stdout());
+    let mut is_empty = true;
+    let mut has_shared_error = false;
+    while let Some(part) = answer.next().await? {
+        if let Part::Estimate(row) = &part {
+            is_empty = false;
+            has_shared_error |= rests_on_agreement(&row.estimate);
+        }
+        printer.print(part, &mut out)?;
     }
+    out.flush()?;
 
-    if found.estimates.is_empty() && format.is_for_people() {
+    if is_empty && format.is_for_people() {
         eprintln!("the history has nothing in that time that could be fused");
     }
-    if format.is_for_people() && rows.iter().any(|row| rests_on_agreement(&row.estimate)) {
+    if has_shared_error && format.is_for_people() {
         eprintln!("{SHARED_ERROR_NOTE}");
     }
-    print_notes(format, &omissions(&found));
-    if found.silent.is_empty() {
+    let (notes, silent) = answer.omissions();
+    print_notes(format, &notes);
+    if silent.is_empty() {
         return Ok(());
     }
-    print_note(&format!("missing from the history: readings of {}", found.silent.join(", ")));
+    print_note(&format!("missing from the history: readings of {}", silent.join(", ")));
     Err(CliError::silent(Kind::Unreachable))
+}
+
+/// Prints the parts of an answer in one format.
+enum Printer {
+    Table { rows: Vec<PastEstimate>, is_wide: bool, has_heading: bool },
+    Json(Writer<PrettyFormatter<'static>>),
+    Ndjson,
+    Csv { columns: Vec<String> },
+}
+
+impl Printer {
+    fn new(format: Format) -> Self {
+        match format {
+            Format::Table | Format::Wide => {
+                Self::Table { rows: Vec::new(), is_wide: format == Format::Wide, has_heading: false }
+            }
+            Format::Json => Self::Json(Writer::new(PrettyFormatter::new())),
+            Format::Ndjson => Self::Ndjson,
+            Format::Csv => {
+                // The extremes follow the columns that released versions have.
+                let released = ["time", fields::ESTIMATE, fields::PAST_ESTIMATE].join(",");
+                Self::Csv { columns: fields::of::<Flat<'_>>(&fields::of::<EstimateRow>(&released).join(",")) }
+            }
+        }
+    }
+
+    fn print(&mut self, part: Part, out: &mut impl Write) -> io::Result<()> {
+        match (self, part) {
+            (Self::Table { rows, .. }, Part::Estimate(row)) if rows.len() + 1 < TABLE_ROWS => rows.push(*row),
+            (Self::Table { rows, is_wide, has_heading }, part @ (Part::Estimate(_) | Part::End { .. })) => {
+                if let Part::Estimate(row) = part {
+                    rows.push(*row);
+                }
+                let table = wrap::for_stream(&io::stdout(), &output::table(COLUMNS, &std::mem::take(rows), *is_wide));
+                for line in table.split('\n').skip(std::mem::replace(has_heading, true).into()) {
+                    writeln!(out, "{line}")?;
+                }
+            }
+            (Self::Json(writer), part) => {
+                let mut json = Vec::new();
+                writer.write(&part, &mut json);
+                let end = if matches!(part, Part::End { .. }) { "\n" } else { "" };
+                write!(out, "{}{end}", escape::json(&String::from_utf8_lossy(&json)))?;
+            }
+            (Self::Ndjson, Part::Estimate(row)) => writeln!(out, "{}", escape::json(&serde_json::to_string(&row)?))?,
+            (Self::Csv { columns }, Part::Head(_)) => writeln!(out, "{}", columns.join(","))?,
+            (Self::Csv { columns }, Part::Estimate(row)) => {
+                let (interval_low, interval_high) = row.estimate.interval.unzip();
+                out.write_all(flat::csv_row(columns, &Flat { row: &row, interval_low, interval_high }).as_bytes())?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
 }
 
 const COLUMNS: &[Column<PastEstimate>] = &[

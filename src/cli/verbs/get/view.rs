@@ -188,18 +188,49 @@ pub(crate) fn print_notes(format: Format, notes: &[String]) {
 
 /// A note for each set of sensors that have the same gaps.
 pub(crate) fn gap_notes(gaps: &[Gap]) -> Vec<String> {
-    let mut by_times = BTreeMap::<String, Vec<&str>>::new();
-    for own in gaps.chunk_by(|a, b| a.sensor == b.sensor) {
-        let times = own.iter().map(|gap| format!("from {} to {}", time::second(&gap.from), time::second(&gap.until)));
-        by_times.entry(first_few(times, LISTED_MAX)).or_default().push(&own[0].sensor);
+    let mut notes = GapNotes::default();
+    for gap in gaps {
+        notes.add(gap.clone());
+    }
+    notes.finish()
+}
+
+/// Makes [`gap_notes`] while holding the gaps of only one sensor.
+#[derive(Default)]
+pub(crate) struct GapNotes {
+    by_times: BTreeMap<String, Vec<String>>,
+    of_last_sensor: Vec<Gap>,
+}
+
+impl GapNotes {
+    pub(crate) fn add(&mut self, gap: Gap) {
+        if self.of_last_sensor.first().is_some_and(|first| first.sensor != gap.sensor) {
+            self.end_sensor();
+        }
+        self.of_last_sensor.push(gap);
     }
 
-    let mut notes = Vec::new();
-    for (times, sensors) in by_times.iter().take(LISTED_MAX) {
-        notes.push(format!("no usable readings of {}, at least {times}", first_few(sensors, LISTED_MAX)));
+    fn end_sensor(&mut self) {
+        let own = std::mem::take(&mut self.of_last_sensor);
+        let Some(first) = own.first() else { return };
+        let times = own.iter().map(|gap| format!("from {} to {}", time::second(&gap.from), time::second(&gap.until)));
+        self.by_times.entry(first_few(times, LISTED_MAX)).or_default().push(first.sensor.clone());
     }
-    if by_times.len() > LISTED_MAX {
-        notes.push(format!("also with gaps: {}", first_few(by_times.values().skip(LISTED_MAX).flatten(), LISTED_MAX)));
+
+    pub(crate) fn finish(mut self) -> Vec<String> {
+        self.end_sensor();
+        let by_times = self.by_times;
+
+        let mut notes = Vec::new();
+        for (times, sensors) in by_times.iter().take(LISTED_MAX) {
+            notes.push(format!("no usable readings of {}, at least {times}", first_few(sensors, LISTED_MAX)));
+        }
+        if by_times.len() > LISTED_MAX {
+            notes.push(format!(
+                "also with gaps: {}",
+                first_few(by_times.values().skip(LISTED_MAX).flatten(), LISTED_MAX)
+            ));
+        }
+        notes
     }
-    notes
 }

@@ -48,10 +48,9 @@ pub struct PastEstimates {
     /// Gateways and regions whose readings are missing, since none of their history replicas responds.
     pub silent: Vec<String>,
     /// The whole hours, or shorter intervals, in which a sensor of the estimates has no usable reading. Empty if
-    /// readings are missing, and absent in the answers of older versions.
+    /// readings are missing.
     #[doc(hidden)]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub gaps: Option<Vec<Gap>>,
+    pub gaps: Vec<Gap>,
     /// The times in which all sensors of an estimate have a gap.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::backtest::Gap;
 use crate::api::history_page::{Page, PageRow};
-use crate::api::model::Outage;
 use crate::fusion::EstimateFilter;
 use crate::history::cursor::{Cursor, PageSource};
-use crate::history::gap_search::{Summaries, earlier_rows};
+use crate::history::gap_search::{GapSearch, earlier_rows, one_span};
+use crate::history::gaps::Gaps;
 use crate::history::local::{HistoryRequest, Rows};
 use crate::history::members::{self, Members};
 use crate::history::parse_time;
@@ -20,6 +20,7 @@ use crate::http::history::page;
 use crate::http::state::Api;
 use crate::membership::regions::Regions;
 use crate::spans::Spans;
+use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::series::Span;
@@ -29,14 +30,6 @@ use sensorctl_core::time::Wall;
 const PAGE_ROWS: usize = 20_000;
 /// Maximum distinct channel names in the past of the wanted estimates.
 const CHANNELS_MAX: usize = 200;
-
-/// The past of some estimates.
-pub(in crate::http) struct Past {
-    pub replay: Replay,
-    pub gaps: Vec<Gap>,
-    pub outages: Vec<Outage>,
-    pub completeness: Completeness,
-}
 
 /// What the pages of a period have said about readings that they may lack.
 #[derive(Default)]
@@ -53,54 +46,143 @@ impl Completeness {
     }
 }
 
-/// Loads the sensors of the wanted estimates, with their gaps up to `now`.
-pub(in crate::http) async fn load(
-    api: &Api,
-    wanted: &EstimateFilter,
-    spans: &Spans,
-    period: Range<Wall>,
-    now: Wall,
-) -> Result<Past, Failure> {
-    let rules = api.node.rules().get();
-    let regions = api.node.inspect(|node, _| Regions::known_to(node)).await?;
-    let texts = members::patterns(&rules, wanted, &regions);
-    let sensors = &known_sensors(api, texts.clone()).await?;
-    let region = wanted.region.as_deref().and_then(|name| RegionId::new(name).ok());
-    let patterns = &sensors.passes(&texts, region.as_ref());
-    let mut history = ClusterHistory::new(api, period.start);
-    let mut members = Members::new((*rules).clone(), wanted, sensors);
+/// The sensors of the wanted estimates, and the patterns by which to read them.
+pub(in crate::http) struct Selection<'a> {
+    wanted: &'a EstimateFilter,
+    rules: Arc<Rules>,
+    sensors: Sensors,
+    patterns: Vec<Pattern>,
+}
 
-    let mut earlier = earlier_rows(&mut history, patterns, period.start, period.start).await?;
-    earlier.retain(|row| members.admit(row));
+impl<'a> Selection<'a> {
+    pub(in crate::http) async fn of(api: &Api, wanted: &'a EstimateFilter) -> Result<Self, Failure> {
+        let rules = api.node.rules().get();
+        let regions = api.node.inspect(|node, _| Regions::known_to(node)).await?;
+        let texts = members::patterns(&rules, wanted, &regions);
+        let sensors = known_sensors(api, texts.clone()).await?;
 
-    let mut replay = Replay::new(rules);
-    // A stored interval may keep a value valid for longer than any rule or latest reading suggests.
-    for record in earlier.iter().filter_map(|row| sensors.record(row)) {
-        if record.is_valid_after(period.start) {
-            replay.push(record);
-        }
+        let region = wanted.region.as_deref().and_then(|name| RegionId::new(name).ok());
+        let patterns = sensors.passes(&texts, region.as_ref());
+        Ok(Self { wanted, rules, sensors, patterns })
     }
-    let query = Query { sensors, patterns, spans, period: period.clone() };
-    query.read_held_values(&mut history, &mut replay, |row| Ok(members.admit(row))).await?;
 
-    let mut rows = Rows::new();
-    let mut channels = BTreeSet::new();
-    let takes = |row: &PageRow| {
-        if !members.admit(row) {
-            return Ok(false);
+    fn members(&self) -> Members<'_> {
+        Members::new((*self.rules).clone(), self.wanted, &self.sensors)
+    }
+}
+
+/// The past of some estimates, which is read a page at a time.
+pub(in crate::http) struct Past<'a> {
+    selection: &'a Selection<'a>,
+    history: ClusterHistory<'a>,
+    cursor: Cursor,
+    members: Members<'a>,
+    channels: Channels,
+    gaps: GapSearch<'a>,
+    /// It has the records of the pages that were read.
+    pub replay: Replay,
+}
+
+impl<'a> Past<'a> {
+    /// Reads what came before the period. Gaps are searched up to `now`.
+    pub(in crate::http) async fn open(
+        api: &'a Api,
+        selection: &'a Selection<'a>,
+        spans: &'a Spans,
+        period: Range<Wall>,
+        now: Wall,
+    ) -> Result<Self, Failure> {
+        let Selection { rules, sensors, patterns, .. } = selection;
+        let mut history = ClusterHistory::new(api, period.start);
+        let mut members = selection.members();
+
+        let mut earlier = earlier_rows(&mut history, patterns, period.start, period.start).await?;
+        earlier.retain(|row| members.admit(row));
+
+        let mut replay = Replay::new(rules.clone());
+        // A stored interval may keep a value valid for longer than any rule or latest reading suggests.
+        for record in earlier.iter().filter_map(|row| sensors.record(row)) {
+            if record.is_valid_after(period.start) {
+                replay.push(record);
+            }
         }
-        if channels.insert(row.template.channel.clone()) && channels.len() > CHANNELS_MAX {
+        let query = Query { sensors, patterns, spans, period: period.clone() };
+        query.read_held_values(&mut history, &mut replay, |row| members.admit(row)).await?;
+
+        let gaps = GapSearch::new(patterns, period.start..period.end.min(now), spans, earlier);
+        Ok(Self { selection, history, cursor: query.cursor(), members, channels: Channels::default(), gaps, replay })
+    }
+
+    /// Gives the next page to the replay. Returns the time up to which it then has all records; `None` after the last page.
+    pub(in crate::http) async fn read_page(&mut self) -> Result<Option<Wall>, Failure> {
+        let Some(mut rows) = self.cursor.next_page(&mut self.history).await? else { return Ok(None) };
+        rows.retain(|row| self.members.admit(row));
+        for row in &rows {
+            self.channels.add(row)?;
+            push_record(&mut self.replay, &self.selection.sensors, row, self.history.since);
+        }
+
+        let until = self.cursor.unread().start;
+        self.gaps.add(&mut self.history, &mut self.members, rows, until).await?;
+        Ok(Some(until))
+    }
+
+    /// Learns from one summary of the unread pages which readings they will lack, and fails now if they have too many
+    /// channels.
+    pub(in crate::http) async fn look_ahead(&mut self) -> Result<(), Failure> {
+        let unread = self.cursor.unread();
+        let cursor = Cursor::new(&self.selection.patterns, unread.clone(), Some(one_span(unread.end)), PAGE_ROWS);
+        let mut cursor = cursor.without_held_values();
+        let mut history = ClusterHistory::new(self.history.api, self.history.since);
+        let mut members = self.selection.members();
+
+        while let Some(rows) = cursor.next_page(&mut history).await? {
+            for row in &rows {
+                if members.admit(row) {
+                    self.channels.add(row)?;
+                }
+            }
+        }
+        self.history.completeness.silent.extend(history.completeness.silent);
+        Ok(())
+    }
+
+    /// The gateways and regions whose readings may be missing so far.
+    pub(in crate::http) fn silent(&self) -> &BTreeSet<String> {
+        &self.history.completeness.silent
+    }
+
+    /// After the last page: the members, their gaps, and what may be missing.
+    pub(in crate::http) async fn finish(mut self, now: Wall) -> Result<(Members<'a>, Gaps, Completeness), Failure> {
+        let gaps = self.gaps.finish(&mut self.history, &mut self.members, now).await?;
+        Ok((self.members, gaps, self.history.completeness))
+    }
+}
+
+/// The channel names of a query, at most [`CHANNELS_MAX`].
+#[derive(Default)]
+struct Channels(BTreeSet<String>);
+
+impl Channels {
+    fn add(&mut self, row: &PageRow) -> Result<(), Failure> {
+        if !self.0.contains(&row.template.channel) {
+            self.0.insert(row.template.channel.clone());
+        }
+        if self.0.len() > CHANNELS_MAX {
             let message = format!("at most {CHANNELS_MAX} channels are fused over time, and more match");
             return Err(Failure::bad_request(message).hint("name one quantity, as lobby/temp"));
         }
-        rows.push(row.clone());
-        Ok(true)
-    };
-    query.read_period(&mut history, &mut replay, takes).await?;
+        Ok(())
+    }
+}
 
-    let summaries = Summaries { patterns, period: period.start..period.end.min(now), now, spans, earlier, rows };
-    let gaps = summaries.gaps(&mut history, &mut members).await?;
-    Ok(Past { replay, outages: members.outages(&gaps), gaps: gaps.list(), completeness: history.completeness })
+/// Gives the replay a row of a query that begins at `since`.
+fn push_record(replay: &mut Replay, sensors: &Sensors, row: &PageRow, since: Wall) {
+    if let Some(mut record) = sensors.record(row) {
+        // The first row has the time of its whole span, and only the readings since then.
+        record.reading.time = record.reading.time.max(since);
+        replay.push(record);
+    }
 }
 
 /// Loads all sensors of a region, or of all regions, without their gaps. `resumed` is a replay up to the period.
@@ -122,9 +204,9 @@ pub(in crate::http) async fn load_all(
     let is_resumed = resumed.is_some();
     let mut replay = resumed.unwrap_or_else(|| Replay::new(api.node.rules().get()));
     if !is_resumed {
-        query.read_held_values(&mut history, &mut replay, |_| Ok(true)).await?;
+        query.read_held_values(&mut history, &mut replay, |_| true).await?;
     }
-    query.read_period(&mut history, &mut replay, |_| Ok(true)).await?;
+    query.read(&mut history, query.cursor(), &mut replay, |_| true).await?;
     Ok((replay, history.completeness.silent))
 }
 
@@ -147,44 +229,35 @@ impl Query<'_> {
         &self,
         history: &mut ClusterHistory<'_>,
         replay: &mut Replay,
-        takes: impl FnMut(&PageRow) -> Result<bool, Failure>,
+        takes: impl FnMut(&PageRow) -> bool,
     ) -> Result<(), Failure> {
         let rules = history.api.node.rules();
         let ttl_ms = rules.get().longest_ttl_ms().max(rules.get().general_ttl_ms(rules.longest_interval_s()));
         let before = self.period.start - Duration::from_millis(ttl_ms)..self.period.start;
         let quarters = Spans::fixed((ttl_ms / 4 + 1).next_multiple_of(60_000));
 
-        let cursor = Cursor::new(self.patterns, before.clone(), Some(quarters), PAGE_ROWS).without_held_values();
-        self.read(history, cursor, before.start, replay, takes).await
+        let cursor = Cursor::new(self.patterns, before, Some(quarters), PAGE_ROWS).without_held_values();
+        self.read(history, cursor, replay, takes).await
     }
 
-    async fn read_period(
-        &self,
-        history: &mut ClusterHistory<'_>,
-        replay: &mut Replay,
-        takes: impl FnMut(&PageRow) -> Result<bool, Failure>,
-    ) -> Result<(), Failure> {
-        let cursor = Cursor::new(self.patterns, self.period.clone(), Some(self.spans.clone()), PAGE_ROWS);
-        self.read(history, cursor, self.period.start, replay, takes).await
+    /// A cursor over the period.
+    fn cursor(&self) -> Cursor {
+        Cursor::new(self.patterns, self.period.clone(), Some(self.spans.clone()), PAGE_ROWS)
     }
 
-    /// Gives the replay the rows that `takes` selects, of a cursor that begins at `since`.
+    /// Gives the replay the rows that `takes` selects.
     async fn read(
         &self,
         history: &mut ClusterHistory<'_>,
         mut cursor: Cursor,
-        since: Wall,
         replay: &mut Replay,
-        mut takes: impl FnMut(&PageRow) -> Result<bool, Failure>,
+        mut takes: impl FnMut(&PageRow) -> bool,
     ) -> Result<(), Failure> {
+        let since = cursor.unread().start;
         while let Some(rows) = cursor.next_page(history).await? {
             for row in &rows {
-                if takes(row)?
-                    && let Some(mut record) = self.sensors.record(row)
-                {
-                    // The first row has the time of its whole span, and only the readings since then.
-                    record.reading.time = record.reading.time.max(since);
-                    replay.push(record);
+                if takes(row) {
+                    push_record(replay, self.sensors, row, since);
                 }
             }
         }

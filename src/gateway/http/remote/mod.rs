@@ -44,7 +44,7 @@ pub(crate) struct RemoteError {
 }
 
 impl RemoteError {
-    fn new(node: &NodeId, why: impl std::fmt::Display) -> Self {
+    pub(super) fn new(node: &NodeId, why: impl std::fmt::Display) -> Self {
         Self { why: format!("{node} cannot be asked: {why}"), status: None }
     }
 }

@@ -227,9 +227,18 @@ pub(crate) async fn ask<T: DeserializeOwned>(
     call: impl Fn(&RegionId) -> Call<T>,
 ) -> Survey<T> {
     let calls: Vec<_> = regions.into_iter().map(|region| (call(&region.id), region)).collect();
-    let mut outcomes = stream::iter(calls)
-        .map(|(call, region)| async move { (region.json(api, &call, timeout).await, region.id) })
-        .buffered(AT_ONCE);
+    let requests =
+        calls.into_iter().map(|(call, region)| async move { (region.json(api, &call, timeout).await, region.id) });
+    survey(api, since, Vec::from_iter(requests)).await
+}
+
+/// Like [`ask`], for requests that each give the outcome of one region.
+pub(crate) async fn survey<T>(
+    api: &Api,
+    since: Wall,
+    requests: Vec<impl Future<Output = (Result<(NodeId, T), RemoteError>, RegionId)>>,
+) -> Survey<T> {
+    let mut outcomes = stream::iter(requests).buffered(AT_ONCE);
 
     let mut survey = Survey { answers: Vec::new(), silent: Vec::new() };
     while let Some((outcome, region)) = outcomes.next().await {

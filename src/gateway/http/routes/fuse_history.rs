@@ -4,38 +4,37 @@
 //! cover everything ever measured, including late and imported readings. As in live fusion, a reading is valid until
 //! its `ttl` expires.
 
+mod other_regions;
+mod output;
+
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::HeaderMap;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::endpoints;
-use crate::api::history_csv;
-use crate::api::model::{EstimateRow, Outage, PastEstimate, PastEstimates};
+use crate::api::estimate_parts::{Head, Part};
+use crate::api::model::{EstimateRow, PastEstimate, PastEstimates};
 use crate::api::rfc3339;
 use crate::fusion::{EstimateFilter, EstimateView};
 use crate::history::replay::Replay;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
-use crate::http::history::past::{Past, load};
-use crate::http::remote::regions;
-use crate::http::routes::fuse::{is_wanted, of_region, row};
+use crate::http::history::past::{Past, Selection};
+use crate::http::routes::fuse::row;
 use crate::http::routes::history::{accepts_csv, check_complete, present, times};
 use crate::http::signature::JsonOrCsv;
 use crate::http::state::Api;
 use crate::spans::Spans;
+use other_regions::OtherRegions;
+use output::Output;
 use sensorctl_core::time::Wall;
-use sensorctl_runtime::task;
 
 /// Default and maximum number of intervals per query.
 const TIMES: u64 = 300;
 const TIMES_MAX: u64 = 10_000;
-/// How long a region whose readings stay there may take for its own estimates.
-const REGION_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -64,73 +63,145 @@ pub(super) async fn band(
         Some(other) => return Err(Failure::bad_request(format!("format {other:?} is not json or csv"))),
     };
 
-    let answer = past_estimates(api, query).await?;
-    if !is_csv {
-        return Ok(JsonOrCsv::Json(answer));
-    }
-    check_complete(&answer.silent)?;
-    Ok(JsonOrCsv::Csv(history_csv::of_estimates(&answer.estimates).into()))
-}
-
-async fn past_estimates(api: Api, query: BandQuery) -> Result<PastEstimates, Failure> {
     let now = present(&api).await?;
     let (since, until) = times(query.since, query.until, now)?;
     let spans = parse_spans(query.every.as_deref(), query.tz.as_deref(), since..until)?;
-    let every = spans.millis();
-
-    // Regions that keep their readings to themselves have to compute their own estimates.
     let wanted = EstimateFilter { quantity: query.quantity, region: query.region, group: query.group };
-    let mut others = regions::with_own_readings(&api, None).await?;
-    others.retain(|region| is_wanted(&wanted, &region.id));
-    let call = endpoints::FUSE_HISTORY
-        .with("since", rfc3339(since))
-        .with("until", rfc3339(until))
-        .with_encoded(&spans.query());
-    let survey =
-        regions::ask(&api, others, since, REGION_TIMEOUT, |region| of_region(call.clone(), &wanted, region)).await;
 
-    // Compute the estimates from the history that is available here.
-    let past = load(&api, &wanted, &spans, since..until, now).await?;
-    let Past { replay, mut gaps, mut outages, mut completeness } = past;
-    let mut estimates = task::spawn_blocking(move || estimates(replay, &wanted, &spans, since..until)).await?;
+    let request = Request { api, wanted, spans, period: since..until, now };
+    let body = output::body(is_csv, |output| request.answer(output)).await?;
+    Ok(if is_csv { JsonOrCsv::Csv(body) } else { JsonOrCsv::JsonBody(body) })
+}
 
-    // Drop the estimates of regions that did not answer: this gateway has at most a part of their readings.
-    let missing = survey.silent_names();
-    estimates.retain(|past| past.estimate.region.as_ref().is_none_or(|region| !missing.contains(region)));
-    completeness.silent.extend(missing);
+struct Request {
+    api: Api,
+    wanted: EstimateFilter,
+    spans: Spans,
+    period: Range<Wall>,
+    now: Wall,
+}
 
-    // A region's answer replaces what was computed here, since it knows its own rules and sensors best.
-    for (region, _, theirs) in survey.answers {
-        estimates.retain(|past| past.estimate.region.as_deref() != Some(region.as_str()));
-        estimates.extend(theirs.estimates);
-        completeness.silent.extend(theirs.silent);
-        completeness.notes.extend(theirs.notes);
-        if let Some(their_gaps) = theirs.gaps {
-            let sensors: BTreeSet<&String> = their_gaps.iter().map(|gap| &gap.sensor).collect();
-            gaps.retain(|gap| !sensors.contains(&gap.sensor));
-            gaps.extend(their_gaps);
-            outages.retain(|outage| outage.region.as_deref() != Some(region.as_str()));
-            outages.extend(theirs.outages);
+impl Request {
+    async fn answer(self, mut output: Output) -> Result<(), Failure> {
+        let Self { api, wanted, spans, period, now } = &self;
+        let others = OtherRegions::ask(api, wanted, spans, period).await?;
+        let selection = Selection::of(api, wanted).await?;
+        let past = Past::open(api, &selection, spans, period.clone(), *now).await?;
+
+        output.push(&Part::Head(Head {
+            schema: PastEstimates::SCHEMA.into(),
+            since: rfc3339(period.start),
+            until: rfc3339(period.end),
+            every_ms: spans.millis(),
+        }));
+        let mut answer = Answer { output, past, others, estimated: BTreeSet::new() };
+        answer.write_estimates(&self).await?;
+        answer.finish(*now).await
+    }
+}
+
+/// An answer that is being written.
+struct Answer<'a> {
+    output: Output,
+    past: Past<'a>,
+    /// Their estimates replace those that are computed here, since a region knows its own rules and sensors best.
+    others: OtherRegions,
+    /// The quantity, group and region of each estimate that was computed here.
+    estimated: BTreeSet<(String, String, Option<String>)>,
+}
+
+impl Answer<'_> {
+    /// Writes the estimates of each span, as soon as its records are read. The first and the last span cover only their
+    /// part of the period.
+    async fn write_estimates(&mut self, Request { wanted, spans, period, .. }: &Request) -> Result<(), Failure> {
+        let mut from = period.start;
+        while let Some(read_until) = self.past.read_page().await? {
+            while let Some(time) = self.past.replay.next_time(from).filter(|time| *time < period.end) {
+                let (start, end) = spans.around(time);
+                let covered = start.max(period.start)..end.min(period.end);
+                if covered.end > read_until {
+                    break;
+                }
+
+                let time = rfc3339(start);
+                self.write_others(Some(&time)).await?;
+                for past in estimates(&mut self.past.replay, wanted, &time, covered) {
+                    let EstimateRow { quantity, group, region, .. } = &past.estimate;
+                    if !self.others.has_asked(region.as_deref()) {
+                        self.estimated.insert((quantity.clone(), group.clone(), region.clone()));
+                        self.write(Box::new(past)).await?;
+                    }
+                }
+                from = end;
+            }
         }
+        self.write_others(None).await
     }
 
-    estimates.sort_by(|a, b| a.time.cmp(&b.time));
-    retain_estimated(&mut outages, &estimates);
-    if !completeness.proves_gaps() {
-        gaps.clear();
+    /// Writes the estimates of the other regions before a time, or all.
+    async fn write_others(&mut self, end: Option<&str>) -> Result<(), Failure> {
+        while let Some(estimate) = self.others.next_estimate(end) {
+            self.write(estimate).await?;
+        }
+        Ok(())
     }
 
-    Ok(PastEstimates {
-        schema: PastEstimates::SCHEMA.into(),
-        since: rfc3339(since),
-        until: rfc3339(until),
-        every_ms: every,
-        estimates,
-        silent: Vec::from_iter(completeness.silent),
-        gaps: Some(gaps),
-        outages,
-        notes: Vec::from_iter(completeness.notes),
-    })
+    async fn write(&mut self, estimate: Box<PastEstimate>) -> Result<(), Failure> {
+        self.output.push(&Part::Estimate(estimate));
+        if !self.output.is_full() {
+            return Ok(());
+        }
+
+        if !self.output.has_begun() {
+            self.past.look_ahead().await?;
+        }
+        if self.output.is_csv() {
+            check_complete(&Vec::from_iter(self.past.silent().union(&self.others.completeness.silent).cloned()))?;
+        }
+        self.output.flush_if_full().await;
+        Ok(())
+    }
+
+    /// Writes what follows the estimates.
+    async fn finish(self, now: Wall) -> Result<(), Failure> {
+        let Self { mut output, past, mut others, estimated } = self;
+        let (members, gaps, mut completeness) = past.finish(now).await?;
+        completeness.silent.append(&mut others.completeness.silent);
+        completeness.notes.append(&mut others.completeness.notes);
+
+        let silent = Vec::from_iter(completeness.silent.iter().cloned());
+        if output.is_csv() {
+            check_complete(&silent)?;
+            output.finish().await;
+            return Ok(());
+        }
+        output.push(&Part::Silent(silent));
+
+        if completeness.proves_gaps() {
+            for gap in gaps.iter() {
+                if !others.sensors_with_gaps.contains(&gap.sensor) {
+                    output.write(Part::Gap(gap)).await;
+                }
+            }
+            while let Some(gap) = others.next_gap() {
+                output.write(gap).await;
+            }
+        }
+
+        // What has no estimate at any time has no outages.
+        for outage in members.outages(&gaps) {
+            if estimated.contains(&(outage.quantity.clone(), outage.group.clone(), outage.region.clone())) {
+                output.write(Part::Outage(outage)).await;
+            }
+        }
+        while let Some(outage) = others.next_outage() {
+            output.write(outage).await;
+        }
+
+        output.push(&Part::End { notes: Vec::from_iter(completeness.notes) });
+        output.finish().await;
+        Ok(())
+    }
 }
 
 /// Divides the period into spans of `every`, by default about [`TIMES`] of them. Refuses more than [`TIMES_MAX`].
@@ -146,38 +217,25 @@ fn parse_spans(every: Option<&str>, tz: Option<&str>, period: Range<Wall>) -> Re
     Ok(spans)
 }
 
-/// The estimates of each span. The first and the last cover only their part of the period.
-fn estimates(mut replay: Replay, wanted: &EstimateFilter, spans: &Spans, period: Range<Wall>) -> Vec<PastEstimate> {
-    let mut estimates = Vec::new();
-    let mut from = period.start;
-    while let Some(time) = replay.next_time(from).filter(|time| *time < period.end) {
-        let (span_start, span_end) = spans.around(time);
-        let start = span_start.max(period.start);
-        let (groups, at) = replay.advance(start, span_end.min(period.end));
-        let extremes = replay.extremes(&groups, start, at);
+/// The estimates of the span that begins at `time`, from the records of `covered`.
+fn estimates(replay: &mut Replay, wanted: &EstimateFilter, time: &str, covered: Range<Wall>) -> Vec<PastEstimate> {
+    let (groups, at) = replay.advance(covered.start, covered.end);
+    let extremes = replay.extremes(&groups, covered.start, at);
 
-        for (key, region) in groups.subjects() {
-            if !wanted.takes(&key.subject(region.as_ref(), None)) {
-                continue;
-            }
-            let estimate = groups.estimate(&key, region.as_ref(), at);
-            if estimate.n > 0 || estimate.stale == 0 {
-                let (sensors_min, sensors_max) = extremes.of(&key, &estimate).unzip();
-                let view = EstimateView { estimate, contributions: Vec::new(), smoothed: None };
-                let estimate = EstimateRow { label: view.label(groups.rules()), ..row(view, at) };
-                estimates.push(PastEstimate { time: rfc3339(span_start), estimate, sensors_min, sensors_max });
-            }
+    let mut estimates = Vec::new();
+    for (key, region) in groups.subjects() {
+        if !wanted.takes(&key.subject(region.as_ref(), None)) {
+            continue;
         }
-        from = span_end;
+        let estimate = groups.estimate(&key, region.as_ref(), at);
+        if estimate.n > 0 || estimate.stale == 0 {
+            let (sensors_min, sensors_max) = extremes.of(&key, &estimate).unzip();
+            let view = EstimateView { estimate, contributions: Vec::new(), smoothed: None };
+            let estimate = EstimateRow { label: view.label(groups.rules()), ..row(view, at) };
+            estimates.push(PastEstimate { time: time.to_owned(), estimate, sensors_min, sensors_max });
+        }
     }
     estimates
-}
-
-/// Drops the outages of what has no estimate at any time.
-fn retain_estimated(outages: &mut Vec<Outage>, estimates: &[PastEstimate]) {
-    let rows = estimates.iter().map(|past| &past.estimate);
-    let estimated: BTreeSet<_> = rows.map(|row| (&row.quantity, &row.group, &row.region)).collect();
-    outages.retain(|outage| estimated.contains(&(&outage.quantity, &outage.group, &outage.region)));
 }
 
 /// Rounds up to a human-friendly interval, in milliseconds.
