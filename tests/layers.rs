@@ -41,7 +41,9 @@ const CORE_EXCEPTIONS: &[(&str, &str)] = &[
 ];
 
 const RUNTIME: Layers = &[
-    &["clock", "entropy", "file", "task", "waiting"],
+    &["clock", "entropy", "file", "waiting"],
+    &["guard"],
+    &["task"],
     &["access", "backoff", "telemetry"],
     &["storage"],
     &["live_rules"],

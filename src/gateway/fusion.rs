@@ -21,6 +21,7 @@ use sensorctl_core::reading::Reading;
 use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_core::system;
 use sensorctl_core::time::{Mono, Wall};
+use sensorctl_runtime::guard::ResetOnPanic;
 use sensorctl_runtime::runner::{AskError, Change, Changes, NodeHandle};
 use sensorctl_runtime::task;
 
@@ -141,7 +142,7 @@ impl Fuser {
         subjects: impl FnOnce(&Groups) -> Vec<(GroupKey, Option<RegionId>)>,
         explained: bool,
     ) -> Result<Vec<EstimateView>, AskError> {
-        let mut state = self.state.lock().await;
+        let mut state = ResetOnPanic(self.state.lock().await);
         let now = self.catch_up(&mut state).await?;
         let following = state.as_mut().expect("the state was just updated");
 
@@ -164,7 +165,7 @@ impl Fuser {
             return self.estimates_of(subjects, true).await;
         }
 
-        let mut state = self.state.lock().await;
+        let mut state = ResetOnPanic(self.state.lock().await);
         let now = self.catch_up(&mut state).await?;
         let Subscribed { groups, verdicts, .. } = state.as_mut().expect("the state was just updated");
 
@@ -178,7 +179,7 @@ impl Fuser {
 
     /// The sensors of the wanted estimates.
     pub async fn sensors(&self, wanted: &EstimateFilter) -> Result<BTreeSet<Sensor>, AskError> {
-        let mut state = self.state.lock().await;
+        let mut state = ResetOnPanic(self.state.lock().await);
         self.catch_up(&mut state).await?;
         let groups = &state.as_ref().expect("the state was just updated").groups;
 
@@ -190,7 +191,7 @@ impl Fuser {
 
     /// Calls `inspect` with the groups and the node's wall time.
     pub(crate) async fn with_groups<T>(&self, inspect: impl FnOnce(&Groups, Wall) -> T) -> Result<T, AskError> {
-        let mut state = self.state.lock().await;
+        let mut state = ResetOnPanic(self.state.lock().await);
         let now = self.catch_up(&mut state).await?;
         Ok(inspect(&state.as_ref().expect("the state was just updated").groups, now))
     }
@@ -200,7 +201,7 @@ impl Fuser {
         &self,
         inspect: impl FnOnce(&Groups, u64, Wall) -> T,
     ) -> Result<T, AskError> {
-        let mut state = self.state.lock().await;
+        let mut state = ResetOnPanic(self.state.lock().await);
         let now = self.catch_up(&mut state).await?;
         let Subscribed { groups, seen_revision, .. } = state.as_mut().expect("the state was just updated");
         Ok(inspect(groups, std::mem::replace(seen_revision, groups.revision()), now))

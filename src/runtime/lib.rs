@@ -8,6 +8,7 @@ pub mod backoff;
 pub mod entropy;
 pub mod clock;
 pub mod file;
+pub mod guard;
 pub mod history;
 mod live_rules;
 pub mod runner;

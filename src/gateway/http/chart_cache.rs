@@ -1,14 +1,16 @@
 //! Cached points of the rooms' charts, which `GET /v1/overview` computes from the history.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Mutex as AsyncMutex;
 
 use crate::history::replay::Replay;
 use sensorctl_core::fusion::estimate::Subject;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::time::Mono;
+use sensorctl_runtime::guard::ResetOnPanic;
 
 /// A chart point: an estimate's value, its lower and upper bounds, and the lowest and highest reading behind it.
 pub(super) type Point = [f64; 5];
@@ -16,9 +18,16 @@ pub(super) type Point = [f64; 5];
 /// The points that are known.
 #[derive(Clone, Default)]
 pub(in crate::http) struct ChartCache {
-    pub lines: Arc<Mutex<BTreeMap<u64, Lines>>>,
+    lines: Arc<Mutex<BTreeMap<u64, Lines>>>,
     /// Locked while points are being computed.
     pub filling: Arc<AsyncMutex<()>>,
+}
+
+impl ChartCache {
+    /// The lines of each step length.
+    pub(super) fn lines(&self) -> ResetOnPanic<MutexGuard<'_, BTreeMap<u64, Lines>>> {
+        ResetOnPanic(self.lines.lock())
+    }
 }
 
 /// The points of one step length.

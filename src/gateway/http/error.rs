@@ -9,6 +9,7 @@ use crate::api::model::{ApiError, ApiErrorBody};
 use axum::http::header::RETRY_AFTER;
 use sensorctl_core::event::RefusedCommand;
 use sensorctl_core::roster::NotAdmitted;
+use sensorctl_runtime::guard::Panic;
 use sensorctl_runtime::runner::AskError;
 use sensorctl_runtime::storage::ReadError;
 
@@ -77,6 +78,10 @@ impl Failure {
         self.status == StatusCode::BAD_REQUEST
     }
 
+    pub(super) fn into_message(self) -> String {
+        self.error.message
+    }
+
     /// Appends to the message.
     pub(super) fn adding(mut self, more: &str) -> Self {
         self.error.message.push_str(more);
@@ -127,7 +132,22 @@ impl From<AskError> for Failure {
 
 impl From<JoinError> for Failure {
     fn from(error: JoinError) -> Self {
-        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "store", error.to_string())
+        let why = error.to_string();
+        match error.try_into_panic().ok().and_then(|payload| payload.downcast::<Panic>().ok()) {
+            Some(panic) => Self::from(*panic),
+            None => Self::new(StatusCode::INTERNAL_SERVER_ERROR, "store", why),
+        }
+    }
+}
+
+impl From<Panic> for Failure {
+    fn from(panic: Panic) -> Self {
+        Self::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "internal",
+            format!("the request has met an internal error: {panic}"),
+        )
+        .hint("the gateway goes on running. Please report this, with the request and the gateway's log")
     }
 }
 

@@ -13,7 +13,7 @@ use crate::config::sources::ExecSource;
 use crate::formats::json::{read_line, split};
 use crate::formats::value::{NumberError, ParsedValue};
 use crate::formats::{Readings, value};
-use crate::sensors::feed::Feed;
+use crate::sensors::feed::{Feed, InternalError};
 use sensorctl_core::fusion::units::{Conversion, UnitError};
 use sensorctl_core::id::{Channel, NameError};
 use sensorctl_core::reading::{Reading, ReadingError};
@@ -38,7 +38,7 @@ pub(super) async fn run(config: ExecSource, feed: &Feed) {
                 continue;
             }
         };
-        match read(&output, &config, feed.now()) {
+        match feed.decode(|| read(&output, &config, feed.now())).unwrap_or_else(|error| Err(error.into())) {
             Ok((readings, refused)) => feed.send_partial(readings, refused).await,
             Err(error) => feed.fail(&config.channel, error.to_string()).await,
         }
@@ -136,6 +136,8 @@ impl Drop for ProcessGroup {
 /// Why a command's output yields no reading. `printed` is an excerpt of it.
 #[derive(Debug, thiserror::Error)]
 enum OutputError {
+    #[error(transparent)]
+    Internal(#[from] InternalError),
     #[error("it printed something that is not text")]
     NotText,
     /// The first error of the JSON parser.

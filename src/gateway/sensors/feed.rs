@@ -23,6 +23,7 @@ use sensorctl_core::id::Channel;
 use sensorctl_core::time::{Mono, Now, Wall};
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_runtime::clock::Clock;
+use sensorctl_runtime::guard::{Guard, Panic};
 use sensorctl_runtime::runner::NodeHandle;
 
 /// Maximum skipped inputs listed in status. Further ones are counted together, under [`OTHERS`].
@@ -51,7 +52,13 @@ pub struct Feed {
     pub(super) undrained: tokio::sync::Mutex<()>,
     /// Absent while a source is tried without a gateway.
     pub(super) node: OnceLock<NodeHandle>,
+    guard: Guard,
 }
+
+/// Decoding has panicked.
+#[derive(Debug, thiserror::Error)]
+#[error("an internal error has dropped a message: {0}")]
+pub(super) struct InternalError(Panic);
 
 #[derive(Default)]
 struct State {
@@ -91,6 +98,7 @@ impl Feed {
             stopping: CancellationToken::new(),
             undrained: tokio::sync::Mutex::default(),
             node: OnceLock::new(),
+            guard: Guard::default(),
         }
     }
 
@@ -103,6 +111,26 @@ impl Feed {
     pub(super) fn with_interval(self, interval: Option<Duration>, is_polled: bool) -> Self {
         let retry_s = if is_polled { interval.and_then(|it| it.as_secs().try_into().ok()) } else { None };
         Self { interval, retry_s, ..self }
+    }
+
+    /// The same feed, whose panics this guard counts.
+    pub(super) fn with_guard(self, guard: Guard) -> Self {
+        Self { guard, ..self }
+    }
+
+    /// Decodes one message, so that a panic fails only that message.
+    pub(super) fn decode<T>(&self, decode: impl FnOnce() -> T) -> Result<T, InternalError> {
+        self.guard.run(decode).map_err(InternalError)
+    }
+
+    /// Like [`Feed::decode`], for decoding that waits in between.
+    pub(super) async fn decode_async<T>(&self, decode: impl Future<Output = T>) -> Result<T, InternalError> {
+        self.guard.run_async(std::pin::pin!(decode)).await.map_err(InternalError)
+    }
+
+    /// Like [`Feed::decode`], for a line whose errors are texts.
+    pub(super) fn decode_line<T>(&self, decode: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+        self.decode(decode).unwrap_or_else(|error| Err(error.to_string()))
     }
 
     pub(super) fn tracker(&self) -> MutexGuard<'_, Tracker> {
@@ -250,7 +278,7 @@ impl Feed {
         let mut readings = Readings::new();
         let mut refused = Vec::new();
         for line in lines {
-            match line.text.and_then(|text| read_line(&text, self.now())) {
+            match line.text.and_then(|text| self.decode_line(|| read_line(&text, self.now()))) {
                 Ok(reading) => readings.push(reading),
                 Err(why) => refused.push(why),
             }

@@ -11,7 +11,7 @@ use crate::formats::description::{Description, Identity};
 use crate::formats::payload::{BrokenJson, Decoded};
 use crate::formats::profile::{Content, Envelope, Origin, Transport};
 use crate::formats::{payload, text};
-use crate::sensors::feed::Feed;
+use crate::sensors::feed::{Feed, InternalError};
 use sensorctl_core::time::Wall;
 
 /// Longest page that is read as JSON, in bytes.
@@ -37,6 +37,8 @@ enum PageError {
     Refused(String),
     #[error("the page holds no measurement; `pick` reads any of its numbers")]
     NoNumber,
+    #[error(transparent)]
+    Internal(#[from] InternalError),
 }
 
 pub(super) async fn run(config: HttpSource, feed: &Feed) {
@@ -49,7 +51,7 @@ pub(super) async fn run(config: HttpSource, feed: &Feed) {
         ticks.tick().await;
         let page = page.fetch().await.map_err(PageError::Fetch);
         let now = feed.now();
-        match page.and_then(|page| read(&config, &identity, &page, now, feed)) {
+        match page.and_then(|page| feed.decode(|| read(&config, &identity, &page, now, feed))?) {
             Ok(decoded) => {
                 feed.find();
                 feed.send_message(decoded, now).await;

@@ -153,7 +153,17 @@ impl Messages {
         }
     }
 
+    /// A message whose decoding panics is dropped. The caller acknowledges it, or the broker would repeat it for ever.
     async fn read(&mut self, message: &IncomingMessage, delivery: Delivery<'_>, naming: Naming<'_>, feed: &Feed) {
+        if let Err(error) = feed.decode_async(self.decode(message, delivery, naming, feed)).await {
+            feed.complain(format!("{}: {error}", message.topic));
+        }
+    }
+
+    async fn decode(&mut self, message: &IncomingMessage, delivery: Delivery<'_>, naming: Naming<'_>, feed: &Feed) {
+        #[cfg(test)]
+        assert!(!message.topic.ends_with("/panic"), "a test asks for it");
+
         let topic = message.topic.as_str();
         let now = feed.now();
         let base = topic.strip_suffix("/bridge/devices").or_else(|| topic.strip_suffix("/bridge/info"));

@@ -94,6 +94,7 @@ pub(crate) fn start_guarded(
     for config in configs {
         let feed = Arc::new(
             Feed::new(config.name(), config.kind(), clock, out.clone())
+                .with_guard(positions.node().map(|node| node.guard().clone()).unwrap_or_default())
                 .with_defaults(config.defaults())
                 .with_interval(config.interval(), !config.listens()),
         );

@@ -34,10 +34,13 @@ pub async fn run(config: ScrapeSource, feed: &Feed) {
 
     loop {
         ticks.tick().await;
-        match page.fetch().await.map_err(|error| error.to_string()) {
-            Ok(body) => {
-                let lines: String = body.split_inclusive(|byte| *byte == b'\n').map(text::decode).collect();
-                let (readings, refused) = selection.read(&lines, feed.now(), |what, why| feed.skip(what, why));
+        let mut read = |body: &[u8]| {
+            let lines: String = body.split_inclusive(|byte| *byte == b'\n').map(text::decode).collect();
+            selection.read(&lines, feed.now(), |what, why| feed.skip(what, why))
+        };
+        let body = page.fetch().await.map_err(|error| error.to_string());
+        match body.and_then(|body| feed.decode(|| read(&body)).map_err(|error| error.to_string())) {
+            Ok((readings, refused)) => {
                 feed.find();
                 feed.send_all(readings, refused).await;
             }

@@ -45,7 +45,12 @@ async fn serve(stations: Arc<Stations>, connection: Connection) {
     let Connection { stream, peer, admission } = connection;
     let client = format!("the client at {}", peer.addr.ip());
     let service = service_fn(|request| async {
-        let (status, text) = match stations.take(request, peer, &*admission).await {
+        let taken =
+            stations.feed.decode_async(stations.take(request, peer, &*admission)).await.unwrap_or_else(|error| {
+                stations.feed.complain(error.to_string());
+                Err((StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+            });
+        let (status, text) = match taken {
             Ok(()) => (StatusCode::OK, "success".to_owned()),
             Err((status, why)) => {
                 stations.feed.skip(&client, &why);

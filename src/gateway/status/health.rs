@@ -10,11 +10,12 @@ use crate::intake::Intake;
 use crate::preflight::FREE_BYTES_MIN;
 use crate::status::problems::Problems;
 use crate::status::{history_lag, lost_store};
-use crate::text::duration;
+use crate::text::{counted, duration};
 use sensorctl_core::id::GroupId;
 use sensorctl_core::system::Problem;
 use sensorctl_core::time::{Mono, Now};
 use sensorctl_core::view::Condition;
+use sensorctl_runtime::guard::Contained;
 use sensorctl_runtime::runner::NodeHandle;
 
 /// How often a gateway evaluates and publishes its health.
@@ -28,6 +29,8 @@ const DISK_WAIT_MAX: Duration = Duration::from_secs(3);
 const SLOW_FLUSH: Duration = Duration::from_millis(400);
 /// A loss of readings that nobody can repair is shown for this long after it was found.
 const DAMAGE_REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
+/// A contained panic is noted for this long.
+const INTERNAL_ERROR_NOTED_FOR: Duration = Duration::from_secs(24 * 3600);
 /// A delay between sources and node is shown from this length on.
 const INTAKE_DELAY_MAX: Duration = Duration::from_secs(2);
 
@@ -206,6 +209,21 @@ impl Health {
 /// How long a flush takes, if the disk is steadily slow. That is no problem, since the gateway works all the same.
 pub(crate) fn slow_flush(condition: &Condition) -> Option<Duration> {
     condition.usual_flush.filter(|flush| *flush >= SLOW_FLUSH)
+}
+
+/// A note on the panics that have failed requests or messages. The gateway itself works all the same.
+pub(crate) fn internal_errors(node: &NodeHandle, now: Mono) -> Option<String> {
+    let Contained { count, last, last_at } = node.guard().contained()?;
+    let age = now.since(last_at);
+    (age < INTERNAL_ERROR_NOTED_FOR).then(|| {
+        format!(
+            "{} has had {}, each of which failed one request or message. The last was {} ago: {last}. Please report \
+             it, with the gateway's log",
+            node.params().node,
+            counted(count, "internal error"),
+            duration(age)
+        )
+    })
 }
 
 /// The problems with other gateways.

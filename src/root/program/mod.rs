@@ -15,7 +15,7 @@ use sensorctl_cli::context::{Context, Global};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::values;
 use sensorctl_gateway::machine::process::allow_large_pages;
-use sensorctl_runtime::storage::abort_on_panic;
+use sensorctl_runtime::guard::abort_on_panic;
 
 const VERSION: &str = env!("PROGRAM_VERSION");
 

@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::Sleep;
 
 use crate::clock::{Clock, Correction, instant};
+use crate::guard;
 use crate::runner::LiveRules;
 use crate::runner::perform::Executor;
 use crate::runner::{AskError, Input, StopError};
@@ -66,7 +67,7 @@ pub(super) async fn submit(
         && driver.task.is_some()
         && driver.end.is_none()
     {
-        driver.take_from_another_task(input);
+        guard::off(|| driver.take_from_another_task(input));
         return Ok(());
     }
     Box::pin(queue.send(input)).await.map_err(|_| AskError::Stopped)

@@ -8,6 +8,7 @@ use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::clock::Clock;
+use crate::guard::Guard;
 use crate::history::History;
 use crate::runner::monitor::Records;
 use crate::runner::queries::Queries;
@@ -51,6 +52,7 @@ pub struct NodeHandle {
     pub(super) params: Arc<Params>,
     pub(super) rules: LiveRules,
     pub(super) leaving: Arc<AtomicBool>,
+    pub(super) guard: Guard,
 }
 
 /// Waits for the reply to a command that was queued with [`NodeHandle::order`].
@@ -190,6 +192,11 @@ impl NodeHandle {
     /// The fusion rules in effect: the agreed ones, and those of its file.
     pub fn rules(&self) -> &LiveRules {
         &self.rules
+    }
+
+    /// The guard for the gateway's requests and its sources' messages.
+    pub fn guard(&self) -> &Guard {
+        &self.guard
     }
 
     /// Its startup parameters.

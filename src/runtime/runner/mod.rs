@@ -289,6 +289,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         params: Arc::new(params),
         rules,
         leaving: Arc::default(),
+        guard: crate::guard::Guard::default(),
     };
 
     // Dropping these guards closes the peer port and the links, even if the task is aborted.

@@ -14,7 +14,6 @@ pub mod hash_prefix;
 mod change;
 mod compression;
 mod error;
-mod guard;
 mod journal;
 mod layout;
 mod loss;
@@ -41,7 +40,6 @@ use marks::Watermarks;
 use memory::Memory;
 
 pub use error::OpenError;
-pub use guard::abort_on_panic;
 pub use open::{Opened, is_in_use};
 pub use read::ReadError;
 pub use recover::Succession;

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable};
 
 use crate::file::if_exists;
+use crate::guard;
 use crate::storage::error::{OpenError, OpenFailure, io_error, open_failure};
-use crate::storage::guard::guarded;
 use crate::storage::journal::Journal;
 use crate::storage::layout::LAYOUT_FILE;
 use crate::storage::marks::Watermarks;
@@ -57,7 +57,7 @@ impl Storage {
         let lock = Arc::new(lock(dir)?);
         let path = dir.join(STORE_FILE);
 
-        let attempt = guarded(|| open_store(dir, &path, depth, &lock));
+        let attempt = guard::opening_store(|| open_store(dir, &path, depth, &lock));
         match attempt.unwrap_or_else(|why| Err(OpenFailure::Corrupt(format!("reading it fails: {why}")))) {
             Ok(opened) => Ok(opened),
             Err(OpenFailure::Fatal(error)) => Err(error),

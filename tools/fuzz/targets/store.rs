@@ -5,7 +5,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sensorctl_runtime::storage::{Storage, abort_on_panic};
+use sensorctl_runtime::guard::abort_on_panic;
+use sensorctl_runtime::storage::Storage;
 
 // The fuzzer ends at every panic, those included that a store's opening catches: the program's own rule is put before it.
 fuzz_target!(init: abort_on_panic(), |changes: &[u8]| {

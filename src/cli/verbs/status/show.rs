@@ -96,9 +96,13 @@ fn reasons(status: &Status, wide: bool, width: usize) -> String {
 
 /// Trouble other than alarms that leaves the cluster healthy.
 pub(crate) fn notes(status: &Status) -> Vec<String> {
-    let config_notes = status.nodes.iter().filter_map(|node| node.own.config_note.clone());
+    let own_notes = status.nodes.iter().flat_map(|node| [&node.own.config_note, &node.own.internal_error_note]);
     let of_sensors = faults(status).into_iter().chain(rejected(status));
-    of_sensors.chain(status.notes.clone()).chain(super::slow_disks::note(&status.nodes)).chain(config_notes).collect()
+    of_sensors
+        .chain(status.notes.clone())
+        .chain(super::slow_disks::note(&status.nodes))
+        .chain(own_notes.flatten().cloned())
+        .collect()
 }
 
 /// Which alarms ring, and which are silenced.

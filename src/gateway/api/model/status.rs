@@ -194,6 +194,9 @@ pub struct OwnStatus {
     /// How long a flush of its disk takes, if that disk is steadily slow. The gateway is healthy all the same.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slow_flush_ms: Option<u64>,
+    /// A notice, for a day after an internal error has failed a request or a source's message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub internal_error_note: Option<String>,
     /// `leader`, `follower`, `candidate` or `observer`.
     pub role: Option<String>,
     /// True if it is the top-level leader.

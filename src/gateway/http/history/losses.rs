@@ -88,5 +88,5 @@ async fn first_run(api: &Api) -> Result<Option<Wall>, Failure> {
     let (chains, tail) = stored.await?.unwrap_or_default();
 
     let history = api.node.history().clone();
-    Ok(task::spawn_blocking(move || history.first_run(&chains, tail)).await.ok().flatten())
+    Ok(task::spawn_blocking(move || history.first_run(&chains, tail)).await?)
 }

@@ -46,7 +46,7 @@ pub(super) async fn disk(State(api): State<Api>) -> Result<Json<DiskUse>, Failur
     }
 
     let store = api.node.history().clone();
-    let retention_bytes = task::spawn_blocking(move || store.retention_bytes()).await.ok().flatten();
+    let retention_bytes = task::spawn_blocking(move || store.retention_bytes()).await?;
     let pruned_copies = api.node.history().pruned_guests().iter().map(ToString::to_string).collect();
 
     Ok(Json(DiskUse {

@@ -369,6 +369,7 @@ fn own_status(api: &Api, view: &View, now: Now) -> OwnStatus {
         last_repair: view.anti_entropy.repaired.as_ref().map(comparison),
         role: Some(view.group.role.as_str().to_owned()),
         config_note: api.tasks().and_then(|tasks| tasks.note()),
+        internal_error_note: crate::status::health::internal_errors(&api.node, now.mono),
         slow_flush_ms: crate::status::health::slow_flush(&view.condition).map(|flush| flush.as_millis() as u64),
         leads_top: view.top.as_ref().is_some_and(|top| top.role == Role::Leader),
         term: Some(view.group.term.get()),

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::formats::Readings;
 use crate::formats::json::parse_line;
 use crate::formats::lines::Line;
+use crate::sensors::feed::Feed;
 use sensorctl_core::id::Channel;
 use sensorctl_core::time::Wall;
 
@@ -40,7 +41,7 @@ impl From<Chunk> for (u64, u64, u64, u64) {
 
 /// The result of parsing lines.
 #[derive(Debug, Default)]
-pub struct ParsedLines {
+pub(super) struct ParsedLines {
     pub readings: Readings,
     /// The errors of invalid lines.
     pub refused: Vec<String>,
@@ -58,13 +59,13 @@ impl Chunk {
 
     /// Parses the lines. A channel's readings without a timestamp are spread evenly over the chunk's time range: the
     /// history stores one reading per channel and timestamp.
-    pub fn read(&self, lines: impl IntoIterator<Item = Line>) -> ParsedLines {
+    pub(super) fn read(&self, lines: impl IntoIterator<Item = Line>, feed: &Feed) -> ParsedLines {
         let mut parsed = ParsedLines::default();
         let mut untimed: HashMap<Channel, Vec<usize>> = HashMap::new();
         for line in lines {
-            let pushed = line.text.and_then(|text| parse_line(&text));
+            let pushed = line.text.and_then(|text| feed.decode_line(|| parse_line(&text)));
             let has_time = pushed.as_ref().is_ok_and(|pushed| pushed.time.is_some());
-            match pushed.and_then(|pushed| pushed.check(self.read)) {
+            match pushed.and_then(|pushed| feed.decode_line(|| pushed.check(self.read))) {
                 Ok((channel, reading)) => {
                     // A reading from a sensor whose clock is ahead gets its arrival time.
                     parsed.is_timed_here |= !has_time || reading.time == self.read;
@@ -94,6 +95,10 @@ mod tests {
     use super::*;
     use crate::formats::lines::Lines;
 
+    fn feed() -> Feed {
+        Feed::new("log", "file", Default::default(), tokio::sync::mpsc::channel(1).0)
+    }
+
     #[test]
     fn lines_without_a_time_are_spread_over_the_time_in_which_they_were_written() {
         let at = |ms: u64| Wall::from_millis(1_700_000_000_000 + ms);
@@ -103,14 +108,14 @@ mod tests {
             b"{\"channel\":\"a\",\"value\":1}\n{\"channel\":\"b\",\"value\":1}\n{\"channel\":\"a\",\"value\":2}\n",
         );
         lines.add(b"{\"channel\":\"a\",\"value\":3,\"time\":\"2023-11-14T22:13:20.217Z\"}\nnonsense\n");
-        let parsed = chunk.read(&mut lines);
+        let parsed = chunk.read(&mut lines, &feed());
         let times: Vec<_> = parsed.readings.iter().map(|(channel, reading)| (channel.as_str(), reading.time)).collect();
         assert_eq!(times, [("a", at(100)), ("b", at(200)), ("a", at(200)), ("a", at(217))]);
         assert!(parsed.is_timed_here && parsed.refused.len() == 1);
 
         let mut own = |time: &str| {
             lines.add(format!("{{\"channel\":\"a\",\"value\":3,\"time\":\"2023-11-14T22:13:{time}Z\"}}\n").as_bytes());
-            chunk.read(&mut lines).is_timed_here
+            chunk.read(&mut lines, &feed()).is_timed_here
         };
         assert!(!own("20.217"), "a line with a time of its own has it whenever it is read");
         assert!(own("30.251"), "but one that is over ten seconds ahead has that of its arrival");
@@ -123,7 +128,7 @@ mod tests {
         let mut lines = Lines::default();
         lines.add("{\"channel\":\"a\",\"value\":1}\n".repeat(3).as_bytes());
         chunk.make_room(3);
-        let times: Vec<_> = chunk.read(&mut lines).readings.iter().map(|(_, reading)| reading.time).collect();
+        let times: Vec<_> = chunk.read(&mut lines, &feed()).readings.iter().map(|(_, reading)| reading.time).collect();
         assert_eq!(times, [at(1), at(2), at(3)]);
         chunk.make_room(10_000);
         assert_eq!(chunk.to, at(11), "nothing is read before it is written");

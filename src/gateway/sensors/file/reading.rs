@@ -151,7 +151,7 @@ impl Reading {
         if reread.is_none() {
             chunk.make_room(lines.len());
         }
-        let mut parsed = chunk.read(lines);
+        let mut parsed = chunk.read(lines, feed);
         if parsed.is_timed_here {
             self.last = self.last.max(chunk.to);
         }

@@ -12,7 +12,7 @@ use crate::connect::modbus::{Device, Endpoint, ReadError, Timing};
 use crate::formats::description::{Description, Identity, bad};
 use crate::formats::registers::Table;
 use crate::formats::{Readings, registers};
-use crate::sensors::feed::Feed;
+use crate::sensors::feed::{Feed, InternalError};
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Wall;
@@ -31,6 +31,8 @@ enum PollError {
     Registers(ReadError),
     #[error(transparent)]
     Sunspec(SunspecError),
+    #[error(transparent)]
+    Internal(InternalError),
 }
 
 pub async fn run(config: ModbusSource, feed: &Feed) {
@@ -50,13 +52,14 @@ pub async fn run(config: ModbusSource, feed: &Feed) {
         let mut readings = Readings::new();
         let mut refused = Vec::new();
         let now = feed.now();
-        let mut outcome =
-            configured.read(&device, now, &mut readings, &mut refused).await.map_err(PollError::Registers);
-        if outcome.is_ok()
-            && let Some(models) = models.as_mut()
-        {
-            outcome = models.read(&device, feed, &mut readings, &mut refused).await.map_err(PollError::Sunspec);
-        }
+        let poll = async {
+            configured.read(&device, now, &mut readings, &mut refused).await.map_err(PollError::Registers)?;
+            if let Some(models) = models.as_mut() {
+                models.read(&device, feed, &mut readings, &mut refused).await.map_err(PollError::Sunspec)?;
+            }
+            Ok(())
+        };
+        let outcome = feed.decode_async(poll).await.unwrap_or_else(|error| Err(PollError::Internal(error)));
 
         match outcome {
             Err(why) if readings.is_empty() => {

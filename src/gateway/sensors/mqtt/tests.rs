@@ -23,6 +23,23 @@ async fn a_refused_subscription_fails_the_source_while_other_topics_are_read() {
 }
 
 #[tokio::test]
+async fn a_message_that_panics_is_acknowledged_and_fails_the_source_until_the_next_is_read() {
+    let (dir, (listener, addr)) = (tempdir().unwrap(), port().await);
+    let mut source = Running::start(&dir, &settings(&addr, &["hall/#"]));
+    let (mut broker, _) = MqttPeer::accept(&listener, false).await;
+    broker.grant("hall/#", "").await;
+
+    broker.publish("hall/panic", "4", QoS::AtLeastOnce).await;
+    assert_eq!(broker.next().await, Some(Packet::PubAck(PubAck::new(1))));
+    let status = source.status(|status| !status.ok).await;
+    assert!(status.error.unwrap().starts_with("hall/panic: an internal error has dropped a message"));
+
+    broker.publish("hall/t", "5", QoS::AtMostOnce).await;
+    source.expect(&["hall/t 5"]).await;
+    assert!(source.status(|_| true).await.ok);
+}
+
+#[tokio::test]
 async fn after_a_restart_the_session_goes_on_and_known_devices_can_go_offline() {
     let (dir, (listener, addr)) = (tempdir().unwrap(), port().await);
     let source = Running::start(&dir, &settings(&addr, &["old/#", "zigbee2mqtt/#"]));

@@ -4,6 +4,7 @@
 //! computation continues in the background and serves the next request.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,6 +70,7 @@ impl ChartCache {
             let Some((from, to)) = self.outdated(api, revision, window, &rooms, now) else { return };
 
             let past = self.clone();
+            let guard = api.node.guard().clone();
             let api = api.clone();
             let fill = async move {
                 let _filling = filling;
@@ -77,7 +79,7 @@ impl ChartCache {
                 }
             };
             // The task runs to completion even if no request waits for it.
-            let _ = task::spawn(offload(fill)).await;
+            let _ = task::spawn(async move { guard.run_async(pin!(offload(fill))).await }).await;
         };
         let _ = tokio::time::timeout(FILL_TIMEOUT, filled).await;
     }
@@ -91,7 +93,7 @@ impl ChartCache {
         rooms: &BTreeSet<Subject>,
         now: Wall,
     ) -> Option<(u64, u64)> {
-        let mut all = self.lines.lock().expect("the lock is not poisoned");
+        let mut all = self.lines();
         if !all.contains_key(&window.step) && all.len() >= STEPS_MAX {
             all.pop_first();
         }
@@ -131,7 +133,7 @@ impl ChartCache {
         rooms: BTreeSet<Subject>,
     ) -> Result<(), Failure> {
         let front = {
-            let mut all = self.lines.lock().expect("the lock is not poisoned");
+            let mut all = self.lines();
             all.get_mut(&window.step).and_then(|lines| lines.front.take()).filter(|(slot, _)| *slot == from)
         };
         let node = api.node.clone();
@@ -160,7 +162,7 @@ impl ChartCache {
                 }
             }
 
-            let mut all = past.lines.lock().expect("the lock is not poisoned");
+            let mut all = past.lines();
             let lines = all.entry(window.step).or_default();
             for room in rooms {
                 lines.rooms.entry(room).or_default();
@@ -187,7 +189,7 @@ impl ChartCache {
 
     /// Continues the charts with the current estimates, until their points are computed again.
     pub(crate) fn extend<'a>(&self, window: Window, rooms: impl Iterator<Item = &'a Estimate>) {
-        let mut all = self.lines.lock().expect("the lock is not poisoned");
+        let mut all = self.lines();
         let Some(lines) = all.get_mut(&window.step) else { return };
         for room in rooms {
             let points = lines.rooms.entry(room.subject.clone()).or_default();
@@ -205,23 +207,18 @@ impl ChartCache {
 
     /// True if no point has been computed for windows like this.
     pub(crate) fn is_empty(&self, window: Window) -> bool {
-        let all = self.lines.lock().expect("the lock is not poisoned");
+        let all = self.lines();
         all.get(&window.step).is_none_or(|lines| lines.slots.is_empty())
     }
 
     /// The gateways and regions whose readings may be missing from the charts.
     pub(crate) fn missing(&self, window: Window) -> BTreeSet<String> {
-        self.lines
-            .lock()
-            .expect("the lock is not poisoned")
-            .get(&window.step)
-            .map(|lines| lines.missing.clone())
-            .unwrap_or_default()
+        self.lines().get(&window.step).map(|lines| lines.missing.clone()).unwrap_or_default()
     }
 
     /// A room's chart, ending with the current estimate.
     pub(crate) fn line(&self, window: Window, room: &Estimate) -> Line {
-        let all = self.lines.lock().expect("the lock is not poisoned");
+        let all = self.lines();
         let known = all.get(&window.step).and_then(|lines| lines.rooms.get(&room.subject));
         let mut points: Vec<Option<Point>> =
             (window.first..=window.last).map(|slot| known?.get(&slot).copied()).collect();
