@@ -119,11 +119,15 @@ impl Silence {
     }
 
     fn covers_subject(&self, about: &About, subjects: &impl Subjects) -> bool {
+        self.names_subject(about) || self.about.as_ref().is_some_and(|wanted| is_other_reader(wanted, about, subjects))
+    }
+
+    /// Whether it is for all subjects, or fits one of this subject's names.
+    pub fn names_subject(&self, about: &About) -> bool {
         let Some(wanted) = &self.about else { return true };
         let channel = about.sensor.as_deref().and_then(|sensor| Some(sensor.split_once(':')?.1));
         let names = [&about.group, &about.sensor, &about.gateway, &about.other_region].map(Option::as_deref);
         names.iter().chain([&channel]).flatten().any(|name| fits(wanted, &written(name)))
-            || is_other_reader(wanted, about, subjects)
     }
 }
 

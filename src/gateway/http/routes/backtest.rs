@@ -16,13 +16,13 @@ use crate::http::error::Failure;
 use crate::http::extract::JsonBody;
 use crate::http::history::past::{ClusterHistory, known_sensors};
 use crate::http::routes::history::{present, times};
+use crate::http::routes::rule_trial::alarms_of;
 use crate::http::routes::rules;
 use crate::http::state::Api;
 use crate::membership::regions::Regions;
-use sensorctl_core::alarm::rule::Rule;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::RegionId;
-use sensorctl_core::ledger::rules::{ALARM, RuleSet};
+use sensorctl_core::ledger::rules::RuleSet;
 use sensorctl_core::node::Node;
 
 /// The limit per process on backtests that run at a time.
@@ -85,14 +85,6 @@ pub(super) async fn run(
     completeness.notes.extend(report.notes);
     let silent = Vec::from_iter(completeness.silent);
     Ok(Json(BacktestReport { silent, notes: Vec::from_iter(completeness.notes), ..report }))
-}
-
-fn alarms_of(set: &RuleSet) -> Vec<ScopedRule> {
-    let alarms = set.tables.iter().filter(|table| table.kind == ALARM).filter_map(|table| {
-        let rule: Rule = serde_json::from_value(table.keys.clone().into()).ok()?;
-        Some((rule.check().ok()?, table.regions.clone()))
-    });
-    alarms.collect()
 }
 
 /// The agreed alarms of all regions, and those of files. Limits keep the units that they have here.

@@ -42,6 +42,7 @@ mod restart;
 mod roster;
 mod rows;
 mod rule_changes;
+mod rule_trial;
 mod sensor_edits;
 mod rules;
 mod silences;
