@@ -13,10 +13,12 @@ use crate::error::CliError;
 use crate::print::output::print_note;
 use crate::verbs::selection::suggestions;
 use crate::verbs::{calibrate, status};
+use sensorctl_gateway::api::baselines::SensorList;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::ReadingRow;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
+const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum channels forgotten concurrently.
 const AT_ONCE: usize = 16;
 
@@ -78,14 +80,15 @@ pub async fn forget_matching(client: &Client, pattern: &str) -> Result<usize, Cl
         rows = vec![matching];
     }
 
-    let forgets = rows.iter().map(|row| async {
-        if found.forwarded.iter().any(|other| other.region == row.region) {
-            forget(&client.of_region(&status, &row.region), &key(row)).await
-        } else {
-            forget(client, &key(row)).await
+    rows.sort_by_key(|row| &row.region);
+    for of_region in rows.chunk_by(|a, b| a.region == b.region) {
+        let region = &of_region[0].region;
+        let is_remote = found.forwarded.iter().any(|other| other.region == *region);
+        let client = if is_remote { &client.of_region(&status, region) } else { client };
+        for batch in of_region.chunks(SensorList::MAX) {
+            forget_batch(client, SensorList { sensors: batch.iter().copied().map(key).collect() }).await?;
         }
-    });
-    stream::iter(forgets).buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+    }
 
     let silent = found.forwarded.iter().filter(|other| other.node.is_none()).map(|other| other.region.as_str());
     match silent.collect::<Vec<_>>().join(", ") {
@@ -98,6 +101,17 @@ pub async fn forget_matching(client: &Client, pattern: &str) -> Result<usize, Cl
 
 fn key(row: &ReadingRow) -> String {
     format!("{}:{}", row.node, row.channel)
+}
+
+async fn forget_batch(client: &Client, list: SensorList) -> Result<(), CliError> {
+    match client.try_command(&endpoints::FORGET_CHANNELS.body(&list), BATCH_TIMEOUT).await {
+        // During an upgrade, a gateway of 0.1.7 takes one channel at a time.
+        Err(error) if error.is("not_found") => {
+            let forgets = list.sensors.iter().map(|sensor| forget(client, sensor));
+            stream::iter(forgets).buffer_unordered(AT_ONCE).try_collect().await
+        }
+        outcome => Ok(outcome.map(drop)?),
+    }
 }
 
 async fn forget(client: &Client, what: &str) -> Result<(), CliError> {

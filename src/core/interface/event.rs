@@ -87,8 +87,9 @@ pub enum Command {
     Latest { linearizable: bool, top: bool },
     /// Drop the entries of a dead node on all nodes.
     Forget { node: NodeId },
-    /// Hide the entry of one channel on all nodes, until its node writes it again.
-    ForgetChannel { key: Key },
+    /// Hide the entries of channels on all nodes, each until its node writes it again. Unknown ones are skipped, unless
+    /// all are unknown.
+    ForgetChannels { keys: Vec<Key> },
     /// Reply once this node has its region's restart lease.
     TakeTurn,
     /// Announce to all nodes that there will be no rollback to an older version.

@@ -37,8 +37,8 @@ impl Node {
                 let write = forgetting::forget_node(cx, &self.me.node, &self.region, &mut self.replication, &node);
                 self.clients.await_disk_or_refuse(cx, request, write);
             }
-            Command::ForgetChannel { key } => {
-                let write = forgetting::forget_channel(cx, &mut self.replication, key);
+            Command::ForgetChannels { keys } => {
+                let write = forgetting::forget_channels(cx, &mut self.replication, keys);
                 self.clients.await_disk_or_refuse(cx, request, write);
             }
             Command::RemoveVoter { node } => self.on_remove_voter(cx, request, node),

@@ -1,4 +1,4 @@
-//! Checks and publishes an operator's request to forget a gateway, or one of its channels.
+//! Checks and publishes an operator's request to forget a gateway, or channels.
 //!
 //! Each function returns the disk write for which the reply waits.
 
@@ -33,20 +33,27 @@ pub(super) fn forget_node(
     replication.publish_forget(cx, node, region.part()).ok_or(RefusedCommand::DiskBehind)
 }
 
-/// Hides the entry of one channel on all nodes. Its node may be alive: what it writes from now on counts.
-pub(super) fn forget_channel(
+/// Hides the entries of channels on all nodes. Their nodes may be alive: what they write from now on counts.
+pub(super) fn forget_channels(
     cx: &mut Cx<'_>,
     replication: &mut Replication,
-    key: Key,
+    keys: Vec<Key>,
 ) -> Result<PersistSeq, RefusedCommand> {
-    if key.channel.is_system() {
-        return Err(RefusedCommand::SystemChannel(key.channel));
+    if let Some(system) = keys.iter().find(|key| key.channel.is_system()) {
+        return Err(RefusedCommand::SystemChannel(system.channel.clone()));
     }
-    if replication.replica().of_origin(&key.origin).next().is_none() {
-        return Err(RefusedCommand::UnknownNode(key.origin));
+
+    let replica = replication.replica();
+    let known = Vec::from_iter(keys.iter().filter_map(|key| Some((key, replica.get(key)?.clone()))));
+    if let (true, Some(first)) = (known.is_empty(), keys.first().cloned()) {
+        if replica.of_origin(&first.origin).next().is_none() {
+            return Err(RefusedCommand::UnknownNode(first.origin));
+        }
+        return Err(RefusedCommand::UnknownChannel(first));
     }
-    let Some(entry) = replication.replica().get(&key).cloned() else {
-        return Err(RefusedCommand::UnknownChannel(key));
-    };
-    replication.publish_forget_channel(cx, &key, &entry).ok_or(RefusedCommand::DiskBehind)
+
+    for (key, entry) in known {
+        replication.publish_forget_channel(cx, key, &entry).ok_or(RefusedCommand::DiskBehind)?;
+    }
+    Ok(replication.write_own(cx))
 }

@@ -40,3 +40,16 @@ pub struct BaselineRow {
     /// Whether it is still being learned.
     pub learning: bool,
 }
+
+/// The sensors that one request is for.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SensorList {
+    /// Each as `GATEWAY:CHANNEL`.
+    pub sensors: Vec<String>,
+}
+
+impl SensorList {
+    /// The most sensors of a list.
+    pub const MAX: usize = 1000;
+}

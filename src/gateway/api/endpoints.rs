@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::api::alarms::AlarmList;
 use crate::api::backtest::{BacktestReport, BacktestRequest};
-use crate::api::baselines::Baselines;
+use crate::api::baselines::{Baselines, SensorList};
 use crate::api::calibrations::{Calibrations, SensorRecords};
 use crate::api::corrections::{Corrected, Correction};
 use crate::api::devices::DeviceConflicts;
@@ -231,6 +231,10 @@ endpoints! {
     RESEND: POST "/v1/outputs/{name}/resend", ADMIN, ResendRequest => Resend;
     /// clears the fault marks of the sensor `GATEWAY:CHANNEL`, which then learns a new baseline
     RESET_BASELINE: DELETE "/v1/baselines/{*sensor}", ADMIN => Value;
+    /// the same for up to 1,000 sensors of this gateway; for other gateways
+    RESET_BASELINES: DELETE "/v1/baselines", ADMIN, SensorList => Value;
+    /// drops up to 1,000 channels, each until its gateway writes it again. Unknown ones are skipped
+    FORGET_CHANNELS: POST "/v1/forget", ADMIN, SensorList => Value;
     /// drops the readings of a gateway that is gone; with `GATEWAY:CHANNEL`, drops one channel until the gateway writes
     /// it again
     FORGET: POST "/v1/forget/{*what}", ADMIN => Value;

@@ -188,15 +188,15 @@ impl Diagnoser {
     }
 
     /// Drops what was learned of a sensor, and with that its marks.
-    pub(crate) async fn reset(&self, channel: &Channel) {
-        let had_model = {
+    pub(crate) async fn reset(&self, channels: &[Channel]) {
+        let mut had_model = false;
+        for channel in channels {
             let mut sensors = self.0.sensors();
             self.0.levels().reset(&self.0.node.params().node, channel);
             let learned = sensors.by_channel.remove(channel).and_then(|sensor| sensor.diagnosis.learned());
-            let had_model = sensors.restored.remove(channel).or(learned).is_some();
+            had_model |= sensors.restored.remove(channel).or(learned).is_some();
             sensors.has_changes |= had_model;
-            had_model
-        };
+        }
 
         // Otherwise a restart would restore the model from the file.
         if had_model {
@@ -702,7 +702,7 @@ mod tests {
         assert_eq!(diagnoser.0.sensors().by_channel.len(), 2);
 
         let key = Key::new(node.params().node.clone(), Channel::new("a/temp").unwrap());
-        node.ask(Command::ForgetChannel { key }, ANSWER_TIMEOUT).await.unwrap();
+        node.ask(Command::ForgetChannels { keys: vec![key] }, ANSWER_TIMEOUT).await.unwrap();
         diagnoser.drop_gone().await;
 
         assert_eq!(Vec::from_iter(diagnoser.0.sensors().by_channel.keys().map(Channel::to_string)), ["b/temp"]);

@@ -29,7 +29,7 @@ fn nobody_shows(world: &World) -> bool {
 }
 
 fn forget(world: &mut World, at: &str) -> Option<Reply> {
-    let request = world.ask(at, Command::ForgetChannel { key: key() });
+    let request = world.ask(at, Command::ForgetChannels { keys: vec![key()] });
     world.reply(request).cloned()
 }
 
@@ -134,7 +134,7 @@ fn a_tombstone_expires_with_its_reading() {
     let forget_key = Key::new(name("gw-1"), system::forget_key_channel(&reading));
     let mut fx = Vec::new();
     wake(&mut node, at(0));
-    let command = Command::ForgetChannel { key: reading.clone() };
+    let command = Command::ForgetChannels { keys: vec![reading.clone()] };
     node.handle(Event::Asked { request: RequestId(1), command }, at(0), &mut fx);
     assert!(node.replica().get(&forget_key).is_some(), "{fx:?}");
     let mut lasted = [0, 0];

@@ -490,14 +490,14 @@ impl Replication {
     }
 
     /// Makes all nodes hide this entry. Returns `None` and does nothing until the clock watermark is on disk.
-    pub(crate) fn publish_forget_channel(&mut self, cx: &mut Cx<'_>, key: &Key, entry: &Entry) -> Option<PersistSeq> {
+    pub(crate) fn publish_forget_channel(&mut self, cx: &mut Cx<'_>, key: &Key, entry: &Entry) -> Option<()> {
         let up_to = entry.stamp;
         let time = entry.value.reading().map(|reading| reading.time);
         self.issue(cx)?;
         let forget = ForgetChannel { origin: key.origin.clone(), channel: key.channel.clone(), up_to, time };
         self.publish(cx, system::forget_key_channel(key), Value::of(&forget));
         self.on_channel_forgotten(cx, &forget);
-        Some(self.write_own(cx))
+        Some(())
     }
 
     /// A channel is forgotten. If it is our own, its entry leaves the disk.

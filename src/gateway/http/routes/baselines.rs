@@ -9,10 +9,10 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::api::baselines::{BaselineRow, Baselines, DiagnosisRow};
+use crate::api::baselines::{BaselineRow, Baselines, DiagnosisRow, SensorList};
 use crate::api::endpoints;
 use crate::http::error::Failure;
-use crate::http::extract::Query;
+use crate::http::extract::{JsonBody, Query};
 use crate::http::remote;
 use crate::http::routes::compat;
 use crate::http::state::Api;
@@ -78,10 +78,41 @@ pub(super) async fn forget(api: &Api, key: &Key) {
     let _ = reset_on_its_gateway(api, key).await;
 }
 
+/// Like [`forget`], with one request for each gateway.
+pub(super) async fn forget_many(api: &Api, mut keys: Vec<Key>) {
+    keys.sort();
+    for of_gateway in keys.chunk_by(|a, b| a.origin == b.origin) {
+        let node = &of_gateway[0].origin;
+        if *node == api.node.params().node {
+            reset_own(api, of_gateway).await;
+        } else {
+            let sensors = of_gateway.iter().map(|key| format!("{node}:{}", key.channel)).collect();
+            let request = endpoints::RESET_BASELINES.body(&SensorList { sensors }).request;
+            let _ = remote::send(api, node, &request, TIMEOUT).await;
+        }
+    }
+}
+
+pub(super) async fn reset_many(
+    State(api): State<Api>,
+    JsonBody(list): JsonBody<SensorList>,
+) -> Result<Json<Value>, Failure> {
+    let keys = parse_sensors(&list)?;
+    if let Some(other) = keys.iter().find(|key| key.origin != api.node.params().node) {
+        return Err(Failure::bad_request(format!("ask {} for its own sensors", other.origin)));
+    }
+    reset_own(&api, &keys).await;
+    Ok(Json(json!({ "schema": "sensorctl/baselines-reset/v1", "sensors": list.sensors })))
+}
+
+async fn reset_own(api: &Api, keys: &[Key]) {
+    api.intake.diagnoser().reset(&Vec::from_iter(keys.iter().map(|key| key.channel.clone()))).await;
+}
+
 async fn reset_on_its_gateway(api: &Api, key: &Key) -> Result<(), Failure> {
     let node = &key.origin;
     if *node == api.node.params().node {
-        api.intake.diagnoser().reset(&key.channel).await;
+        reset_own(api, std::slice::from_ref(key)).await;
         return Ok(());
     }
     let request = endpoints::RESET_BASELINE.at(format!("{node}:{}", key.channel)).request;
@@ -90,6 +121,16 @@ async fn reset_on_its_gateway(api: &Api, key: &Key) -> Result<(), Failure> {
         StatusCode::NOT_FOUND => Err(compat::cannot_reset_baseline(node)),
         status => Err(Failure::new(status, "refused", format!("{node} has not reset the baseline: {status}"))),
     }
+}
+
+pub(super) fn parse_sensors(SensorList { sensors }: &SensorList) -> Result<Vec<Key>, Failure> {
+    if sensors.len() > SensorList::MAX {
+        return Err(Failure::bad_request(format!(
+            "at most {} sensors fit in a request; send several",
+            SensorList::MAX
+        )));
+    }
+    sensors.iter().map(|sensor| parse_sensor(sensor)).collect()
 }
 
 /// Reads `NODE:CHANNEL`.

@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use serde_json::{Value, json};
 
+use crate::api::baselines::SensorList;
 use crate::api::fleet::AddRegion;
 use crate::config::did_you_mean;
 use crate::http::error::Failure;
@@ -30,7 +31,7 @@ pub(super) async fn forget(State(api): State<Api>, Path(what): Path<String>) -> 
     };
     let channel = Channel::new(channel).map_err(Failure::bad_request)?;
     let key = Key::new(parse(node)?, channel);
-    match api.node.ask(Command::ForgetChannel { key: key.clone() }, FORGET_TIMEOUT).await? {
+    match api.node.ask(Command::ForgetChannels { keys: vec![key.clone()] }, FORGET_TIMEOUT).await? {
         Reply::Refused { why: why @ RefusedCommand::UnknownChannel(_) } => {
             Err(Failure::from(why).adding(&nearest(&api, key).await?))
         }
@@ -40,6 +41,21 @@ pub(super) async fn forget(State(api): State<Api>, Path(what): Path<String>) -> 
             Ok(done())
         }
     }
+}
+
+/// Forgets channels, with one write to the disk.
+pub(super) async fn forget_channels(
+    State(api): State<Api>,
+    JsonBody(list): JsonBody<SensorList>,
+) -> Result<Json<Value>, Failure> {
+    let keys = baselines::parse_sensors(&list)?;
+    match api.node.ask(Command::ForgetChannels { keys: keys.clone() }, FORGET_TIMEOUT).await? {
+        // They may have expired since the client listed them.
+        Reply::Refused { why: RefusedCommand::UnknownChannel(_) } => {}
+        reply => drop(api.accepted(reply).await?),
+    }
+    baselines::forget_many(&api, keys).await;
+    Ok(done())
 }
 
 /// Suggests the most similar channel of the same gateway.
