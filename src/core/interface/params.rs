@@ -55,6 +55,8 @@ pub struct Params {
     pub retain: Duration,
     /// How often own entries are written to disk, unless a client waits for that.
     pub store_interval: Duration,
+    /// The number of own channels from which clients can create no more.
+    pub channels_max: usize,
     /// Largest frame, in bytes.
     pub frame_bytes_max: usize,
     /// Spreading and repair.
@@ -356,6 +358,7 @@ impl Params {
             clock_skew_max: Duration::from_secs(10),
             retain: Duration::from_secs(24 * 3600),
             store_interval: Duration::from_secs(60),
+            channels_max: 120_000,
             frame_bytes_max: 4 * 1024 * 1024,
             gossip: GossipParams::default(),
             liveness: LivenessParams::default(),

@@ -36,6 +36,7 @@ parameters! {
     clock_skew_max: Span; within Span::millis(100)..=HOUR,
     retain: Span; within Span::secs(10)..=Span::days(365),
     store_interval: Span; within Span::millis(10)..=HOUR,
+    channels_max: u64; within 1..=100_000_000,
     frame_bytes_max: u64; within 3 << 20..=64 << 20,
 }
 

@@ -3,6 +3,8 @@
 //! [`crate::formats`] parses them, [`recording`] reads recorded ones, [`diagnosis`] marks those of faulty sensors, and
 //! [`Intake`] gives them to the node.
 
+pub(crate) mod backlog;
+pub mod channel_limit;
 pub mod diagnosis;
 mod intervals;
 pub mod recording;
@@ -13,6 +15,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::formats::{Readings, arrival};
+use crate::intake::channel_limit::{ChannelLimit, TooManyChannels};
 use crate::intake::diagnosis::Diagnoser;
 use sensorctl_core::event::{Ack, Command, Reply};
 use sensorctl_core::history::History;
@@ -54,11 +57,19 @@ pub enum SourceQuery {
     Kept(oneshot::Sender<bool>),
 }
 
+/// A client's write that the node has in its queue.
+pub struct Submitted {
+    pub reply: oneshot::Receiver<Reply>,
+    /// The readings that were left out of it.
+    pub refused: Option<TooManyChannels>,
+}
+
 /// Takes readings into a node. Cheap to clone.
 #[derive(Clone)]
 pub struct Intake {
     node: NodeHandle,
     diagnoser: Diagnoser,
+    channel_limit: Arc<ChannelLimit>,
     arrivals: Arc<Mutex<arrival::Arrivals>>,
     units: crate::config::units::UnitRules,
     /// When the last readings of the sources reached the node, and how long they took.
@@ -70,7 +81,8 @@ impl Intake {
     pub fn new(node: NodeHandle, diagnoser: Diagnoser) -> Self {
         // The previous process may have stored readings until a moment ago.
         let arrivals = Arc::new(Mutex::new(arrival::Arrivals::after(node.clock().now().wall)));
-        Self { node, diagnoser, arrivals, units: Default::default(), last_sensed: Arc::default() }
+        let channel_limit = Arc::new(ChannelLimit::new(node.clone()));
+        Self { node, diagnoser, channel_limit, arrivals, units: Default::default(), last_sensed: Arc::default() }
     }
 
     /// Returns this intake with rules that assign units to readings that have none.
@@ -87,16 +99,12 @@ impl Intake {
     ///
     /// # Errors
     /// [`AskError::Stopped`] if the node has stopped, or is about to.
-    pub async fn put(&self, readings: Readings, ack: Ack) -> Result<oneshot::Receiver<Reply>, AskError> {
+    pub async fn put(&self, readings: Readings, ack: Ack) -> Result<Submitted, AskError> {
         self.write(readings, false, |readings| Command::Put { readings, ack }).await
     }
 
     /// Like `put`, for historical readings: see [`Command::Import`]. Those that are diagnosed get no further marks.
-    pub(crate) async fn import(
-        &self,
-        readings: Readings,
-        is_diagnosed: bool,
-    ) -> Result<oneshot::Receiver<Reply>, AskError> {
+    pub(crate) async fn import(&self, readings: Readings, is_diagnosed: bool) -> Result<Submitted, AskError> {
         self.write(readings, is_diagnosed, |readings| Command::Import { readings }).await
     }
 
@@ -105,7 +113,7 @@ impl Intake {
         mut readings: Readings,
         is_diagnosed: bool,
         command: impl FnOnce(Readings) -> Command,
-    ) -> Result<oneshot::Receiver<Reply>, AskError> {
+    ) -> Result<Submitted, AskError> {
         if readings.len() >= BULK_READINGS {
             for _ in 0..THROTTLE_PAUSES {
                 if !is_congested(&self.node).await? {
@@ -114,13 +122,16 @@ impl Intake {
                 tokio::time::sleep(THROTTLE_PAUSE).await;
             }
         }
+
+        // Before the diagnoser, which would remember the refused channels.
+        let (_permit, refused) = self.channel_limit.admit(&mut readings).await?;
         self.units.apply(&mut readings);
         if !is_diagnosed {
             self.diagnoser.mark(&mut readings);
         }
-        let answered = self.node.order(command(readings)).await?;
+        let reply = self.node.order(command(readings)).await?;
         // Check after queueing: if the node is not leaving yet, the put precedes the leave and will be written to disk.
-        if self.node.is_leaving() { Err(AskError::Stopped) } else { Ok(answered) }
+        if self.node.is_leaving() { Err(AskError::Stopped) } else { Ok(Submitted { reply, refused }) }
     }
 
     /// Assigns unused timestamps to the readings that have only the time at which they `arrived`. Waits while those are in
@@ -161,9 +172,11 @@ impl Intake {
                 // Newest first, so that the node gossips only that one but stores them all.
                 readings.reverse();
             }
+            let count = readings.len();
             if self.node.sense(readings).await.is_err() {
                 return;
             }
+            self.channel_limit.note_sensed(count).await;
             if let Some(question) = question {
                 task::spawn(reply(self.node.clone(), question));
                 continue;
@@ -188,6 +201,10 @@ impl Intake {
     /// Persists the learned state of the local sensors.
     pub(crate) async fn save_learned(&self) {
         self.diagnoser.save().await;
+    }
+
+    pub(crate) fn channel_limit(&self) -> &ChannelLimit {
+        &self.channel_limit
     }
 
     /// The diagnoser of the local sensors.

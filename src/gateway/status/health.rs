@@ -70,6 +70,7 @@ impl Health {
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
+            self.intake.channel_limit().review().await;
             let Ok((condition, now)) = self.node.inspect(|node, now| (node.condition(now), now)).await else { return };
             self.node.report_problems(self.problems(&condition, now)).await;
         }
@@ -125,6 +126,7 @@ impl Health {
             );
             problems.push(Problem::new("intake", "", text));
         }
+        problems.extend(self.intake.channel_limit().problem().map(|text| Problem::new("channels", "", text)));
         problems.extend(self.future_readings(condition, now));
 
         for source in (self.sources)().iter().filter(|source| !source.ok) {

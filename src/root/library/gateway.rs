@@ -10,6 +10,7 @@ use sensorctl_core::event::{Ack, Reply};
 use sensorctl_core::pattern::Pattern;
 use sensorctl_gateway::config::{ConfigError, NodeConfig, Overrides};
 use sensorctl_gateway::gateway::{self, Host};
+use sensorctl_gateway::intake::Submitted;
 use sensorctl_gateway::status::readings::matching;
 use sensorctl_gateway::text::chain;
 use sensorctl_runtime::runner::{AskError, answer};
@@ -89,10 +90,10 @@ impl Gateway {
     /// If the measurement is not allowed, or the gateway has stopped or cannot write.
     pub async fn put(&self, measurement: &Measurement) -> Result<(), Error> {
         let reading = measurement.to_json()?.check(self.0.node.clock().now().wall).map_err(Error::invalid)?;
-        let pending = self.0.intake().put(vec![reading], Ack::Disk).await.map_err(unavailable)?;
-        match answer(pending, WRITE_TIMEOUT).await.map_err(unavailable)? {
+        let Submitted { reply, refused } = self.0.intake().put(vec![reading], Ack::Disk).await.map_err(unavailable)?;
+        match answer(reply, WRITE_TIMEOUT).await.map_err(unavailable)? {
             Reply::Refused { why } => Err(Error::new(ErrorKind::Failed, why)),
-            _ => Ok(()),
+            _ => refused.map_or(Ok(()), |why| Err(Error::new(ErrorKind::Failed, why))),
         }
     }
 

@@ -49,8 +49,9 @@ pub struct PutArgs {
     #[arg(long)]
     device: Option<String>,
     /// How safe the reading must be before the command returns: memory, disk, mirrored, peers=K or checkpoint
-    #[arg(long, default_value = "memory")]
-    ack: String,
+    /// [default: memory, and disk for lines of one channel that are more than a minute apart]
+    #[arg(long)]
+    ack: Option<String>,
     /// How long to wait for --ack, in seconds
     #[arg(long, default_value = "10", value_parser = seconds, value_name = "SECONDS")]
     timeout: f64,
@@ -100,7 +101,8 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
         RequestError::Refused(error) if is_unexplained_timeout(&error) => CliError::unreachable(format!(
             "not confirmed after {} s: the gateway has the reading, but it is not yet as \
             safe as --ack {ack} asks",
-            seconds
+            seconds,
+            ack = ack.as_deref().unwrap_or("memory")
         ))
         .hint(again),
         error if error.is("timeout") => CliError::from(error).hint(again),
@@ -140,7 +142,8 @@ fn confirmation(reading: &PushReading, reply: &PutReply) -> String {
 
 /// The query string of a write request.
 fn write_query(args: &PutArgs) -> String {
-    format!("ack={}&timeout_ms={}", encode(&args.ack), Duration::from_secs_f64(args.timeout).as_millis())
+    let ack = args.ack.as_deref().map(|ack| format!("ack={}&", encode(ack))).unwrap_or_default();
+    format!("{ack}timeout_ms={}", Duration::from_secs_f64(args.timeout).as_millis())
 }
 
 #[cfg(test)]

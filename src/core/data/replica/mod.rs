@@ -232,6 +232,15 @@ impl Replica {
         self.by_origin.get(origin).map_or(0, |origin_entries| origin_entries.len())
     }
 
+    /// Number of an origin's channels, without system channels and forgotten ones.
+    pub fn channel_count(&self, origin: &NodeId) -> usize {
+        let Some(entries) = self.by_origin.get(origin) else { return 0 };
+        let forgotten = self.hidden.get(origin).into_iter().flatten().filter(|(channel, hidden)| {
+            !channel.is_system() && entries.get(channel).is_some_and(|item| hidden.covers(&item.entry, self.retain))
+        });
+        entries.len() - self.of_prefix(origin, "@").count() - forgotten.count()
+    }
+
     /// Number of entries.
     pub fn len(&self) -> usize {
         self.len

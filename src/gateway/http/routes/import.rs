@@ -12,9 +12,10 @@ use crate::api::model::StreamReply;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::routes::history::present;
-use crate::http::routes::readings::unconfirmed;
+use crate::http::routes::readings::{partial_write, unconfirmed};
 use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
+use crate::intake::Submitted;
 use sensorctl_core::event::{Ack, RefusedCommand, Reply};
 use sensorctl_runtime::runner::answer;
 
@@ -39,11 +40,12 @@ pub(super) async fn import(
     match ImportBatch::read(&bytes, present(&api).await?).map_err(Failure::bad_request)? {
         ImportRequest::Store(readings) => {
             taken = readings.len() as u64;
-            let reply = answer(api.intake.import(readings, query.diagnosed).await?, TIMEOUT).await;
+            let Submitted { reply, refused } = api.intake.import(readings, query.diagnosed).await?;
+            let reply = answer(reply, TIMEOUT).await;
             match reply.map_err(|error| unconfirmed(error, &api.node.params().node, "the batch", Ack::Mirrored))? {
                 Reply::Refused { why: why @ RefusedCommand::DiskBehind } => return Err(Failure::busy(why.to_string())),
                 Reply::Refused { why } => return Err(why.into()),
-                _ => {}
+                _ => refused.map_or(Ok(()), |refused| Err(partial_write(&refused)))?,
             }
         }
         ImportRequest::FindRules(channels) => {

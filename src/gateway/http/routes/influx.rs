@@ -28,7 +28,11 @@ use crate::http::ask::stamps;
 use crate::http::budget::Budget;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
+use crate::http::routes::readings::{await_disk, partial_write};
 use crate::http::state::Api;
+use crate::intake::Submitted;
+use crate::intake::backlog::BacklogDetector;
+use crate::intake::channel_limit::TooManyChannels;
 use sensorctl_core::event::Ack;
 use sensorctl_runtime::runner::answer;
 
@@ -86,17 +90,38 @@ async fn write_lines(
 
     let mut lines = Lines::new(&text, &database, precision);
     let mut is_any_accepted = false;
+    let mut backlog = BacklogDetector::default();
+    let mut too_many: Option<TooManyChannels> = None;
     loop {
         let now = api.node.clock().now().wall;
         let mut readings = lines.next(BATCH_MAX, now);
         if readings.is_empty() {
             break;
         }
+
         api.intake.assign_times(&mut readings, now).await;
-        stamps(answer(api.intake.put(readings, Ack::Memory).await?, TIMEOUT).await?)?;
+        if !is_any_accepted && readings.len() < BATCH_MAX {
+            backlog.add_only_batch(&readings);
+        } else {
+            backlog.add(&readings);
+        }
+
+        let Submitted { reply, refused } = api.intake.put(readings, Ack::Memory).await?;
+        stamps(answer(reply, TIMEOUT).await?)?;
         is_any_accepted = true;
+        match (&mut too_many, refused) {
+            (Some(first), Some(more)) => first.positions.extend(more.positions),
+            (first, refused) => *first = first.take().or(refused),
+        }
     }
 
+    if backlog.is_backlog() {
+        await_disk(api, TIMEOUT).await?;
+    }
+    if let Some(refused) = too_many {
+        let unparsed: String = lines.refused.iter().map(|why| format!("\n{why}")).collect();
+        return Err(partial_write(&refused).adding(&unparsed));
+    }
     match lines.refused_count {
         0 => Ok(StatusCode::NO_CONTENT),
         count => {

@@ -19,6 +19,9 @@ use crate::http::routes::checkpoint_names::Checkpoint;
 use crate::http::routes::snapshot::{self, Snapshot};
 use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
+use crate::intake::Submitted;
+use crate::intake::backlog::is_backlog;
+use crate::intake::channel_limit::TooManyChannels;
 use crate::status::members;
 use crate::status::readings::matching;
 use crate::text::first_few;
@@ -32,6 +35,7 @@ use sensorctl_runtime::runner::{AskError, answer};
 /// The default timeout for a write to reach its acknowledgement level.
 const ACK_TIMEOUT_MS: u64 = 10_000;
 const ACK_TIMEOUT_MAX_MS: u64 = 120_000;
+pub(super) const DISK: &str = "disk";
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -188,12 +192,17 @@ pub(crate) async fn push(
     Query(query): Query<PushQuery>,
     JsonBytes { bytes, .. }: JsonBytes<Batch>,
 ) -> Result<Json<PutReply>, Failure> {
-    let Acknowledged { ack, text, timeout } = acknowledged(query)?;
+    let Acknowledged { mut ack, mut text, timeout, is_default } = acknowledged(query)?;
     let now = api.node.clock().now().wall;
     let mut readings = parse_batch(&bytes, now).map_err(Failure::bad_request)?;
     api.intake.assign_times(&mut readings, now).await;
 
-    let reply = answer(api.intake.put(readings, ack).await?, timeout).await;
+    if is_default && is_backlog(&readings) {
+        (ack, text) = (Ack::Disk, DISK.to_owned());
+    }
+
+    let Submitted { reply, refused } = api.intake.put(readings, ack).await?;
+    let reply = answer(reply, timeout).await;
     let node = &api.node.params().node;
     if let (Err(AskError::TimedOut(waited)), Ack::Checkpoint) = (&reply, ack)
         && let Some(missing) = Box::pin(missing_disk(&api)).await
@@ -201,6 +210,9 @@ pub(crate) async fn push(
         return Err(timed_out(*waited, node, "the reading", &missing));
     }
     let stamps = stamps(reply.map_err(|error| unconfirmed(error, node, "the reading", ack))?)?;
+    if let Some(refused) = refused {
+        return Err(partial_write(&refused));
+    }
 
     Ok(Json(PutReply {
         schema: PutReply::SCHEMA.into(),
@@ -208,6 +220,19 @@ pub(crate) async fn push(
         stamps: stamps.into_iter().map(stamp_text).collect(),
         ack: text,
     }))
+}
+
+/// The error for a write of which only the readings of known channels were stored.
+pub(super) fn partial_write(refused: &TooManyChannels) -> Failure {
+    let message = format!("partial write: {refused}. Known channels were stored; dropped={}", refused.positions.len());
+    Failure::new(StatusCode::BAD_REQUEST, "too_many_channels", message)
+}
+
+/// Waits until all that the node has taken is on disk.
+pub(super) async fn await_disk(api: &Api, timeout: Duration) -> Result<(), Failure> {
+    let reply = answer(api.intake.put(Vec::new(), Ack::Disk).await?.reply, timeout).await;
+    stamps(reply.map_err(|error| unconfirmed(error, &api.node.params().node, "the upload", Ack::Disk))?)?;
+    Ok(())
 }
 
 /// The same as `to_string`, which takes several times as long.
@@ -259,21 +284,24 @@ pub(crate) struct Acknowledged {
     pub ack: Ack,
     pub text: String,
     pub timeout: Duration,
+    /// Whether the client has named no level. A backlog then gets [`DISK`].
+    pub is_default: bool,
 }
 
 /// Parses the requested acknowledgement level and timeout.
 pub(crate) fn acknowledged(query: PushQuery) -> Result<Acknowledged, Failure> {
+    let is_default = query.ack.is_none();
     let text = query.ack.unwrap_or_else(|| "memory".to_owned());
     let ack = parse_ack(&text)?;
     let timeout = Duration::from_millis(query.timeout_ms.unwrap_or(ACK_TIMEOUT_MS).min(ACK_TIMEOUT_MAX_MS));
-    Ok(Acknowledged { ack, text, timeout })
+    Ok(Acknowledged { ack, text, timeout, is_default })
 }
 
 /// Reads `memory`, `disk`, `mirrored`, `peers=K` or `checkpoint`.
 fn parse_ack(text: &str) -> Result<Ack, Failure> {
     match text {
         "memory" => Ok(Ack::Memory),
-        "disk" => Ok(Ack::Disk),
+        DISK => Ok(Ack::Disk),
         "mirrored" => Ok(Ack::Mirrored),
         "checkpoint" => Ok(Ack::Checkpoint),
         other => match other.strip_prefix("peers=").map(str::parse::<u32>) {

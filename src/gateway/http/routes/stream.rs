@@ -21,8 +21,11 @@ use crate::http::auth::revocation::Revoked;
 use crate::http::body::discard;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
-use crate::http::routes::readings::{Acknowledged, PushQuery, acknowledged};
+use crate::http::routes::readings::{Acknowledged, DISK, PushQuery, acknowledged, await_disk};
 use crate::http::state::Api;
+use crate::intake::Submitted;
+use crate::intake::backlog::BacklogDetector;
+use crate::intake::channel_limit::TooManyChannels;
 use sensorctl_core::event::{Ack, RefusedCommand, Reply};
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::Reading;
@@ -41,12 +44,13 @@ pub(super) async fn push(
     Query(query): Query<PushQuery>,
     body: Body,
 ) -> Result<Response, Failure> {
-    let Acknowledged { ack, text, timeout } = acknowledged(query)?;
+    let Acknowledged { ack, text, timeout, is_default } = acknowledged(query)?;
     let ingest = StreamIngest {
         api,
         ack,
         ack_text: text,
         timeout,
+        backlog: is_default.then(BacklogDetector::default),
         body: body.into_data_stream(),
         silence: IdleTimer::new(LINE_TIMEOUT),
         lines: Lines::default(),
@@ -73,6 +77,8 @@ struct StreamIngest {
     ack: Ack,
     ack_text: String,
     timeout: Duration,
+    /// `None` if the client has named a level.
+    backlog: Option<BacklogDetector>,
     body: BodyDataStream,
     silence: IdleTimer,
     lines: Lines,
@@ -102,6 +108,7 @@ impl StreamIngest {
                 self.is_finished = true;
                 let rest = std::mem::replace(&mut self.body, Body::empty().into_data_stream());
                 discard(false, Body::from_stream(rest));
+                let ended = self.secure_backlog().await.err().map_or(ended, Failure::into_message);
                 return Some(self.summary(ended));
             }
 
@@ -124,6 +131,15 @@ impl StreamIngest {
                 }
             }
         }
+    }
+
+    /// Before the last line of the response: waits for the disk if the readings were a backlog.
+    async fn secure_backlog(&mut self) -> Result<(), Failure> {
+        if self.backlog.as_ref().is_some_and(BacklogDetector::is_backlog) {
+            await_disk(&self.api, self.timeout).await?;
+            DISK.clone_into(&mut self.ack_text);
+        }
+        Ok(())
     }
 
     async fn on_bytes(&mut self, bytes: &Bytes) {
@@ -152,9 +168,13 @@ impl StreamIngest {
         for batch in lines.chunks(BATCH_MAX) {
             let now = self.api.node.clock().now().wall;
             let mut readings = Readings::with_capacity(batch.len());
+            let mut numbers = Vec::with_capacity(batch.len());
             for line in batch {
                 match reading(line, now) {
-                    Ok(reading) => readings.push(reading),
+                    Ok(reading) => {
+                        readings.push(reading);
+                        numbers.push(line.number);
+                    }
                     Err(why) => self.refuse(line.number, why),
                 }
             }
@@ -165,21 +185,33 @@ impl StreamIngest {
             }
 
             self.api.intake.assign_times(&mut readings, now).await;
-            let lines = first.number..=last.number;
-            let count = readings.len() as u64;
-            let timeout = self.timeout;
-            match self.api.intake.put(readings, self.ack).await {
-                Ok(answered) if !answered.is_empty() => self.on_answer((lines, count, answer(answered, timeout).await)),
-                Ok(answered) => self.waiting.push(Box::pin(async move {
-                    let answered = answer(answered, timeout).await;
-                    (lines, count, answered)
-                })),
-                Err(error) => {
-                    self.ended = Some(error.to_string());
-                    return;
-                }
+            if let Some(backlog) = &mut self.backlog {
+                backlog.add(&readings);
+            }
+            let Submitted { reply, refused } = match self.api.intake.put(readings, self.ack).await {
+                Ok(submitted) => submitted,
+                Err(error) => return self.ended = Some(error.to_string()),
+            };
+
+            let count = numbers.len() - refused.map_or(0, |refused| self.refuse_new_channels(&refused, &numbers));
+            let (lines, timeout) = (first.number..=last.number, self.timeout);
+            let is_answered = !reply.is_empty();
+            let outcome = async move { (lines, count as u64, answer(reply, timeout).await) };
+            if is_answered {
+                self.on_answer(outcome.await);
+            } else {
+                self.waiting.push(Box::pin(outcome));
             }
         }
+    }
+
+    /// Refuses lines, adjacent ones together, and returns their count. `numbers` are those of all readings of the batch.
+    fn refuse_new_channels(&mut self, refused: &TooManyChannels, numbers: &[u64]) -> usize {
+        let lines = Vec::from_iter(refused.positions.iter().map(|position| numbers[*position]));
+        for run in lines.chunk_by(|a, b| a + 1 == *b) {
+            self.refuse_many(run[0]..=run[run.len() - 1], run.len() as u64, refused.to_string());
+        }
+        lines.len()
     }
 
     fn on_answer(&mut self, (lines, count, answer): BatchOutcome) {
