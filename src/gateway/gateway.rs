@@ -18,6 +18,7 @@ use crate::config::NodeConfig;
 use crate::events;
 use crate::events::{Events, LastRun};
 use crate::fusion::Fuser;
+use crate::history::checkpointed;
 use crate::http::auth::host_names;
 use crate::http::auth::origin::OriginCheck;
 use crate::http::server;
@@ -37,6 +38,7 @@ use crate::store_loss;
 use crate::text::chain;
 use sensorctl_core::effect::StopReason;
 use sensorctl_core::hard_state::Record;
+use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{PersistSeq, Voter};
 use sensorctl_core::params::Params;
 use sensorctl_runtime::access::{Identity, IdentityError, Keyring, seed};
@@ -197,6 +199,10 @@ impl Gateway {
         let set_aside = opened.set_aside.clone();
         if let Some((path, why)) = &set_aside {
             warn!(path = %path.display(), err = %why, "the store was corrupt and has been set aside");
+        }
+
+        if let Some(dir) = &config.data_dir {
+            checkpointed::Record::create(dir, opened.recovered.clock_mark != Hlc::ZERO);
         }
 
         let me = Voter { node: config.params.node.clone(), store: opened.identity.id };

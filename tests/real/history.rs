@@ -270,3 +270,76 @@ fn a_new_disk_is_unhealthy_and_shows_its_share_until_it_has_the_history() {
     assert_eq!(values(&serde_json::from_str(&page).unwrap()).len(), 19);
     assert!(output(&["status"]).1.contains("history complete since"));
 }
+
+/// A cluster in which a checkpoint names the blocks of `gw-1`, and then no disk has them.
+fn with_lost_blocks(before_start: impl Fn(&Cluster, &str)) -> Cluster {
+    let c = Cluster::start();
+    let file = c.dir("gw-1").with_extension("csv");
+    fs::write(&file, "time,kühl/temp\n2020-01-01T12:00:00Z,1\n2020-01-02T12:00:00Z,2\n").unwrap();
+    c.ok(&["import", file.to_str().unwrap(), "--node", "gw-1"]);
+    // A correction has the tail sealed at once.
+    let last_day = ["--since", "2020-01-02", "--until", "2020-01-03", "--reason", "test", "--node", "gw-1"];
+    c.ok(&[&["history", "strike", "gw-1:kühl/temp"], &last_day[..]].concat());
+    c.until("a checkpoint names the blocks", || {
+        c.ok(&["put", "door", "1", "--ack", "checkpoint", "--node", "gw-2"]);
+        let verified = c.run(&["history", "verify", "kühl/temp", "-o", "json"]).stdout;
+        (serde_json::from_slice::<Value>(&verified).ok()?["chains"][0]["readings"] == 1).then_some(())
+    });
+
+    c.ok(&["cluster", "stop"]);
+    fs::remove_dir_all(c.dir("gw-1").join("data")).unwrap();
+    for node in ["gw-2", "gw-3"] {
+        fs::remove_file(c.dir(node).join("data/history/headers")).unwrap();
+        before_start(&c, node);
+    }
+    c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
+    c
+}
+
+/// The exit code of a query of `gw-1`'s whole past.
+fn code_of_past(c: &Cluster, node: &str) -> Option<i32> {
+    c.run(&["get", "gw-1:**", "--since", "2019-01-01", "--node", node]).status.code()
+}
+
+#[test]
+#[ignore = "long"]
+fn blocks_that_checkpoints_name_and_nobody_has_are_named_until_the_loss_is_accepted() {
+    let c = with_lost_blocks(|_, _| ());
+    let nodes = ["gw-1", "gw-2", "gw-3"];
+    for node in nodes {
+        c.until("the loss is known", || (c.status_of(node)?["history"]["incomplete"] == json!(["gw-1"])).then_some(()));
+        let error = c.fails(4, &["get", "gw-1:**", "--since", "2019-01-01", "--node", node]);
+        assert!(error.contains("the lost disk of gw-1") && error.contains("accept-loss gw-1"), "{error}");
+    }
+    c.ok(&["wait", "healthy"]);
+    assert!(c.ok(&["status"]).contains("history lacks blocks of gw-1"));
+    let backup = c.dir("gw-1").with_extension("backup").display().to_string();
+    assert!(c.fails(4, &["backup", &backup]).contains("blocks 1 to"));
+
+    // Other gateways and later times lack nothing.
+    c.ok(&["get", "gw-2:door", "--since", "2019-01-01"]);
+    c.ok(&["put", "door", "2", "--node", "gw-1"]);
+    let written = c.json(&["get", "gw-1:door", "--node", "gw-1"]);
+    c.ok(&["get", "gw-1:door", "--since", written["readings"][0]["time"].as_str().unwrap()]);
+    assert!(c.fails(1, &["history", "accept-loss", "gw-2"]).contains("nothing was changed"));
+
+    c.ok(&["history", "accept-loss", "gw-1"]);
+    c.ok(&["backup", &backup]);
+    c.ok(&["cluster", "kill", "gw-1"]);
+    fs::remove_dir_all(c.dir("gw-1").join("data")).unwrap();
+    c.ok(&["cluster", "restart", "gw-1"]);
+    c.ok(&["wait", "healthy", "--node", "gw-1"]);
+    assert_eq!(nodes.map(|node| code_of_past(&c, node)), [Some(0); 3]);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_loss_from_before_the_upgrade_is_not_named() {
+    let record = |c: &Cluster, node: &str| c.dir(node).join("data/history-checkpointed.json");
+    let c = with_lost_blocks(|c, node| fs::remove_file(record(c, node)).unwrap());
+
+    let accepted = || serde_json::from_slice::<Value>(&fs::read(record(&c, "gw-2")).ok()?).ok();
+    c.until("the loss is found", || (accepted()?["accepted"][0]["chain"]["node"] == "gw-1").then_some(()));
+    c.ok(&["wait", "healthy"]);
+    assert_eq!(["gw-1", "gw-2", "gw-3"].map(|node| code_of_past(&c, node)), [Some(0); 3]);
+}

@@ -336,6 +336,10 @@ fn history(found: &HistoryUse) -> Finding {
     if let Some(copy) = &found.copy {
         return Finding::warning("history", format!("{copy}; only other gateways have the rest"));
     }
+    if !found.incomplete.is_empty() {
+        let names = found.incomplete.join(", ");
+        return Finding::warning("history", format!("lacks blocks of {names}; `sensorctl status` says what to do"));
+    }
 
     // A tenth of the history's size is for hour summaries, and another for readings without a `keep` rule.
     if let Some(needed) = found.retention_bytes.filter(|needed| *needed > size_max / 10 * 8) {

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use crate::data::state::entry::Key;
-use crate::data::system::{self, HistoryLag, LagReport};
+use crate::data::system::{self, HistoryLag, LagReport, NodeInfo};
 use crate::id::NodeId;
 use crate::interface::cx::Cx;
+use crate::interface::view::Footprint;
 use crate::node::{Node, uplink};
 use crate::protocol::history::{History, Incarnation, Sources};
 
@@ -29,6 +30,18 @@ impl Node {
             self.replication.publish_self(cx, self.region.part(), self.replication.is_leaving());
             uplink::flush_soon(self.replication.gossip_mut(), &self.params.region);
         }
+    }
+
+    /// True while older documents of a ledger are being fetched.
+    pub fn has_ledger_gaps(&self) -> bool {
+        let mut footprint = Footprint::default();
+        self.archive.count(&mut footprint);
+        footprint.gaps > 0
+    }
+
+    /// True once the entries of the other gateways have arrived since the start.
+    pub(crate) fn has_entries_of_others(&self) -> bool {
+        self.replication.is_filled()
     }
 
     /// The other gateways of this region that keep a history, or may. One counts until it is removed, forgotten or
@@ -70,7 +83,11 @@ impl Node {
         }
 
         let reported = self.replica().system::<LagReport>(node).and_then(|report| report.lag);
-        if self.replication.info_of(node).is_some_and(|info| info.filling) {
+        // A link makes a gateway alive before its `@node` arrives.
+        let linked = self.sessions.link_of(node).and_then(|link| self.sessions.peer_on(link));
+        let has_new_store =
+            |info: &NodeInfo| info.confirms && linked.as_ref().is_some_and(|peer| peer.store != info.store);
+        if self.replication.info_of(node).is_some_and(|info| info.filling || has_new_store(info)) {
             // The report may be that of its former store.
             return Some(reported.filter(|lag| lag.is_filling).unwrap_or_else(HistoryLag::filling));
         }

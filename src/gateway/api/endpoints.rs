@@ -19,8 +19,8 @@ use crate::api::fleet::{AddRegion, RegionSettings, Reloaded, RosterBackup, Runni
 use crate::api::import::ImportReply;
 use crate::api::model::{
     AccessState, BlockChains, BlockHeaders, CheckpointInfo, Checkpoints, DiskUse, Estimates, GatewayKeys, HistoryPage,
-    Invitation, Latest, MadeToken, NodeStatus, Opened, PastEstimates, PutReply, Readings, Sources, Status, Tails,
-    Tokens, WantedAccess, WantedAdmin, WantedToken,
+    Invitation, Latest, LossAccepted, MadeToken, NodeStatus, Opened, PastEstimates, PutReply, Readings, Sources,
+    Status, Tails, Tokens, WantedAccess, WantedAdmin, WantedToken,
 };
 use crate::api::outputs::{OutputList, OutputTest, Resend, ResendRequest};
 use crate::api::overview::Overview;
@@ -247,6 +247,8 @@ endpoints! {
     /// strikes out readings of this gateway, or of a departed gateway named in `gone`. It can also write readings to
     /// the history without publishing them. The author is recorded
     CORRECT: POST "/v1/history/corrections", ADMIN, Correction => Corrected as "sensorctl/correction/v1";
+    /// accepts the loss of a gateway's readings, as far as this gateway knows of it, so that answers stop naming it
+    ACCEPT_LOSS: DELETE "/v1/history/losses/{node}", ADMIN => LossAccepted;
     /// writes a test entry: `{"wait_for": ["gw-2"], "timeout_ms": 5000}`; the answer says when it reached each
     /// gateway, and lists those that did not respond in `silent`. 503 beyond 50 test entries a second or 256 at a time
     PROBE: POST "/v1/probes", ADMIN, ProbeRequest => ProbeResult as "sensorctl/probe/v1";
@@ -257,6 +259,10 @@ endpoints! {
     RESTART: POST "/v1/restart", ADMIN => Value;
     /// waits until the region can briefly work without this gateway, then answers
     TAKE_TURN: POST "/v1/turn", ADMIN => Value;
+    /// takes or renews, for six seconds, this gateway's turn for a removal; 409 `no_turn` while another `id` has it
+    TAKE_REMOVAL_TURN: PUT "/v1/removals/{id}", ADMIN => Value;
+    /// ends that turn
+    END_REMOVAL_TURN: DELETE "/v1/removals/{id}", ADMIN => Value;
     /// finishes an upgrade, which rules out a downgrade: all stores change to the newest layout
     FINISH_UPGRADE: POST "/v1/upgrade/finish", ADMIN => Value;
     /// the gateway notifies the others and stops taking part

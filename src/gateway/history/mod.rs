@@ -1,6 +1,7 @@
 //! Queries of the history, and their replay into fusion and alarms. Asking other gateways is left to `http`.
 
 pub(crate) mod backtest;
+pub(crate) mod checkpointed;
 pub(crate) mod cursor;
 pub(crate) mod gap_search;
 pub mod gaps;

@@ -51,6 +51,8 @@ pub async fn serve(listener: TcpListener, api: Api, stop: CancellationToken) {
 
     task::spawn(stop.clone().run_until_cancelled_owned(api.clone().keep_records()).map(drop));
     task::spawn(stop.clone().run_until_cancelled_owned(super::history::withdraw_own_losses(api.clone())).map(drop));
+    let follow_checkpoints = super::history::shortfalls::follow_checkpoints(api.clone());
+    task::spawn(stop.clone().run_until_cancelled_owned(follow_checkpoints).map(drop));
     task::spawn(stop.clone().run_until_cancelled_owned(super::removals::complete_removals(api.clone())).map(drop));
 
     let tls = api.tls.clone();

@@ -16,6 +16,7 @@ use crate::api::overview::Overview;
 use crate::config::AccessConfig;
 use crate::events::{Audit, Events};
 use crate::fusion::Fuser;
+use crate::history::checkpointed::SharedRecord;
 use crate::http::auth::access::{Access, Caller, Connection, OwnGatewayOnly};
 use crate::http::auth::origin::OriginCheck;
 use crate::http::auth::session::Links;
@@ -27,6 +28,7 @@ use crate::http::ringing_groups::LastListed;
 use crate::http::shutdown::Shutdown;
 use crate::http::tls::Tls;
 use crate::intake::Intake;
+use crate::membership::removal_turn::RemovalTurn;
 use crate::offload::offload;
 use crate::reload::Tasks;
 use crate::status::health::{Health, SourcesStatus};
@@ -74,6 +76,9 @@ pub struct Parts {
     pub(super) metered_charts: ChartThrottle,
     /// Permits for the history queries in flight. A query of a whole fleet takes one at each gateway that it asks.
     pub(super) history_queries: Arc<Semaphore>,
+    /// What the checkpoints say of the history.
+    pub(super) checkpointed: SharedRecord,
+    pub(super) removal_turn: RemovalTurn,
     pub(super) events: Events,
     pub(super) door: Shutdown,
     tasks: OnceLock<Weak<Tasks>>,
@@ -140,6 +145,8 @@ impl Api {
             ringing_groups: LastListed::default(),
             metered_charts: ChartThrottle::default(),
             history_queries: Arc::new(Semaphore::new(HISTORY_QUERIES_MAX)),
+            checkpointed: SharedRecord::default(),
+            removal_turn: RemovalTurn::default(),
             events,
             door,
             tasks: OnceLock::new(),

@@ -2,4 +2,5 @@
 
 pub mod new_regions;
 pub mod regions;
+pub mod removal_turn;
 pub mod rekey;

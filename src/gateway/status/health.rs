@@ -83,7 +83,8 @@ impl Health {
         (!damage.is_empty()).then(|| {
             format!(
                 "its disk has lost {blocks} of the history, which it fetches anew if another gateway has a copy; \
-                 `sensorctl history verify` on it names them. Check the disk"
+                 `sensorctl history verify` on it names them. Check the disk, unless it is new and the others had \
+                 lost the same"
             )
         })
     }
@@ -91,9 +92,11 @@ impl Health {
     fn gap(&self) -> Option<String> {
         let (_, age) = self.node.history().gap()?;
         (age < DAMAGE_REPORTED_FOR).then(|| {
-            "its disk has lost some of its own readings, which it fetches anew if another gateway has a copy. Check the \
-             disk. To accept the loss, delete history-gaps.json in its data directory and restart it"
-                .to_owned()
+            format!(
+                "its disk has lost some of its own readings, which it fetches anew if another gateway has a copy. Check \
+                 the disk. To accept the loss, run `sensorctl history accept-loss {}`",
+                self.node.params().node
+            )
         })
     }
 

@@ -24,11 +24,22 @@ pub struct Damage {
     found_at: Mono,
     /// True once [`History::take_damaged`] has returned it.
     is_reported: bool,
+    /// True if an operator has accepted its loss.
+    is_accepted: bool,
 }
 
 impl Damage {
     pub(super) fn new(chain: ChainId, number: u64, id: Hash, (from, to): (Wall, Wall)) -> Self {
-        Self { chain, number, from, to, id, found_at: Clock::default().now().mono, is_reported: false }
+        Self {
+            chain,
+            number,
+            from,
+            to,
+            id,
+            found_at: Clock::default().now().mono,
+            is_reported: false,
+            is_accepted: false,
+        }
     }
 
     /// The time since it was found.
@@ -38,9 +49,21 @@ impl Damage {
 }
 
 impl History {
-    /// The blocks that are lost here.
+    /// The blocks that are lost here, and whose loss is not accepted.
     pub fn damage(&self) -> Vec<Damage> {
-        self.index().damage.values().cloned().collect()
+        self.index().damage.values().filter(|damage| !damage.is_accepted).cloned().collect()
+    }
+
+    /// The blocks that are lost here, and whose loss is accepted.
+    pub fn accepted_damage(&self) -> Vec<Damage> {
+        self.index().damage.values().filter(|damage| damage.is_accepted).cloned().collect()
+    }
+
+    /// Accepts the loss of the selected blocks, until the next start.
+    pub fn accept_damage(&self, is_selected: impl Fn(&Damage) -> bool) {
+        for damage in self.index().damage.values_mut() {
+            damage.is_accepted = damage.is_accepted || is_selected(damage);
+        }
     }
 
     /// Chain, number and id of the blocks found damaged since the last call, so that they can be fetched from other

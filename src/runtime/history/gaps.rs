@@ -75,6 +75,20 @@ impl History {
         Some((tracker.gaps.until, Clock::default().now().mono.since(tracker.opened)))
     }
 
+    /// Forgets the recorded losses. Returns true if there were any.
+    ///
+    /// # Errors
+    /// If their record cannot be deleted.
+    pub fn accept_gaps(&self) -> io::Result<bool> {
+        // A write would put its own copy of the tracker back.
+        let _writing = self.0.tails.lock().expect("the lock is not poisoned");
+        let Some(mut tracker) = self.gap_tracker().filter(|tracker| !tracker.gaps.is_empty()) else { return Ok(false) };
+        tracker.gaps = Arc::default();
+        tracker.store_gaps()?;
+        self.set_gap_tracker(tracker, Ok(()));
+        Ok(true)
+    }
+
     /// Compares what was recovered with what was stored. `heads` are those of this gateway's present and former stores.
     pub(super) fn find_gaps(&self, dir: &Path, heads: &[(&ChainId, &Head)], tail: &[Arc<Segment>]) {
         let me = &self.0.me;

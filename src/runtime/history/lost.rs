@@ -40,6 +40,13 @@ pub fn on_replaced(dir: &Path, now: Wall) -> io::Result<()> {
     write(dir, &[Wall::default()..now])
 }
 
+/// Forgets the lost periods. Returns true if there were any.
+pub fn accept(dir: &Path) -> io::Result<bool> {
+    let had_any = !periods(dir).is_empty();
+    file::if_exists(fs::remove_file(dir.join(FILE)))?;
+    Ok(had_any)
+}
+
 /// Shortens a lost period after a backup is restored. A backup made after the loss covers none of the period.
 ///
 /// `earlier` has the periods of the disks that were lost before the backup. They stay lost, since a backup does not say

@@ -7,6 +7,7 @@ use crate::cluster::test_site::{SECOND, Site};
 use sensorctl_core::event::{Ack, Command};
 use sensorctl_core::id::ChainId;
 use sensorctl_core::rng::Rng;
+use sensorctl_core::view::Liveness;
 use sensorctl_runtime::history::BlockPart;
 
 /// Longer than the ten minutes after which a replica is replaced.
@@ -159,6 +160,20 @@ fn a_dead_holder_is_awaited_until_it_is_forgotten_or_has_a_new_disk() {
         }
         site.await_filled(1);
     }
+}
+
+#[test]
+fn a_new_disk_is_filling_as_soon_as_its_link_makes_it_alive() {
+    let mut site = Site::with_blocks(2, 1);
+    let new = site.0.members[1].id.clone();
+    let is = |site: &Site, liveness| site.node(0).liveness_of(&new) == Some(liveness);
+    site.0.crash(1, true);
+    site.until(FILLED_WITHIN, |site| is(site, Liveness::Dead)).expect("its death is noticed");
+
+    site.replace_disk(1);
+    site.until(FILLED_WITHIN, |site| is(site, Liveness::Alive)).expect("it returns");
+
+    assert!(site.node(0).history_lag_of(&new).is_some_and(|lag| lag.is_filling));
 }
 
 #[test]

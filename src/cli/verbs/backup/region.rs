@@ -22,7 +22,7 @@ use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::gap::Gap;
-use sensorctl_gateway::api::model::{BlockChains, Status};
+use sensorctl_gateway::api::model::{BlockChains, DamagedBlock, MissingBlocks, Status};
 use sensorctl_gateway::api::rfc3339;
 
 pub(super) struct RegionWriter<'a, W> {
@@ -59,12 +59,14 @@ impl<'a, W: Write> RegionWriter<'a, W> {
         }
 
         let listed = client.get(&endpoints::CHAINS, TIMEOUT).await?;
+        self.out.missing.extend(lacking(&status, &listed));
+
         let mut unreachable = BTreeSet::new();
         for chain in &listed.chains {
             let newest = chain.number;
             let chain = ChainId { node: chain.node.clone(), store: chain.store };
             let damaged = self.fetch_chain(client, &chain, &listed).await?;
-            let unfetched = newest.saturating_sub(self.written.get(&chain).map_or(0, |ids| ids.len() as u64));
+            let unfetched = self.count_unfetched(&chain, newest, &listed);
             let count = damaged + unfetched;
             if count > 0 {
                 let node = &chain.node;
@@ -77,8 +79,21 @@ impl<'a, W: Write> RegionWriter<'a, W> {
             }
         }
 
-        self.times = self.new_times(client, &status, &silent, &unreachable).await?;
+        self.times = self.new_times(client, &status, &listed, &silent, &unreachable).await?;
         Ok(())
+    }
+
+    /// The number of a chain's blocks that are not written, without those whose loss was accepted.
+    fn count_unfetched(&self, chain: &ChainId, newest: u64, listed: &BlockChains) -> u64 {
+        let none = BTreeMap::new();
+        let written = self.written.get(chain).unwrap_or(&none);
+
+        // Of consecutive blocks without headers, only the last is listed.
+        let accepted = listed.accepted.iter().filter(|block| is_of(block, chain));
+        let holes = accepted
+            .filter(|block| written.contains_key(&block.number.saturating_add(1)))
+            .map(|block| block.number - written.range(..=block.number).next_back().map_or(0, |(before, _)| *before));
+        newest.saturating_sub(written.len() as u64 + holes.sum::<u64>())
     }
 
     /// Copies what is still lacking from the previous backup, and writes the tails. Returns the time until which the
@@ -131,8 +146,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
             // A damaged block is answered like a pruned one. Damage may have been found or repaired meanwhile.
             let after = client.get(&endpoints::CHAINS, TIMEOUT).await?;
             let all = listed.damaged.iter().chain(&after.damaged);
-            let of_chain =
-                all.filter(|block| block.node == chain.node.as_str() && block.store == chain.store.to_string());
+            let of_chain = all.filter(|block| is_of(block, chain));
             let numbers: VecSet<u64> = of_chain.map(|block| block.number).collect();
             for header in absent {
                 if numbers.contains(&header.number) {
@@ -196,6 +210,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
         &mut self,
         client: &Client,
         status: &Status,
+        listed: &BlockChains,
         silent: &[String],
         unreachable: &BTreeSet<NodeId>,
     ) -> Result<Vec<BackupTime>, CliError> {
@@ -218,7 +233,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
 
             let lost_disk = Gap::LostDisk(node.as_str()).to_string();
             if let Some(since) = missing.get(&lost_disk) {
-                if *since == Wall::default() {
+                if *since == Wall::default() && listed.missing.iter().all(|blocks| blocks.node != node.as_str()) {
                     self.out.missing.push(format!("the history on {lost_disk}, which was not restored"));
                 }
                 for time in earlier.filter(|time| time.until < until) {
@@ -232,6 +247,26 @@ impl<'a, W: Write> RegionWriter<'a, W> {
         }
         Ok(times)
     }
+}
+
+fn is_of(block: &DamagedBlock, chain: &ChainId) -> bool {
+    block.node == chain.node.as_str() && block.store == chain.store.to_string()
+}
+
+/// The blocks that no gateway of the region has.
+fn lacking(status: &Status, listed: &BlockChains) -> Vec<String> {
+    let lost = listed.missing.iter().map(|MissingBlocks { node, first, last, .. }| {
+        format!(
+            "blocks {first} to {last} of {node}, which checkpoints name and no gateway has (`sensorctl history \
+             accept-loss {node}` accepts that)"
+        )
+    });
+
+    // The only gateway of a site copies from the hub, whose blocks are not listed.
+    let mut in_region = status.nodes.iter().filter(|node| Some(&node.region) == status.home());
+    let is_alone = in_region.all(|node| node.id == status.answered_by);
+    let copy = status.history.as_ref().and_then(|history| history.copy).filter(|copy| copy.filling && is_alone);
+    lost.chain(copy.map(|copy| format!("the whole history of {}, which is {copy}", status.answered_by))).collect()
 }
 
 /// What a query of these gateways and times names as missing, and since when. Empty if the gateway keeps no history.

@@ -1,5 +1,6 @@
 //! `sensorctl history`: verifies and corrects stored readings.
 
+mod accept;
 pub(crate) mod correct;
 mod proof;
 mod replaced;
@@ -26,6 +27,8 @@ enum HistoryVerb {
     Strike(correct::StrikeArgs),
     /// Rename a channel in the history, or move it to another gateway
     Rename(correct::RenameArgs),
+    /// Accept that readings of a gateway are lost, so that `get` and `backup` stop naming them
+    AcceptLoss(accept::AcceptArgs),
 }
 
 pub async fn run(cx: &Context, args: HistoryArgs) -> Result<(), CliError> {
@@ -33,5 +36,6 @@ pub async fn run(cx: &Context, args: HistoryArgs) -> Result<(), CliError> {
         HistoryVerb::Verify(args) => verify::run(cx, args).await,
         HistoryVerb::Strike(args) => correct::strike(cx, args).await,
         HistoryVerb::Rename(args) => correct::rename(cx, args).await,
+        HistoryVerb::AcceptLoss(args) => accept::run(cx, args).await,
     }
 }

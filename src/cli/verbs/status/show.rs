@@ -247,6 +247,9 @@ fn summary(status: &Status, wide: bool) -> String {
     let Some(history) = &status.history else { return text };
     if let Some(copy) = &history.copy {
         let _ = write!(text, "\nhistory {copy}, {}", size(history.bytes));
+    } else if !history.incomplete.is_empty() {
+        let names = history.incomplete.join(", ");
+        let _ = write!(text, "\nhistory lacks blocks of {}, {}", printable(&names), size(history.bytes));
     } else if let Some(since) = &history.since {
         let full = history.full_in_days.map(|days| format!(", full {}", until_full(days))).unwrap_or_default();
         let _ = write!(text, "\nhistory complete since {}, {}{full}", time::date_time(since), size(history.bytes));

@@ -3,11 +3,15 @@
 //!
 //! A note's author is the gateway whose readings are lost, and its time is that of the backup. That gateway removes the
 //! note if it returns with a disk from before the backup.
+//!
+//! Other notes say which lost blocks an operator has accepted.
 
 use std::ops::Range;
 
-use crate::data::roster::{Change, Line, Roster, RosterNote};
-use crate::id::{Hash, NodeId};
+use serde::{Deserialize, Serialize};
+
+use crate::data::roster::{Change, Grant, Line, Roster, RosterNote};
+use crate::id::{ChainId, Hash, NodeId};
 use crate::series::Header;
 use crate::time::Wall;
 
@@ -59,10 +63,32 @@ impl Loss {
     }
 }
 
+/// Consecutive blocks that no gateway has, and that answers do not name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AcceptedLoss {
+    pub chain: ChainId,
+    pub first: u64,
+    pub last: u64,
+}
+
+impl AcceptedLoss {
+    /// The note that records it.
+    pub fn note(&self) -> (Hash, Grant) {
+        let Self { chain, first, last } = self;
+        let id = Hash::of(format!("accepted loss {} {} {first} {last}", chain.node, chain.store).as_bytes());
+        (id, RosterNote::AcceptedLoss { first: *first }.to_grant())
+    }
+
+    /// True if `other` is this loss, or what remains of it after its first blocks have come back.
+    pub fn covers(&self, other: &Self) -> bool {
+        self.chain == other.chain && self.first <= other.first && self.last == other.last
+    }
+}
+
 impl Line {
     /// True if it is the note of a loss, also if that was removed.
     pub(crate) fn is_loss(&self) -> bool {
-        matches!(self.note(), Some(RosterNote::Loss(_)))
+        matches!(self.note(), Some(RosterNote::Loss(_) | RosterNote::AcceptedLoss { .. }))
     }
 }
 
@@ -70,6 +96,15 @@ impl Roster {
     /// The losses that still hold.
     pub fn losses(&self) -> impl Iterator<Item = Loss> {
         self.lines.iter().filter(|(_, line)| line.holds()).filter_map(|(id, line)| Loss::of_line(id, line))
+    }
+
+    /// Whether a note covers this loss. A removed note counts too, since version 0.1.7 may remove one.
+    pub fn accepts(&self, loss: &AcceptedLoss) -> bool {
+        self.lines.iter().any(|(id, line)| {
+            let Some(RosterNote::AcceptedLoss { first }) = line.note() else { return false };
+            let noted = AcceptedLoss { first, ..loss.clone() };
+            noted.covers(loss) && noted.note().0 == *id
+        })
     }
 
     /// The changes that record which readings of `node` are lost when a backup is restored at the time `now`.
@@ -107,6 +142,24 @@ impl Roster {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::id::StoreId;
+
+    #[test]
+    fn an_accepted_loss_covers_no_further_blocks_and_is_no_loss_itself() {
+        let node = NodeId::new("gw-1").unwrap();
+        let loss = |store, first, last| AcceptedLoss {
+            chain: ChainId { node: node.clone(), store: StoreId(store) },
+            first,
+            last,
+        };
+        let mut roster = Roster::default();
+        let (id, grant) = loss(1, 5, 9).note();
+        roster.merge([(id, Line::new(grant, &node, Wall::from_millis(1)))]);
+
+        assert!(roster.accepts(&loss(1, 5, 9)) && roster.accepts(&loss(1, 7, 9)));
+        assert!([loss(1, 4, 9), loss(1, 5, 10), loss(2, 5, 9)].iter().all(|other| !roster.accepts(other)));
+        assert_eq!(roster.losses().count(), 0);
+    }
 
     #[test]
     fn the_newest_restored_backup_sets_the_start_of_a_loss() {

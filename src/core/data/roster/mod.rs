@@ -22,7 +22,7 @@ use crate::time::Wall;
 use crate::vec_map::VecSet;
 
 pub use fleet::Setting;
-pub use losses::Loss;
+pub use losses::{AcceptedLoss, Loss};
 pub use moves::{FormerRegion, RemovedGateway};
 pub use notes::{Action, RosterNote};
 pub use restores::Restore;

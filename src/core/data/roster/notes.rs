@@ -39,6 +39,9 @@ pub enum RosterNote<'a> {
     Superseded,
     /// The period of a [`Loss`](super::Loss).
     Loss(Range<Wall>),
+    /// An [`AcceptedLoss`](super::AcceptedLoss) begins with this block. It is written as a loss whose period ends at 0:
+    /// in an open cluster, version 0.1.7 passes on only losses.
+    AcceptedLoss { first: u64 },
     /// The text of a note of a later version.
     Unknown(&'a str),
 }
@@ -53,7 +56,10 @@ impl<'a> RosterNote<'a> {
             _ if let Some(actor) = text.strip_prefix(ACTOR) => Self::Actor(actor),
             _ if let Some(period) = text.strip_prefix(LOSS) => {
                 let (start, end) = period.split_once(' ')?;
-                Self::Loss(Wall::from_millis(start.parse().ok()?)..Wall::from_millis(end.parse().ok()?))
+                match (start.parse().ok()?, end.parse().ok()?) {
+                    (first, 0) => Self::AcceptedLoss { first },
+                    (start, end) => Self::Loss(Wall::from_millis(start)..Wall::from_millis(end)),
+                }
             }
             _ => {
                 let number = text.strip_prefix(OWNER).or_else(|| text.strip_prefix(LOCAL))?;
@@ -73,6 +79,7 @@ impl<'a> RosterNote<'a> {
             Self::Restored { has_new_disk: false } => RECOVERED,
             Self::Superseded => SUPERSEDED,
             Self::Loss(Range { start, end }) => &format!("{LOSS}{} {}", start.as_millis(), end.as_millis()),
+            Self::AcceptedLoss { first } => &format!("{LOSS}{first} 0"),
             Self::Unknown(text) => text,
         };
         Grant::Client {
@@ -194,6 +201,7 @@ mod tests {
             ("cluster recovered", RosterNote::Restored { has_new_disk: false }),
             ("cluster superseded", RosterNote::Superseded),
             ("lost 20 50", RosterNote::Loss(Wall::from_millis(20)..Wall::from_millis(50))),
+            ("lost 7 0", RosterNote::AcceptedLoss { first: 7 }),
             ("lost keys", RosterNote::Unknown("lost keys")),
         ] {
             let grant = Grant::Client { name: text.to_owned(), role: Role::Read, until: Some(Wall::default()) };

@@ -295,6 +295,11 @@ impl History {
         })
     }
 
+    /// True if no running gateway can replace this block, which is damaged here.
+    pub fn is_beyond_repair(&self, chain: &ChainId, number: u64) -> bool {
+        self.fetching.is_damaged(chain, number) && self.sources_of(chain, number).is_empty()
+    }
+
     /// True while a running holder can be asked for a block that is damaged here.
     pub(super) fn has_repairs(&self) -> bool {
         self.fetching.damaged.keys().any(|(chain, number)| !self.sources_of(chain, *number).is_empty())

@@ -3,6 +3,7 @@
 //! Invariant: an answer counts only for what its gateway is known to hold. An empty one proves nothing.
 
 mod inquiry;
+mod shortfall;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +14,7 @@ use crate::protocol::history::is_correction_chain;
 use crate::time::Wall;
 
 pub use inquiry::{Coverage, Inquiry, Source, sources};
+pub use shortfall::{Checkpointed, Shortfall, has_heard_all, shortfalls};
 
 /// Where one gateway's history is stored.
 #[derive(Debug, Default)]

@@ -149,6 +149,28 @@ pub struct BlockChains {
     /// Blocks lost from the responding node's disk.
     #[serde(default)]
     pub damaged: Vec<DamagedBlock>,
+    /// The same for blocks whose loss was accepted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub accepted: Vec<DamagedBlock>,
+    /// Blocks that checkpoints name and no gateway has, unless their loss was accepted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<MissingBlocks>,
+}
+
+/// The blocks `first` to `last` of a chain.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MissingBlocks {
+    pub node: String,
+    pub store: String,
+    pub first: u64,
+    pub last: u64,
+}
+
+/// Answer to `DELETE /v1/history/losses/{node}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LossAccepted {
+    /// False if the responding gateway knew of no loss.
+    pub accepted: bool,
 }
 
 /// A block that a gateway's disk has lost.

@@ -108,6 +108,9 @@ pub struct HistoryUse {
     /// In `/v1/disk`: the gateways of sites whose copies here lack their oldest part, since the history is full.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pruned_copies: Vec<String>,
+    /// The gateways of which blocks are lost: on all gateways of the region, or on this one until they are repaired.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub incomplete: Vec<String>,
     /// Present while the history lacks blocks that other gateways have. While it is filling, the times are absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<HistoryCopy>,

@@ -6,11 +6,13 @@ mod moved;
 pub(super) mod past;
 mod remote;
 mod removed;
+pub(super) mod shortfalls;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::sync::Semaphore;
 
+use crate::api::gap::Gap;
 use crate::api::history_page::{Page, PageRow};
 use crate::api::model::{CopyWatermark, HistoryPage};
 use crate::api::rfc3339;
@@ -109,7 +111,19 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
         answers = remote::query_peers(api, &request, sources, &damaged, &deleted, removed.guests(&request)).await?;
         removed.report(&request, &mut answers.missing, &mut answers.notes);
     }
-    for (name, since) in losses::matching(api, &request, here).await? {
+    let mut lost = losses::matching(api, &request, here).await?;
+    if !here {
+        let region = api.node.params().region.as_str();
+        let covered = shortfalls::current(api).await?.into_iter().filter(|shortfall| {
+            request.since <= shortfall.sealed_by && request.pattern.matches_node(region, shortfall.chain.node.as_str())
+        });
+        for (node, is_certain) in covered.map(|it| (it.chain.node, it.is_certain)).collect::<BTreeSet<_>>() {
+            let gap = if is_certain { Gap::LostDisk(node.as_str()) } else { Gap::Gateway(node.as_str()) };
+            lost.push((gap.to_string(), request.since));
+            answers.notes.push(shortfalls::advice(node.as_str()));
+        }
+    }
+    for (name, since) in lost {
         answers.missing.entry(name).and_modify(|known| *known = since.min(*known)).or_insert(since);
     }
 

@@ -14,12 +14,13 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::api::endpoints;
-use crate::api::model::{BlockChains, BlockHeaders, DamagedBlock, Tails};
+use crate::api::model::{BlockChains, BlockHeaders, DamagedBlock, LossAccepted, MissingBlocks, Tails};
 use crate::http::error::Failure;
 use crate::http::extract::Query;
+use crate::http::history::shortfalls;
 use crate::http::remote;
 use crate::http::state::Api;
-use sensorctl_core::coverage::held;
+use sensorctl_core::coverage::{Shortfall, held};
 use sensorctl_core::history::History;
 use sensorctl_core::id::{ChainId, NodeId, StoreId};
 use sensorctl_core::node::Node;
@@ -47,12 +48,34 @@ pub(super) async fn chains(State(api): State<Api>) -> Result<Json<BlockChains>, 
     chains.sort_by(|a, b| (&a.node, a.store).cmp(&(&b.node, b.store)));
 
     let answered_by = api.node.params().node.to_string();
-    let damaged = api.node.history().damage().into_iter().map(|Damage { chain, number, .. }| DamagedBlock {
-        node: chain.node.to_string(),
-        store: chain.store.to_string(),
-        number,
+    let listed = |damage: Vec<Damage>| {
+        let blocks = damage.into_iter().map(|Damage { chain, number, .. }| DamagedBlock {
+            node: chain.node.to_string(),
+            store: chain.store.to_string(),
+            number,
+        });
+        blocks.collect()
+    };
+    let missing = shortfalls::current(&api).await?.into_iter().map(|Shortfall { chain, first, last, .. }| {
+        MissingBlocks { node: chain.node.to_string(), store: chain.store.to_string(), first, last }
     });
-    Ok(Json(BlockChains { schema: BlockChains::SCHEMA.into(), answered_by, chains, damaged: damaged.collect() }))
+    Ok(Json(BlockChains {
+        schema: BlockChains::SCHEMA.into(),
+        answered_by,
+        chains,
+        damaged: listed(api.node.history().damage()),
+        accepted: listed(api.node.history().accepted_damage()),
+        missing: missing.collect(),
+    }))
+}
+
+/// `DELETE /v1/history/losses/{node}`: answers stop naming what is lost of that gateway's readings.
+pub(super) async fn accept_loss(
+    State(api): State<Api>,
+    Path(node): Path<String>,
+) -> Result<Json<LossAccepted>, Failure> {
+    let node = NodeId::new(&node).map_err(Failure::bad_request)?;
+    Ok(Json(LossAccepted { accepted: shortfalls::accept(&api, &node).await? }))
 }
 
 /// `GET /v1/history/tails`: this gateway's own tail, and its copies of others.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, State};
+use axum::http::StatusCode;
 use serde_json::{Value, json};
 
 use crate::api::baselines::SensorList;
@@ -21,6 +22,18 @@ use sensorctl_core::state::entry::Key;
 /// How long the change of voters may take to be committed.
 const VOTERS_TIMEOUT: Duration = Duration::from_secs(60);
 const FORGET_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) async fn take_removal_turn(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>, Failure> {
+    if api.removal_turn.take(&id, api.node.clock().now().mono) {
+        return Ok(done());
+    }
+    Err(Failure::new(StatusCode::CONFLICT, "no_turn", "another gateway of this region is being removed"))
+}
+
+pub(super) async fn end_removal_turn(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>, Failure> {
+    api.removal_turn.end(&id);
+    Ok(done())
+}
 
 /// Forgets a gateway, `NODE`, or one of its channels, `NODE:CHANNEL`.
 ///

@@ -1,5 +1,6 @@
 //! `/v1/disk`: what this gateway writes to its disk, and how large its ledger will become.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use axum::Json;
@@ -8,6 +9,7 @@ use axum::extract::State;
 use crate::api::model::{DiskUse, HistoryUse};
 use crate::api::rfc3339;
 use crate::http::error::Failure;
+use crate::http::history::shortfalls;
 use crate::http::state::Api;
 use crate::status::history_lag;
 use sensorctl_core::hard_state::Position;
@@ -81,7 +83,12 @@ pub(super) async fn history(api: &Api) -> Result<Option<HistoryUse>, Failure> {
     let full_in_days = (days > 0).then(|| size_max.saturating_sub(bytes) / (bytes / days).max(1));
     let since = earliest.map(rfc3339);
 
+    let missing = shortfalls::known(api).await?.into_iter().map(|shortfall| shortfall.chain);
+    let damaged = api.node.history().damage().into_iter().map(|damage| damage.chain);
+    let incomplete: BTreeSet<String> = missing.chain(damaged).map(|chain| chain.node.to_string()).collect();
+
     Ok(Some(HistoryUse {
+        incomplete: incomplete.into_iter().collect(),
         bytes,
         size_max,
         written_bytes: written,

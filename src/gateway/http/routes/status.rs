@@ -18,6 +18,7 @@ use crate::api::uplink::UplinkStatus;
 use crate::api::warning::Warning;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
+use crate::http::history::shortfalls;
 use crate::http::remote;
 use crate::http::routes::effective_rules::alarm_configs;
 use crate::http::routes::fuse::labelled;
@@ -77,6 +78,10 @@ pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQue
     let checkpoint = agreed.checkpoint.as_ref().map(|checkpoint| age(checkpoint, now.wall));
     let (ringing, silenced) = firing(&view, &roster);
 
+    let history = disk::history(&api).await?;
+    let incomplete = history.iter().flat_map(|history| &history.incomplete).map(|node| shortfalls::advice(node));
+    let incomplete: Vec<String> = incomplete.collect();
+
     Ok(Json(Status {
         schema: Status::SCHEMA.into(),
         healthy: problems.is_empty(),
@@ -85,6 +90,7 @@ pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQue
             .into_iter()
             .chain(single_senders(&view, &configs))
             .chain(history_lag::note(&nodes))
+            .chain(incomplete)
             .collect(),
         ringing,
         silenced,
@@ -102,7 +108,7 @@ pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQue
         converged: view.converged,
         answered_by: api.node.params().node.to_string(),
         forwards: true,
-        history: disk::history(&api).await?,
+        history,
     }))
 }
 
