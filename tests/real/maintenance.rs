@@ -80,6 +80,27 @@ fn the_last_copy_of_a_history_stays_and_the_first_of_two_gateways_can_go() {
 
 #[test]
 #[ignore = "long"]
+fn removals_at_the_same_time_take_turns_and_keep_the_history() {
+    let fleet = Fleet::of(&["hub-1", "hub-2", "hub-3", "hub-4", "hub-5"]);
+    let leaving = ["hub-2", "hub-3", "hub-4", "hub-5"];
+    for name in leaving {
+        fleet.notes(name, "put fridge 4.25 --ack mirrored");
+    }
+
+    let desk = &fleet.0["hub-1"];
+    let notes = std::thread::scope(|scope| {
+        let removals = leaving.map(|name| scope.spawn(move || desk.run(&["remove", name])));
+        removals.map(|removal| String::from_utf8(removal.join().unwrap().stderr).unwrap())
+    });
+
+    assert!(notes.iter().all(|notes| notes.contains("is removed")), "{notes:?}");
+    assert!(notes.iter().any(|notes| notes.contains("waiting for another removal")), "{notes:?}");
+    let page = desk.run(&["get", "fridge", "--since", "1h", "-o", "csv"]).stdout;
+    assert_eq!(String::from_utf8(page).unwrap().matches(",4.25").count(), leaving.len());
+}
+
+#[test]
+#[ignore = "long"]
 fn force_needs_no_answer_and_says_what_it_has_cost() {
     let fleet = Fleet::of(&["hub-1", "hub-2", "kiosk-1"]);
     let pid = fleet.0["hub-1"].json(&["status"])["nodes"][0]["pid"].as_u64().unwrap();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::client::Client;
 use crate::error::CliError;
+use crate::poll::until;
 use sensorctl_core::view::Liveness;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::{NodeStatus, RegionStatus, Status};
@@ -16,6 +17,8 @@ use sensorctl_gateway::text::first_few;
 pub(super) const FORCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a voter may take to show that it runs.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a gateway may stay suspect.
+const SETTLED_TIMEOUT: Duration = Duration::from_secs(90);
 /// Maximum names in a message.
 const NAMES_MAX: usize = 8;
 
@@ -53,6 +56,22 @@ pub(super) async fn check(client: &Client, status: &Status, change: Change<'_>) 
     };
     let silent = client.ask_each(status, is_asked, &endpoints::NODE, ANSWER_TIMEOUT).await.silent;
     Count { status, silent: &silent }.decide(change)
+}
+
+/// A status in which this gateway is not suspect. Nothing is checked for a dead one, so it must be known to be dead.
+pub(super) async fn settled_status(client: &Client, id: &str) -> Result<Status, CliError> {
+    let attempt = async || match client.get(&endpoints::STATUS, SETTLED_TIMEOUT).await {
+        Ok(status) if status.nodes.iter().any(|node| node.id == id && is_suspect(node)) => None,
+        outcome => Some(outcome),
+    };
+    until(SETTLED_TIMEOUT, attempt).await.unwrap_or_else(|| {
+        Err(CliError::unreachable(format!("cannot tell whether {id} is running; nothing was changed"))
+            .hint(format!("run the command on another gateway; --force removes {id} regardless")))
+    })
+}
+
+fn is_suspect(node: &NodeStatus) -> bool {
+    node.liveness == Liveness::Suspect.as_str()
 }
 
 /// Whether the outcome of a change can depend on this gateway.
@@ -264,7 +283,7 @@ impl<'a> Count<'a> {
 
     /// Whether a region has a majority if all its doubtful voters run.
     fn may_have_majority(&self, region: &RegionStatus) -> bool {
-        let suspects = self.voters_of(region).filter(|node| node.liveness == Liveness::Suspect.as_str());
+        let suspects = self.voters_of(region).filter(|node| is_suspect(node));
         is_majority(region.voters_alive + suspects.count() as u64, region.voters)
     }
 

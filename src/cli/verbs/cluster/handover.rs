@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::client::Client;
 use crate::client::retry::is_transient;
 use crate::error::CliError;
-use crate::verbs::majority::{are_off, names, region_named};
+use crate::verbs::majority::{are_off, names, region_named, settled_status};
 use sensorctl_core::id::{NodeId, StoreId};
 use sensorctl_core::keeping::TailPosition;
 use sensorctl_core::series;
@@ -32,7 +32,7 @@ struct Unreplicated {
 /// nothing.
 ///
 /// # Errors
-/// At once if no gateway that could take the history runs, and otherwise after a minute.
+/// At once if the history cannot be listed or no gateway that could take it runs, and otherwise after a minute.
 pub(super) async fn wait(client: &Client, id: &str) -> Result<(), CliError> {
     let deadline = Instant::now() + HANDOVER_TIMEOUT;
     while !is_handed_over(client, id).await? {
@@ -54,11 +54,9 @@ async fn is_handed_over(client: &Client, id: &str) -> Result<bool, CliError> {
         Ok(unreplicated) => unreplicated,
         // It answers again, or soon counts as dead.
         Err(error) if is_transient(&error) && status.forwards => return Ok(false),
-        Err(_) => {
-            eprintln!(
-                "cannot list the history on {id}: readings that no other gateway holds are lost when it is removed"
-            );
-            return Ok(true);
+        Err(error) => {
+            let why = format!("cannot list the history on {id}: {}; nothing was changed", error.message);
+            return Err(CliError::failed(why).hint("--force removes it, and loses what no other gateway holds"));
         }
     };
 
@@ -85,7 +83,7 @@ async fn is_handed_over(client: &Client, id: &str) -> Result<bool, CliError> {
 
 /// A status that lists all gateways in the region of `id`, and the client that has fetched it.
 async fn with_all_of_region(client: &Client, id: &str) -> Result<(Client, Status), CliError> {
-    let status = client.get(&endpoints::STATUS, REQUEST_TIMEOUT).await?;
+    let status = settled_status(client, id).await?;
 
     // The observers of a region that keeps its readings to itself are known only there.
     if let Some(node) = status.nodes.iter().find(|node| node.id == id && node.is_alive())
@@ -224,6 +222,9 @@ fn segments_of(tails: &Tails) -> BTreeMap<(StoreId, TailPosition), NodeId> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use super::*;
     use crate::verbs::majority::tests::fleet;
 
@@ -260,5 +261,28 @@ mod tests {
         status.regions[1].copy_at_hub = true;
         assert_eq!(refusal(&status, "kiosk-1", "kiosk-1", true), "");
         assert!(refusal(&status, "kiosk-1", "kiosk-0", true).contains("what kiosk-0 has measured"));
+    }
+
+    /// Waits for the history of `main-2`, whose liveness is each of these in turn, and which cannot list its history.
+    async fn wait_with(liveness: &'static [&'static str]) -> Result<(), CliError> {
+        let asked = Arc::new(AtomicUsize::new(0));
+        let status = move || {
+            let mut status = Status { forwards: true, ..fleet(&[("main*", "VVV")]) };
+            status.nodes[1].liveness = liveness[asked.fetch_add(1, Ordering::Relaxed).min(liveness.len() - 1)].into();
+            std::future::ready(axum::Json(status))
+        };
+        let routes = axum::Router::new()
+            .route("/v1/status", axum::routing::get(status))
+            .fallback(async || axum::http::StatusCode::INTERNAL_SERVER_ERROR);
+        wait(&Client::of_mock(routes).await, "main-2").await
+    }
+
+    #[tokio::test]
+    async fn neither_an_error_nor_a_suspicion_is_a_permission_but_a_death_is() {
+        for liveness in [&["alive"][..], &["suspect", "suspect", "alive"]] {
+            let error = wait_with(liveness).await.unwrap_err();
+            assert!(error.message.contains("cannot list the history on main-2"), "{}", error.message);
+        }
+        assert!(wait_with(&["suspect", "dead"]).await.is_ok());
     }
 }

@@ -9,6 +9,7 @@ mod partition;
 pub mod recover;
 mod regions;
 pub mod remove;
+mod removal_turn;
 mod restart;
 pub mod start;
 mod status;

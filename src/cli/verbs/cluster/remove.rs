@@ -17,6 +17,7 @@ use crate::local::process;
 use crate::poll::until;
 use crate::print::output::{print_note, printable};
 use crate::verbs::cluster::nodes::must_run_as_processes;
+use crate::verbs::cluster::removal_turn::Turn;
 use crate::verbs::cluster::vote_removal::{VOTERS_TIMEOUT, Vote, VoteRemoval, drop_in_region};
 use crate::verbs::cluster::{ClusterName, handover};
 use crate::verbs::majority::{self, Change, FORCE_TIMEOUT};
@@ -48,7 +49,7 @@ pub async fn run(cx: &Context, args: RemoveArgs) -> Result<(), CliError> {
     if cx.is_remote(args.named.name.as_deref())? {
         return remove_remote(&cx.client()?, &args).await;
     }
-    let mut cluster = cx.local_cluster(args.named.name.as_deref())?;
+    let cluster = cx.local_cluster(args.named.name.as_deref())?;
     must_run_as_processes(&cluster)?;
     let Ok(node) = cluster.node(&args.node_id).cloned() else {
         // A local cluster may have further gateways on other machines.
@@ -58,14 +59,18 @@ pub async fn run(cx: &Context, args: RemoveArgs) -> Result<(), CliError> {
     process::refuse_started_by_hand([&node], "nothing was removed")?;
     let others = cluster.client(cluster.nodes.iter().filter(|other| other.id != node.id && process::runs(other)));
     let client = if others.target.addrs.is_empty() { process::client(&cluster) } else { others };
-    let status = client.get(&endpoints::STATUS, GONE_TIMEOUT).await?;
 
-    let released = release(&client, &status, &node.id, args.force).await?;
-    revoke_key(&client, &node.id).await?;
-    process::stop(&[&node]).await;
-    clean_up(&client, &status, &node.id, released).await?;
+    let removal = async {
+        let status = client.get(&endpoints::STATUS, GONE_TIMEOUT).await?;
+        let released = release(&client, &status, &node.id, args.force).await?;
+        revoke_key(&client, &node.id).await?;
+        process::stop(&[&node]).await;
+        clean_up(&client, &status, &node.id, released).await?;
 
-    let data = drop_nodes(cx, &mut cluster, |other| other.id == node.id)?;
+        // An earlier removal may have changed the cluster's file while this one waited.
+        drop_nodes(cx, &mut cx.home.cluster(&cluster.name)?, |other| other.id == node.id)
+    };
+    let data = Turn::take(&client, &node.id, args.force).await?.hold(removal).await?;
     eprintln!("{} is removed; its data is kept in {}", node.id, format_folders(&data));
     Ok(())
 }
@@ -95,9 +100,15 @@ async fn remove_remote(client: &Client, args: &RemoveArgs) -> Result<(), CliErro
     }
 
     if is_on_roster {
-        let released = release(client, &status, id, args.force).await?;
-        revoke_key(client, id).await?;
-        if clean_up(client, &status, id, released).await? == Outcome::Removed {
+        let regional = &client_that_knows(client, &status, id, args.force).await?;
+        let removal = async {
+            let status = client.get(&endpoints::STATUS, GONE_TIMEOUT).await?;
+            let released =
+                release(regional, &regional.get(&endpoints::STATUS, GONE_TIMEOUT).await?, id, args.force).await?;
+            revoke_key(client, id).await?;
+            clean_up(client, &status, id, released).await
+        };
+        if Turn::take(regional, id, args.force).await?.hold(removal).await? == Outcome::Removed {
             eprintln!("{id} is removed, with its readings");
         }
         return Ok(());
@@ -108,6 +119,18 @@ async fn remove_remote(client: &Client, args: &RemoveArgs) -> Result<(), CliErro
     wait_for_leader(client, id).await?;
     eprintln!("{id} is removed, with its readings");
     Ok(())
+}
+
+/// A client whose status lists this gateway if it runs. The observers of a region that keeps its readings to itself are
+/// known only there.
+async fn client_that_knows(client: &Client, status: &Status, id: &str, force: bool) -> Result<Client, CliError> {
+    if force || status.nodes.iter().any(|node| node.id == id) {
+        return Ok(client.clone());
+    }
+
+    let region = roster(client).await?.into_iter().find(|gateway| gateway.id == id).and_then(|gateway| gateway.region);
+    let running = region.filter(|region| majority::region_named(status, region).is_some_and(|it| it.alive > 0));
+    Ok(running.map_or_else(|| client.clone(), |region| client.of_region(status, &region)))
 }
 
 /// The gateways of a closed cluster; empty for an open cluster.
@@ -140,7 +163,7 @@ async fn release(client: &Client, status: &Status, id: &str, force: bool) -> Res
     handover::wait(client, id).await?;
 
     // The history may have taken a minute, in which a voter can fail.
-    let status = &client.get(&endpoints::STATUS, GONE_TIMEOUT).await?;
+    let status = &majority::settled_status(client, id).await?;
     let node = status.nodes.iter().find(|node| node.id == id).unwrap_or(node);
     majority::check(client, status, Change::RemoveGateway(node)).await?;
 
