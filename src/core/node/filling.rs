@@ -17,11 +17,11 @@ impl Node {
         }
 
         self.choose_host(cx);
-        let sources = Sources {
-            members: self.other_holders(),
-            has_hub: self.may_have_copy_at_hub(),
-            is_known: self.replication.is_filled() && self.region.group().is_some(),
-        };
+        let members = self.other_holders();
+        // No entries arrive at the only gateway of a new cluster, nor at a hub that has only metered sites.
+        let is_sole_founder = members.is_empty() && self.params.initial_voters.values().flatten().eq([&self.me.node]);
+        let is_known = (is_sole_founder || self.replication.is_filled()) && self.region.group().is_some();
+        let sources = Sources { members, has_hub: self.may_have_copy_at_hub(), is_known };
         let Some(history) = &mut self.history else { return };
         history.advance_filling(cx, sources);
 

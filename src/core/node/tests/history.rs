@@ -560,6 +560,13 @@ fn a_new_disk_is_filling_across_restarts_without_a_problem_that_rings_an_alarm()
 }
 
 #[test]
+fn the_only_gateway_of_a_new_cluster_announces_that_it_is_filled() {
+    let mut world = World::with_history(&["gw-1"]);
+    world.run_until(SECONDS(5), |w| w.pasts["gw-1"].is_filled);
+    assert!(!world.nodes["gw-1"].replica().member(&name("gw-1")).unwrap().filling);
+}
+
+#[test]
 fn a_gateway_that_misses_blocks_during_a_reboot_is_not_filling() {
     let mut world = began();
     world.run_until(SECONDS(5), |w| w.pasts.values().all(|past| past.is_filled));
