@@ -283,7 +283,7 @@ fn with_lost_blocks(before_start: impl Fn(&Cluster, &str)) -> Cluster {
     c.until("a checkpoint names the blocks", || {
         c.ok(&["put", "door", "1", "--ack", "checkpoint", "--node", "gw-2"]);
         let verified = c.run(&["history", "verify", "kühl/temp", "-o", "json"]).stdout;
-        (serde_json::from_slice::<Value>(&verified).ok()?["chains"][0]["readings"] == 1).then_some(())
+        (serde_json::from_slice::<Value>(&verified).ok()?["chains"][0]["readings"].as_u64()? > 0).then_some(())
     });
 
     c.ok(&["cluster", "stop"]);

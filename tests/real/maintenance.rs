@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::capacity::Permit;
 use crate::closed::Machine;
-use crate::harness::{free_row, signal};
+use crate::harness::{Cluster, free_row, signal};
 use crate::poll::{until, until_some};
 use crate::regions::three_regions;
 use crate::single_gateway::ask;
@@ -97,6 +97,70 @@ fn removals_at_the_same_time_take_turns_and_keep_the_history() {
     assert!(notes.iter().any(|notes| notes.contains("waiting for another removal")), "{notes:?}");
     let page = desk.run(&["get", "fridge", "--since", "1h", "-o", "csv"]).stdout;
     assert_eq!(String::from_utf8(page).unwrap().matches(",4.25").count(), leaving.len());
+}
+
+#[test]
+#[ignore = "long"]
+fn local_removals_at_the_same_time_both_leave_the_file_of_the_cluster() {
+    let c = &Cluster::of(4).started();
+    std::thread::scope(|scope| {
+        for name in ["gw-3", "gw-4"] {
+            scope.spawn(move || c.ok(&["remove", name]));
+        }
+    });
+
+    for name in ["gw-3", "gw-4"] {
+        assert!(!c.run(&["cluster", "restart", name]).status.success(), "{name} is still in the file");
+    }
+    c.ok(&["wait", "healthy"]);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_new_gateway_names_the_dead_holder_until_that_is_removed_or_moved() {
+    for is_moved in [false, true] {
+        let mut fleet = Fleet::of(&["hub-1", "shop-1", "shop-2"]);
+        fleet.kill("shop-2");
+        fleet.join("shop-3");
+        let reasons = || fleet.0["shop-3"].json(&["status"])["reasons"].to_string();
+        until("it names the way out", || reasons().contains("if shop-2 is lost, run `sensorctl remove shop-2`"));
+
+        if is_moved {
+            let line = fleet.0["hub-1"].ok(&["token", "gateway", "--name", "shop-2", "--region", "hub"]);
+            fleet.notes("shop-2", &format!("join {} --rejoin", line.split_whitespace().last().unwrap()));
+        } else {
+            fleet.notes("hub-1", "remove shop-2");
+        }
+        fleet.notes("shop-3", "wait healthy --timeout 90");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn the_hub_lacks_nothing_without_its_copy_of_a_closed_or_removed_site() {
+    let fleet = Fleet::of(&["hub-1", "kiosk-1"]);
+    let table = fleet.0["kiosk-1"].0.path().join("old.csv");
+    std::fs::write(&table, "time,kühl\n2020-01-01T12:00:00Z,1\n2020-01-02T12:00:00Z,2\n").unwrap();
+    fleet.notes("kiosk-1", &format!("import {}", table.display()));
+    // A correction has the tail sealed at once.
+    fleet.notes("kiosk-1", "history strike kiosk-1:kühl --since 2020-01-02 --until 2020-01-03 --reason test");
+    until("a checkpoint of the hub names the blocks", || {
+        fleet.notes("hub-1", "put door 1 --ack checkpoint");
+        fleet.0["hub-1"].json(&["history", "verify"]).to_string().contains("kiosk-1")
+    });
+    fleet.notes("hub-1", "regions close kiosk");
+    fleet.notes("kiosk-1", "cluster stop");
+
+    fleet.notes("hub-1", "cluster stop");
+    let home = fleet.0["hub-1"].0.path();
+    std::fs::remove_file(home.join("clusters/greenhouse/nodes/hub-1/data/history/headers")).unwrap();
+    fleet.notes("hub-1", "cluster start --name greenhouse --detach");
+
+    let backup = format!("backup {} --all", home.join("backup").display());
+    fleet.notes("hub-1", &backup);
+    fleet.notes("hub-1", "cluster remove-region kiosk");
+    fleet.notes("hub-1", &backup);
+    fleet.notes("hub-1", "get door --since 1h");
 }
 
 #[test]

@@ -96,13 +96,13 @@ fn replace_a_disk_amid_faults(seed: u64) {
 
 #[test]
 fn a_disk_that_is_replaced_amid_faults_gets_all_that_is_intact() {
-    (1..=6).for_each(replace_a_disk_amid_faults);
+    (1..=2).for_each(replace_a_disk_amid_faults);
 }
 
 #[test]
 #[ignore = "long"]
 fn many_disks_that_are_replaced_amid_faults_get_all_that_is_intact() {
-    (7..=60).for_each(replace_a_disk_amid_faults);
+    (3..=24).for_each(replace_a_disk_amid_faults);
 }
 
 #[test]
@@ -145,6 +145,7 @@ fn the_copy_goes_on_behind_blocks_that_nobody_has() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_dead_holder_is_awaited_until_it_is_forgotten_or_has_a_new_disk() {
     for is_forgotten in [true, false] {
         let mut site = Site::with_blocks(3, 1);

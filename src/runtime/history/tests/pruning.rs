@@ -99,6 +99,19 @@ fn readings_that_come_again_after_pruning_count_once() {
 }
 
 #[test]
+fn pruning_shortens_no_chain_and_is_no_loss() {
+    let mut gateway = Gateway::new(1);
+    let other = block(&store("gw-2"), 1, AT, &hour("gw-2", AT, 1, |n| n as f64));
+    keep_block(&gateway.history, &other);
+    gateway.fill_until_pruned(&other);
+
+    let (history, found) = History::open(Some(gateway.dir.path()), &gateway.own, 400_000, Depth::System);
+
+    assert_eq!([&gateway.own, &other.chain()].map(|chain| found.heads[chain].number), [gateway.number, 1]);
+    assert!(history.damage().is_empty() && history.gap().is_none());
+}
+
+#[test]
 fn an_hour_whose_end_was_adopted_counts_all_readings_and_later_strikes() {
     let part = |range: std::ops::Range<usize>| -> Series {
         readings().into_iter().map(|(source, samples)| (source, samples[range.clone()].to_vec())).collect()
