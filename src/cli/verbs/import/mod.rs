@@ -10,7 +10,6 @@ mod stored;
 mod overlap;
 mod receipt;
 mod upload;
-mod compat;
 mod undo;
 
 use std::collections::BTreeSet;
@@ -157,17 +156,11 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
     }
 
     let client = cx.client()?.pinned().await?.0;
-    let is_compact = upload::is_supported(&client).await;
-    // A released gateway does not say whether it has rules for units, which may have changed since the last import.
-    let mut may_skip = false;
-    if is_compact {
-        let channels: Vec<Channel> = plan.channels().filter_map(|name| Channel::new(name).ok()).collect();
-        let by_rule = upload::by_rule(&client, &channels).await?;
-        kinds::settle(&mut plan, &by_rule.kind)?;
-        may_skip = by_rule.unit.is_empty();
-    } else if plan.channels.iter().any(|planned| planned.doubt().is_some()) || !args.kind.is_empty() {
-        print_note("this gateway runs an older version, which stores no kinds: set `kind` in a rule");
-    }
+    let channels: Vec<Channel> = plan.channels().filter_map(|name| Channel::new(name).ok()).collect();
+    let by_rule = upload::by_rule(&client, &channels).await?;
+    kinds::settle(&mut plan, &by_rule.kind)?;
+    // Rules for units may have changed since the last import.
+    let may_skip = by_rule.unit.is_empty();
 
     let writer = client.command(&lines::empty_stream(), DISK_TIMEOUT).await?;
     let record = Overlap::path(cx, &writer.node, &plan);
@@ -180,13 +173,11 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
         return refused.end();
     }
 
-    if write(cx, &client, source, &plan, is_compact, &args.file).await? > refused.0 {
+    if write(cx, &client, source, &plan, &args.file).await? > refused.0 {
         return Err(CliError::failed(format!("{} has changed since it was checked", args.file.display()))
             .hint("import it again when nothing writes to it"));
     }
-    if is_compact {
-        receipt.give();
-    }
+    receipt.give();
     refused.end()
 }
 
@@ -222,30 +213,12 @@ fn unusable(file: &Path, why: impl Display) -> CliError {
 }
 
 /// Sends all readings of the table, and reports the result. Returns how many rows cannot be read.
-async fn write(
-    cx: &Context,
-    client: &Client,
-    mut source: Source,
-    plan: &Plan,
-    is_compact: bool,
-    file: &Path,
-) -> Result<u64, CliError> {
+async fn write(cx: &Context, client: &Client, mut source: Source, plan: &Plan, file: &Path) -> Result<u64, CliError> {
     let declarations = plan.declarations();
     let is_export = source.is_full_export();
     let (batches, waiting) = mpsc::channel::<Vec<u8>>(AHEAD);
-    let reader = task::spawn_blocking(move || {
-        if is_compact {
-            read_batches(&mut source, ImportBatch::new(declarations), &batches)
-        } else {
-            compat::read_lines(&mut source, &batches)
-        }
-    });
-
-    let sent = if is_compact {
-        upload::send(client, waiting, is_export).await.and_then(|reply| lines::report(cx, &reply))
-    } else {
-        compat::send_lines(cx, waiting).await
-    };
+    let reader = task::spawn_blocking(move || read_batches(&mut source, ImportBatch::new(declarations), &batches));
+    let sent = upload::send(client, waiting, is_export).await.and_then(|reply| lines::report(cx, &reply));
 
     let skipped = reader.await.map_err(|error| CliError::because("reading the file", &error))?;
     let skipped = skipped.map_err(|error| unusable(file, error))?;

@@ -1,7 +1,6 @@
 use serde_json::json;
 use tempfile::NamedTempFile;
 
-use super::compat::write_line;
 use super::conflicts::Conflicts;
 use super::imported::Comparison;
 use super::source::Row;
@@ -11,7 +10,6 @@ use sensorctl_gateway::api::history_csv;
 use sensorctl_gateway::api::import::ImportRequest;
 use sensorctl_gateway::api::model::HistoryRow;
 use sensorctl_gateway::api::rfc3339;
-use sensorctl_gateway::formats::json::read_line;
 
 #[test]
 fn two_values_for_one_channel_and_time_name_the_column_that_tells_them_apart() {
@@ -73,13 +71,12 @@ fn what_get_writes_as_csv_reaches_the_gateway_unchanged() {
     let mut source = source.unwrap();
 
     let now = Wall::from_millis(1_700_000_000_000);
-    let parsed: Vec<_> = all(&mut source).iter().map(|row| read_line(&line(row), now).unwrap()).collect();
     let mut batch = ImportBatch::default();
     for row in all(&mut source) {
         batch.add(&row.channel, wall(row.time_ms), &row.reading);
     }
-    assert_eq!(ImportBatch::read(&batch.take_json(), now).unwrap(), ImportRequest::Store(parsed.clone()));
-    assert_eq!(parsed, readings.map(|(channel, reading)| (channel.parse().unwrap(), reading)));
+    let expected = readings.map(|(channel, reading)| (channel.parse().unwrap(), reading));
+    assert_eq!(ImportBatch::read(&batch.take_json(), now).unwrap(), ImportRequest::Store(expected.into()));
     assert_eq!(source.remarks(), [""; 0]);
 }
 
@@ -186,12 +183,6 @@ fn a_stored_reading_is_identical_only_if_writing_it_again_changes_nothing() {
     assert_eq!(imported.compare(1_700_000_000_000, Some(2.5), &same()), Comparison::Different);
     let in_another_unit = HistoryRow { unit: text("°C"), ..same() };
     assert_eq!(imported.compare(1_700_000_000_000, Some(1.5), &in_another_unit), Comparison::Different);
-}
-
-fn line(row: &Row) -> Vec<u8> {
-    let mut line = Vec::new();
-    write_line(row, &rfc3339(wall(row.time_ms)), &mut line);
-    line
 }
 
 fn opened(table: &str, sensor_columns: &[&str]) -> (NamedTempFile, Result<Source, LoggerError>) {

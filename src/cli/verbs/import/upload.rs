@@ -24,11 +24,6 @@ const TIMEOUT: Duration = Duration::from_secs(150);
 const NEXT_AFTER: Duration = Duration::from_millis(100);
 const IN_FLIGHT_MAX: usize = 8;
 
-/// Whether the gateway accepts import batches. Released versions get lines, without intervals and kinds.
-pub(crate) async fn is_supported(client: &Client) -> bool {
-    attempt(client, &ImportBatch::default().take_json(), false).await.is_ok()
-}
-
 /// The channels to which a gateway applies rules.
 #[derive(Default)]
 pub(super) struct ByRule {
