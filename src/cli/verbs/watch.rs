@@ -9,7 +9,7 @@ use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
 use crate::client::Client;
-use crate::client::event_stream::{EventStream, name_and_data};
+use crate::client::event_stream::{Event, EventStream};
 use crate::client::retry::{Reconnect, is_transient};
 use crate::complete;
 use crate::context::Context;
@@ -186,9 +186,8 @@ impl Events {
     }
 }
 
-fn parse(event: &str) -> Option<WatchEvent> {
-    let (name, data) = name_and_data(event)?;
-    match name {
+fn parse(Event { name, data }: &Event) -> Option<WatchEvent> {
+    match name.as_str() {
         "reading" => serde_json::from_slice(data.as_bytes()).ok().map(WatchEvent::Reading),
         "unreachable" => Some(WatchEvent::Unreachable(data.to_owned())),
         "missed" => data.parse().ok().map(WatchEvent::Missed),
@@ -247,9 +246,9 @@ mod tests {
     }
 
     #[test]
-    fn events_are_read_and_comments_are_not() {
-        assert!(matches!(parse("event: missed\ndata: 7\n\n"), Some(WatchEvent::Missed(7))));
-        assert!(parse(":\n\n").is_none());
-        assert!(parse("event: other\ndata: 7\n\n").is_none());
+    fn only_known_events_are_read() {
+        let named = |name: &str| parse(&Event { name: name.to_owned(), data: "7".to_owned() });
+        assert!(matches!(named("missed"), Some(WatchEvent::Missed(7))));
+        assert!(named("other").is_none());
     }
 }

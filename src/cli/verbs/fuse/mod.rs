@@ -14,7 +14,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::client::Client;
-use crate::client::event_stream::{EventStream, name_and_data};
+use crate::client::event_stream::{Event, EventStream};
 use crate::complete;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
@@ -245,8 +245,7 @@ async fn watch(cx: &Context, client: &Client, query: &str) -> Result<(), CliErro
     }
 
     loop {
-        let event = events.next().await?;
-        let Some((name, data)) = name_and_data(&event) else { continue };
+        let Event { name, data } = events.next().await?;
         if name == "unreachable" {
             output::print_note(&format!("region {data} cannot be reached: its estimates are missing until it is back"));
             continue;

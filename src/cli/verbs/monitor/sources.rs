@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::client::Client;
-use crate::client::event_stream::{EventStream, name_and_data};
+use crate::client::event_stream::{Event, EventStream};
 use crate::client::home::{Home, LocalCluster, LocalNode};
 use crate::context::Context;
 use crate::error::{CliError, Kind};
@@ -191,13 +191,13 @@ impl Source {
         let mut is_missing = false;
         loop {
             // A gateway that hangs accepts the connection, and never answers.
-            let opened = tokio::time::timeout(ANSWER_TIMEOUT, EventStream::open(&self.client, &self.call)).await;
+            let opened = tokio::time::timeout(ANSWER_TIMEOUT, self.client.stream(&self.call)).await;
             let ended = match opened {
-                Ok(Ok(stream)) => {
+                Ok(Ok(response)) => {
                     if std::mem::take(&mut is_missing) {
                         let _ = items.send(Item::Remark(format!("{gateway} answers again"))).await;
                     }
-                    self.pass_on(stream, &items).await
+                    Some(self.pass_on(EventStream::new(response, SILENCE_MAX), &items).await)
                 }
                 Ok(Err(error)) => Some(error),
                 Err(_) => None,
@@ -214,19 +214,19 @@ impl Source {
         }
     }
 
-    /// Returns why the stream has ended; `None` if the gateway has fallen silent.
-    async fn pass_on(&self, mut stream: EventStream, items: &mpsc::Sender<Item>) -> Option<CliError> {
+    /// Returns why the stream has ended.
+    async fn pass_on(&self, mut stream: EventStream, items: &mpsc::Sender<Item>) -> CliError {
         loop {
-            match tokio::time::timeout(SILENCE_MAX, stream.next()).await.ok()?.map(|event| self.parse(&event)) {
+            match stream.next().await.map(|event| self.parse(&event)) {
                 Ok(Some(item)) => drop(items.send(item).await),
                 Ok(None) => {}
-                Err(error) => return Some(error),
+                Err(error) => return error,
             }
         }
     }
 
-    fn parse(&self, event: &str) -> Option<Item> {
-        match name_and_data(event)? {
+    fn parse(&self, event: &Event) -> Option<Item> {
+        match (event.name.as_str(), event.data.as_str()) {
             ("message", data) => serde_json::from_str(data).ok().map(Item::Message),
             ("note", data) => serde_json::from_str(data).ok().map(Item::Note),
             ("missed", data) => Some(Item::Missed { gateway: self.gateway.clone(), count: data.parse().ok()? }),
