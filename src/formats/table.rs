@@ -4,6 +4,7 @@
 mod flux;
 mod fridge_tag;
 mod error;
+mod legacy;
 mod workbook;
 
 use std::borrow::Cow;
@@ -17,7 +18,7 @@ use flate2::bufread::MultiGzDecoder;
 use crate::lines::{LINE_BYTES_MAX, LimitLines, is_line_end};
 use crate::names::composed;
 use crate::text::{decode, transcode};
-use error::SplitDecimals;
+pub(crate) use error::SplitDecimals;
 pub use error::TableError;
 
 use workbook::Workbook;
@@ -48,6 +49,8 @@ pub struct Cells<'a> {
     layout: &'a Layout,
     /// Whether a cell has several lines.
     has_line_breaks: bool,
+    /// The columns of a workbook whose cells in this row are formatted as percent.
+    pub(crate) percentages: &'a [usize],
 }
 
 impl Cells<'_> {
@@ -116,13 +119,17 @@ impl Cells<'_> {
         extra.all(|cell| text(cell).is_empty()).then(|| self.record.len().saturating_sub(self.layout.width))
     }
 
+    /// Whether the row has more cells than the header, other than those that separators at its end make.
+    #[inline]
+    pub(crate) fn is_too_wide(&self) -> bool {
+        self.record.len() > self.layout.width
+            && self.trailing_separators().is_none_or(|count| count > self.layout.trailing_separators)
+    }
+
     /// Fails if the row has an extra field and the cell after `column` is all digits. The extra field could then be
     /// either a remark or this cell's decimals, split off at a decimal comma.
     pub(crate) fn check_decimals(&self, column: usize) -> Result<(), SplitDecimals> {
-        if self.record.len() <= self.layout.width {
-            return Ok(());
-        }
-        if self.trailing_separators().is_some_and(|count| count <= self.layout.trailing_separators) {
+        if !self.is_too_wide() {
             return Ok(());
         }
 
@@ -237,7 +244,7 @@ pub fn read_known<T>(
             Some(Located { rows: i + 1, width: row.len(), is_named: true, header: find(&fields)? })
         })
     };
-    let (table, found) = Table::of_text(path, locate, missing).map_err(|error| error.to_string())?;
+    let (table, found) = Table::of_text(path, false, locate, missing).map_err(|error| error.to_string())?;
     table.rows(|line, cells| take(&found, line, cells)).map_err(|error| error.to_string())
 }
 
@@ -258,15 +265,17 @@ pub struct Table {
     path: PathBuf,
     /// Its sheet, if the file is a workbook.
     sheet: Option<String>,
+    is_legacy: bool,
     layout: Layout,
 }
 
 impl Table {
     /// Finds the table in a text file or a workbook. `locate` gets the first rows; `missing` is the error if it finds
-    /// nothing.
+    /// nothing. With `is_legacy`, cells are read as 0.1.7 read them: in Latin-1, and percentages as fractions.
     pub fn open<T>(
         path: &Path,
         sheet: Option<&str>,
+        is_legacy: bool,
         locate: impl Fn(&[Vec<String>]) -> Option<Located<T>>,
         missing: &str,
     ) -> Result<(Self, T), TableError> {
@@ -276,9 +285,9 @@ impl Table {
         let mut magic = Vec::new();
         File::open(path).and_then(|file| file.take(4).read_to_end(&mut magic))?;
         match sheet {
-            _ if magic == ZIP => Self::of_workbook(path, sheet, locate, missing),
+            _ if magic == ZIP => Self::of_workbook(path, sheet, is_legacy, locate, missing),
             Some(_) => Err(TableError::NotWorkbook),
-            None => Self::of_text(path, locate, missing),
+            None => Self::of_text(path, is_legacy, locate, missing),
         }
     }
 
@@ -302,9 +311,10 @@ impl Table {
         let layout = &self.layout;
         let mut rows = 0;
         if let Some(sheet) = &self.sheet {
-            return Workbook::open(&self.path)?.rows(sheet, |line, record| {
+            return Workbook::open(&self.path, self.is_legacy)?.rows(sheet, |line, record, percentages| {
                 rows += 1;
-                rows <= layout.rows || take(line, Cells { record, layout, has_line_breaks: has_line_breaks(record) })
+                let has_line_breaks = has_line_breaks(record);
+                rows <= layout.rows || take(line, Cells { record, layout, has_line_breaks, percentages })
             });
         }
 
@@ -335,8 +345,11 @@ impl Table {
 
             let has_line_breaks = csv.get_ref().get_ref().has_quotes && has_line_breaks(&record);
             let line = layout.end.line(&csv, if has_line_breaks { line_feeds(&record) } else { 0 }, rows);
+            if self.is_legacy {
+                legacy::read_as_latin_1(&mut record);
+            }
             let is_data = flux.as_mut().is_none_or(|flux| flux.align(&mut record));
-            if is_data && !take(line, Cells { record: &record, layout, has_line_breaks }) {
+            if is_data && !take(line, Cells { record: &record, layout, has_line_breaks, percentages: &[] }) {
                 return Ok(());
             }
         }
@@ -345,6 +358,7 @@ impl Table {
     /// If several delimiters yield a header, picks the one that gives the next row the same number of fields.
     fn of_text<T>(
         path: &Path,
+        is_legacy: bool,
         locate: impl Fn(&[Vec<String>]) -> Option<Located<T>>,
         missing: &str,
     ) -> Result<(Self, T), TableError> {
@@ -361,7 +375,11 @@ impl Table {
         let end = LineEnd::of(&head);
         let candidates = DELIMITERS.iter().rev().filter_map(|delimiter| {
             let rows = reader(*delimiter, &*head).into_byte_records().take(HEAD_ROWS).map_while(Result::ok);
-            let rows: Vec<Vec<String>> = rows.map(|row| texts(&row)).collect();
+            let mut rows: Vec<ByteRecord> = rows.collect();
+            if is_legacy {
+                rows.iter_mut().for_each(legacy::read_as_latin_1);
+            }
+            let rows: Vec<Vec<String>> = rows.iter().map(texts).collect();
             let located = locate(&rows)?;
             let fits = rows.get(located.rows).is_some_and(|next| next.len() == located.width);
             Some((*delimiter, fits, located))
@@ -375,17 +393,18 @@ impl Table {
             return Err(TableError::NoHeader { missing: missing.to_owned(), first });
         };
         let layout = Layout { delimiter, rows, width, trailing_separators: 0, end };
-        Ok((Self { path: path.to_owned(), sheet: None, layout }, header))
+        Ok((Self { path: path.to_owned(), sheet: None, is_legacy, layout }, header))
     }
 
     fn of_workbook<T>(
         path: &Path,
         sheet: Option<&str>,
+        is_legacy: bool,
         locate: impl Fn(&[Vec<String>]) -> Option<Located<T>>,
         missing: &str,
     ) -> Result<(Self, T), TableError> {
         workbook::check_size(path)?;
-        let mut workbook = Workbook::open(path)?;
+        let mut workbook = Workbook::open(path, is_legacy)?;
         let sheets = workbook.sheets();
         if let Some(sheet) = sheet.filter(|sheet| !sheets.iter().any(|name| name == sheet)) {
             return Err(TableError::UnknownSheet { sheet: sheet.to_owned(), sheets });
@@ -394,7 +413,7 @@ impl Table {
         let mut tables = Vec::new();
         for name in sheets.into_iter().filter(|name| sheet.is_none_or(|sheet| sheet == name)) {
             let mut rows = Vec::new();
-            workbook.rows(&name, |_, record| {
+            workbook.rows(&name, |_, record, _| {
                 rows.push(texts(record));
                 rows.len() < HEAD_ROWS
             })?;
@@ -409,7 +428,7 @@ impl Table {
             tables.pop().ok_or_else(|| TableError::NoSheetWithHeader { missing: missing.to_owned() })?;
         // No delimiter can cut a cell of a workbook in two, so no row is too wide.
         let layout = Layout { delimiter: b',', rows, width: usize::MAX, trailing_separators: 0, end: LineEnd::Lf };
-        Ok((Self { path: path.to_owned(), sheet: Some(name), layout }, header))
+        Ok((Self { path: path.to_owned(), sheet: Some(name), is_legacy, layout }, header))
     }
 }
 

@@ -223,12 +223,22 @@ pub(crate) fn read_abbreviated_in(text: &str, order: Option<Order>, zone: &TimeZ
 /// The instant of a local time that has this abbreviation, if the zone uses the abbreviation in that year. Some
 /// loggers write `CST` in summer too, and mean it.
 pub(crate) fn abbreviated_time_ms(local: DateTime, abbreviation: &str, zone: &TimeZone) -> Option<i64> {
-    let roughly = Offset::UTC.to_timestamp(local).ok()?;
-    let offset = [0, -120, 120, -240, 240].into_iter().find_map(|days| {
-        let info = zone.to_offset_info(roughly.checked_add(SignedDuration::from_hours(24 * days)).ok()?);
-        info.abbreviation().eq_ignore_ascii_case(abbreviation).then(|| info.offset())
-    })?;
+    let offset = offset_in(zone, abbreviation, Offset::UTC.to_timestamp(local).ok()?)?;
     Some(offset.to_timestamp(local).ok()?.as_millisecond())
+}
+
+/// What an abbreviation means in a zone, if the zone uses it in the year around a time.
+pub(crate) fn offset_in(zone: &TimeZone, abbreviation: &str, around: Timestamp) -> Option<Offset> {
+    [0, -120, 120, -240, 240].into_iter().find_map(|days| {
+        let info = zone.to_offset_info(around.checked_add(SignedDuration::from_hours(24 * days)).ok()?);
+        info.abbreviation().eq_ignore_ascii_case(abbreviation).then(|| info.offset())
+    })
+}
+
+/// The abbreviation that ends a text and its usual offset, unless that is UTC.
+pub(crate) fn trailing_abbreviation(text: &str) -> Option<(&str, Offset)> {
+    let (at, hours) = trailing_zone_name(text).filter(|(_, hours)| *hours != 0)?;
+    Some((&text[at..], jiff::tz::offset(hours)))
 }
 
 /// Reads the day number of a spreadsheet, from 1970 to 2099, to the second.

@@ -168,8 +168,8 @@ fn after_a_restore_only_gateways_without_their_disks_have_a_gap() {
 #[test]
 fn a_write_over_a_stored_value_is_marked_and_listed() {
     let c = Cluster::start();
-    for values in [[4.0, 13.5], [4.0, 4.5], [4.0, 4.5]] {
-        import(&c, "gw-1", &values, &[]);
+    for (values, flags) in [([4.0, 13.5], &[][..]), ([4.0, 4.5], &["--replace"]), ([4.0, 4.5], &[])] {
+        import(&c, "gw-1", &values, flags);
     }
     let rows = &c.json(&["get", "level", "--since", "2020-01-01", "--node", "gw-1"])["rows"];
     assert_eq!((&rows[0]["note"], &rows[1]["note"]), (&Value::Null, &json!("replaces the stored 13.5")));
@@ -214,7 +214,7 @@ fn a_table_is_written_again_unless_it_was_acknowledged_and_is_still_stored_as_it
         String::from_utf8_lossy(&output.stderr).contains("all readings are stored already")
     };
     assert_eq!([(); 3].map(|()| is_skipped("m", &[])), [false, true, true]);
-    assert_eq!([(); 2].map(|()| is_skipped("cm", &[])), [false, true], "another unit");
+    assert_eq!([(); 2].map(|()| is_skipped("cm", &["--replace"])), [false, true], "another unit");
 
     fs::remove_dir_all(c.home.path().join("home/imports")).unwrap();
     assert!(!is_skipped("cm", &[]), "no receipt");
@@ -223,7 +223,7 @@ fn a_table_is_written_again_unless_it_was_acknowledged_and_is_still_stored_as_it
     c.ok(&[&strike[..], &["--node", &gateway.api]].concat());
     assert!(!is_skipped("cm", &[]), "one is struck out");
     assert_eq!(values(&c, &gateway.api, "level", &[]), [4.0, 5.0]);
-    assert_eq!([(); 2].map(|()| is_skipped("m", &["--prefix", "ruled/"])), [false, false], "a rule for units");
+    assert_eq!([(); 2].map(|()| is_skipped("cm", &["--prefix", "ruled/"])), [false, false], "a rule for units");
 }
 
 #[test]

@@ -30,6 +30,7 @@ mod guide;
 mod harness;
 mod history;
 mod hung;
+mod imports;
 mod library;
 mod life;
 mod local_clusters;

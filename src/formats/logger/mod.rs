@@ -38,6 +38,7 @@ use zone::{ClockChanges, Seasonal, Stated};
 pub use labels::MixedLabels;
 #[doc(hidden)]
 pub use rows::{RowError, UnreadableRow};
+pub use zone::LocalAbbreviation;
 
 /// Rows sampled to detect whether dates are ambiguous, and whether a column holds names or values.
 const LEARNED_ROWS: u64 = 1000;
@@ -59,6 +60,13 @@ pub enum LoggerError {
          logger's clock is set forward in spring, or --timezone {fixed} if it is not"
     )]
     DaylightSaving { name: String, place: String, fixed: String },
+    #[error(transparent)]
+    LocalAbbreviation(#[from] LocalAbbreviation),
+    #[error(
+        "{column}: the rows end in a comma, so {whole},{decimals} may be one number or two: pass --trailing-comma if \
+         it is two, or write {whole}.{decimals}"
+    )]
+    TrailingComma { column: String, whole: String, decimals: String },
     #[error("{0}")]
     DateOrder(String),
     #[error("it has a header and no rows")]
@@ -91,6 +99,12 @@ pub struct Options {
     pub ignored_columns: Vec<String>,
     /// The sheet of a workbook.
     pub sheet: Option<String>,
+    /// Whether commas at the end of a row are separators, and no sign of decimal commas.
+    pub has_trailing_commas: bool,
+    /// Reads the table as versions up to 0.1.7 did, to undo their imports.
+    pub is_legacy: bool,
+    /// This machine's zone, if it is not that of the system.
+    pub machine_zone: Option<TimeZone>,
 }
 
 /// One reading of a table with its quality, sigma and note. It may have no value.
@@ -152,6 +166,9 @@ pub struct Logger {
     /// The zone in which local times are read.
     zone: TimeZone,
     stated_zone: Stated,
+    /// This machine's zone, until the survey has compared the table's abbreviations with it. `None` if the user has
+    /// named a zone.
+    unchecked_machine: Option<TimeZone>,
     /// The earliest and the latest time.
     period_ms: Option<[i64; 2]>,
     skipped: SkippedRows,
@@ -171,6 +188,8 @@ pub struct Logger {
     marks: Vec<DecimalMarks>,
     /// Columns that have cells and no header.
     unnamed: BTreeSet<usize>,
+    /// Columns with cells that are formatted as percent.
+    percentages: BTreeSet<usize>,
     names: Names,
     devices: Vec<Device>,
     /// The index of each device, by the identifying names in a row.
@@ -254,6 +273,12 @@ impl Logger {
     #[doc(hidden)]
     pub fn roundings(&self) -> Vec<String> {
         self.series().filter_map(Series::rounding).collect()
+    }
+
+    /// The columns of values with cells that a workbook holds as fractions, and that are read in percent.
+    pub fn percent_columns(&self) -> Vec<&str> {
+        let values = self.header.columns.values.iter().filter(|value| self.percentages.contains(&value.column));
+        values.map(|value| value.header.as_str()).collect()
     }
 
     /// A sentence, if commas at the end of the rows may come from decimal commas.
@@ -347,8 +372,13 @@ impl Logger {
         };
 
         let sheet = options.sheet.as_deref();
-        let (table, header) =
-            Table::open(path, sheet, |rows| header::locate(rows, &options, detects_own_formats), &missing)?;
+        let (table, header) = Table::open(
+            path,
+            sheet,
+            options.is_legacy,
+            |rows| header::locate(rows, &options, detects_own_formats),
+            &missing,
+        )?;
 
         let mut named = options.sensor_columns.iter().chain(&options.ignored_columns);
         if let Some(name) = named.find(|name| header::position(&header.names, name).is_none()) {
@@ -358,7 +388,8 @@ impl Logger {
             return Err(LoggerError::IgnoredSensorColumn { name: header.names[*column].clone() });
         }
 
-        let machine = TimeZone::system();
+        let machine = options.machine_zone.unwrap_or_else(TimeZone::system);
+        let unchecked_machine = (options.settings.zone.is_none() && !options.is_legacy).then(|| machine.clone());
         let stated_zone = zone::stated(&header, &machine);
         let zone = match (&options.settings.zone, &stated_zone) {
             (Some(zone), _) | (None, Stated::Zone(zone)) => zone.clone(),
@@ -372,6 +403,7 @@ impl Logger {
             header,
             zone,
             stated_zone,
+            unchecked_machine,
             period_ms: None,
             skipped: SkippedRows::default(),
             order: None,
@@ -382,6 +414,7 @@ impl Logger {
             is_local: false,
             marks: Vec::new(),
             unnamed: BTreeSet::new(),
+            percentages: BTreeSet::new(),
             names: Names::default(),
             devices: Vec::new(),
             device_names: BTreeMap::new(),
@@ -390,9 +423,14 @@ impl Logger {
             labels: Labels::default(),
             mixed_labels: None,
         };
-        logger.learn()?;
+        logger.learn(options.has_trailing_commas || options.is_legacy)?;
         logger.survey()?;
 
+        if let (Some(machine), Some([first_ms, _])) = (logger.unchecked_machine.take(), logger.period_ms)
+            && logger.is_local
+        {
+            zone::check_stated(&logger.header, first_ms, &machine)?;
+        }
         if logger.is_local && logger.settings.zone.is_none() {
             match logger.stated_zone.clone() {
                 Stated::Unclear(name) => return Err(LoggerError::AmbiguousZone { name }),
@@ -442,7 +480,7 @@ impl Logger {
     }
 
     /// Learns how dates and decimals are written, and which columns may hold labels.
-    fn learn(&mut self) -> Result<(), LoggerError> {
+    fn learn(&mut self, has_trailing_commas: bool) -> Result<(), LoggerError> {
         let Header { columns, names, sensors, .. } = &mut self.header;
         let mut rows = 0;
         let mut dates = Dates::default();
@@ -459,6 +497,8 @@ impl Logger {
         self.has_day_numbers = !self.settings.times.is_empty() || names_date;
 
         self.table.rows(|_, cells| {
+            self.percentages.extend(cells.percentages);
+
             // The first column often counts the rows.
             let unnamed = (1..cells.width()).filter(|i| names.get(*i).is_none_or(String::is_empty));
             let has_nothing_new = rows > LEARNED_ROWS
@@ -496,6 +536,9 @@ impl Logger {
                 columns.values.extend(with_decimals.map(|key| key.value));
             }
 
+            if is_sampled || marks.iter().all(|marks| *marks == DecimalMarks::default()) {
+                row_ends.find_whole_numbers(&columns.values, &cells);
+            }
             for value in &columns.values {
                 let marks = &mut marks[value.column];
                 if marks.may_learn_from(cells.bytes(value.column)) {
@@ -514,10 +557,14 @@ impl Logger {
 
         let of_all_columns =
             DecimalMarks { point: marks.iter().any(|of| of.point), comma: marks.iter().any(|of| of.comma) };
-        let separators = row_ends.trailing_separators(&self.table, &self.header, of_all_columns);
-        self.table.allow_trailing_separators(separators);
-        if separators > 0 && self.table.has_commas() {
-            self.decimal_doubt = row_ends.doubt(&self.header, &marks);
+        if has_trailing_commas {
+            self.table.allow_trailing_separators(usize::MAX);
+        } else {
+            let separators = row_ends.trailing_separators(&self.table, &self.header, of_all_columns)?;
+            self.table.allow_trailing_separators(separators);
+            if separators > 0 && self.table.has_commas() {
+                self.decimal_doubt = row_ends.doubt(&self.header, &marks);
+            }
         }
         self.marks = marks.into_iter().map(|marks| marks.or(of_all_columns)).collect();
         self.order = match self.settings.order.or(self.header.order.filter(|order| dates.allow(*order))) {

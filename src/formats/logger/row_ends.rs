@@ -3,11 +3,13 @@
 //! Under the header `time,temp,remark`, the row `12:00,21,5,` may be either. So the whole table decides.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
+use super::LoggerError;
 use super::cell::DecimalMarks;
 use super::header::Header;
-use crate::columns;
-use crate::table::{Cells, Table};
+use crate::columns::{self, Value};
+use crate::table::{Cells, SplitDecimals, Table};
 
 /// Words in the headers of columns that are usually empty, and hold text otherwise.
 const REMARKS: [&str; 8] = ["remark", "remarks", "comment", "comments", "note", "notes", "bemerkung", "kommentar"];
@@ -29,16 +31,24 @@ impl RowEnds {
         self.rows += 1;
         let Some(count) = cells.trailing_separators() else { return };
         *self.by_count.entry(count).or_default() += 1;
-        if count == 0 {
+        if count > 0 {
+            let last = cells.text((cells.width() - count).saturating_sub(1));
+            self.ending_in_number += u64::from(last.parse::<f64>().is_ok());
+        }
+    }
+
+    /// Looks for two cells that could be one number. Any row may have them, not only the first ones.
+    pub(super) fn find_whole_numbers(&mut self, values: &[Value], cells: &Cells<'_>) {
+        if !cells.is_too_wide() || cells.trailing_separators().is_none() {
             return;
         }
 
-        let texts = Vec::from_iter(cells.texts());
-        let texts = &texts[..texts.len().saturating_sub(count)];
-        self.ending_in_number += u64::from(texts.last().is_some_and(|text| text.parse::<f64>().is_ok()));
-        for (column, pair) in texts.windows(2).enumerate() {
-            if pair[0].parse::<i64>().is_ok() && pair[1].parse::<u64>().is_ok() {
-                self.whole_numbers.entry(column).or_insert_with(|| [pair[0].to_string(), pair[1].to_string()]);
+        for &Value { column, .. } in values {
+            if let Entry::Vacant(entry) = self.whole_numbers.entry(column)
+                && let Err(SplitDecimals { whole, decimals }) = cells.check_decimals(column)
+                && whole.parse::<i64>().is_ok()
+            {
+                entry.insert([whole, decimals]);
             }
         }
     }
@@ -63,24 +73,50 @@ impl RowEnds {
     }
 
     /// The number of separators that end the rows. `marks` are the decimal marks that were found within cells.
-    pub(super) fn trailing_separators(&self, table: &Table, header: &Header, marks: DecimalMarks) -> usize {
+    ///
+    /// # Errors
+    /// If all rows end in a comma, and nothing shows whether two of their cells are one number.
+    pub(super) fn trailing_separators(
+        &self,
+        table: &Table,
+        header: &Header,
+        marks: DecimalMarks,
+    ) -> Result<usize, LoggerError> {
         if !table.has_commas() {
-            return usize::MAX;
+            return Ok(usize::MAX);
         }
-        let Some((count, rows)) = self.by_count.iter().max_by_key(|(_, rows)| **rows) else { return 0 };
+        let Some((count, rows)) = self.by_count.iter().max_by_key(|(_, rows)| **rows) else { return Ok(0) };
 
         // Numbers among the remarks were pushed there, and the empty cell is the remark.
         let last_header = header.names.last().map(|name| columns::words(name)).unwrap_or_default();
         if last_header.split(' ').any(|word| REMARKS.contains(&word)) && 2 * self.ending_in_number > *rows {
-            return 0;
+            return Ok(0);
         }
 
         // A program that keeps its decimals in their cells splits none.
-        let has_whole_decimals = marks.point || marks.comma;
-        // Split decimals leave the last cell empty only if the last column is, as one of remarks may be.
-        let ends_with_measurement =
-            header.columns.values.iter().any(|value| value.column + 1 == header.names.len() && value.unit.is_some());
-        let are_separators = has_whole_decimals || (ends_with_measurement && *rows == self.rows);
-        if are_separators { *count } else { 0 }
+        if marks.point || marks.comma {
+            return Ok(*count);
+        }
+        if *count == 0 || *rows < self.rows {
+            return Ok(0);
+        }
+
+        let Some((column, [whole, decimals])) = self.whole_numbers.first_key_value() else { return Ok(*count) };
+        let [column, whole, decimals] = [&header.names[*column], whole, decimals].map(String::clone);
+        Err(LoggerError::TrailingComma { column, whole, decimals })
+    }
+}
+
+/// The first column of values whose decimals may be in the next cell.
+pub(super) fn first_split(header: &Header, cells: &Cells<'_>) -> Option<usize> {
+    let columns = header.columns.values.iter().map(|value| value.column);
+    columns.filter(|column| cells.check_decimals(*column).is_err_and(|split| split.whole.parse::<i64>().is_ok())).min()
+}
+
+/// Why a cell of this row is not read, with the way out.
+pub(super) fn advice(split: &SplitDecimals, cells: &Cells<'_>) -> String {
+    match cells.trailing_separators() {
+        Some(_) => format!("{split}; if the row has two values here and ends in a comma, pass --trailing-comma"),
+        None => split.to_string(),
     }
 }

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use super::cell::{self, Content, DecimalMarks};
 use super::header::{self, Header, Kind};
 use super::series::Series;
-use super::zone::{self, Stated};
-use super::{Logger, LoggerError, Row, export};
+use super::zone::{self, LocalAbbreviation, Stated};
+use super::{Logger, LoggerError, Row, export, row_ends};
 use crate::columns::{self, Columns, Value};
 use crate::logger::export::ExportError;
 use crate::names::part;
@@ -163,6 +163,8 @@ pub enum RowError {
     Channel(#[from] NameError),
     #[error("{name:?} does not name one time zone: {}", zone::advice(.name))]
     UnclearZone { name: String },
+    #[error(transparent)]
+    LocalAbbreviation(#[from] LocalAbbreviation),
     #[error("{0}")]
     LocalTime(String),
 }
@@ -202,7 +204,7 @@ impl Logger {
             return Err(RowError::UnclosedQuote);
         }
 
-        let Some(moment) = self.moment(cells, cursor) else {
+        let Some(moment) = self.moment(cells, cursor)? else {
             let text = time_text(&self.header.columns, cells).into_owned();
             if !self.is_heading(cells, &text, cursor.has_data)? {
                 return Ok(each(broken(UnreadableCause::NoTime { text })));
@@ -251,8 +253,10 @@ impl Logger {
             return Ok(each(broken(UnreadableCause::BeforeEpoch { text })));
         }
 
-        let content = |column: usize| match cells.check_decimals(column) {
-            Err(why) if cell::is_value(&cells.text(column)) => Content::Ambiguous(why.to_string()),
+        // A split number moves all later cells into the wrong columns.
+        let first_split = if cells.is_too_wide() { row_ends::first_split(&self.header, cells) } else { None };
+        let content = |column: usize| match cells.check_decimals(first_split.unwrap_or(column).min(column)) {
+            Err(why) if cell::is_value(&cells.text(column)) => Content::Ambiguous(row_ends::advice(&why, cells)),
             _ => {
                 if !self.marks[column].comma
                     && let Some(value) = cell::short_decimal(cells.bytes(column))
@@ -312,7 +316,7 @@ impl Logger {
     }
 
     /// The time of a row. It is parsed once for neighbouring rows that share it.
-    fn moment(&self, cells: &Cells<'_>, cursor: &mut Cursor) -> Option<Moment> {
+    fn moment(&self, cells: &Cells<'_>, cursor: &mut Cursor) -> Result<Option<Moment>, RowError> {
         if !cursor.time.are(cells, &self.header.columns.times) {
             cursor.time.set(cells, &self.header.columns.times);
             let text = times::in_usual_order(time_text(&self.header.columns, cells));
@@ -322,8 +326,12 @@ impl Logger {
             };
             cursor.unclear_zone = unclear_zone.map(str::to_owned);
             cursor.moment = if self.has_day_numbers { times::day_number(text) } else { self.read_time(text) };
+
+            if let (Some(machine), Some(Moment::Sure(time_ms))) = (&self.unchecked_machine, cursor.moment) {
+                zone::check_abbreviation(text, time_ms, machine, self.has_named_zone().then_some(&self.zone))?;
+            }
         }
-        cursor.moment
+        Ok(cursor.moment)
     }
 
     /// The zone that the user or the table names knows best what its own abbreviations mean.

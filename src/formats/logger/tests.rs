@@ -20,7 +20,16 @@ fn berlin() -> Settings {
 fn parse_table(table: &str, settings: Settings) -> Result<Parsed, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), table).unwrap();
-    let mut logger = Logger::open(file.path(), settings)?;
+    parse(Logger::open(file.path(), settings)?)
+}
+
+fn parse_with(table: impl AsRef<[u8]>, options: Options) -> Result<Parsed, String> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(file.path(), table).unwrap();
+    parse(Logger::open_with(file.path(), options).map_err(|error| error.to_string())?)
+}
+
+fn parse(mut logger: Logger) -> Result<Parsed, String> {
     let (mut readings, mut refused) = (Vec::new(), Vec::new());
     logger.read(|reading| {
         match reading {
@@ -420,7 +429,7 @@ fn a_separator_at_the_end_of_each_row_is_read() {
             "time,set,air,fan\n2024-03-04 12:00,76,78.9,300,\n",
             ["set 04 11:00 76", "air 04 11:00 78.9", "fan 04 11:00 300"],
         ),
-        ("time,a,b,c (s)\n2024-03-04 12:00,1,2,3,,\n", ["a 04 11:00 1", "b 04 11:00 2", "c 04 11:00 3s"]),
+        ("time,a,b,c (s)\n2024-03-04 12:00,on,2,-3,,\n", ["a 04 11:00 1", "b 04 11:00 2", "c 04 11:00 -3s"]),
         ("time;a;b;c\n2024-03-04 12:00;1;2;3;\n", ["a 04 11:00 1", "b 04 11:00 2", "c 04 11:00 3"]),
     ] {
         let parsed = parse_table(table, berlin()).unwrap();
@@ -444,18 +453,84 @@ fn a_decimal_comma_is_noticed_also_in_a_row_that_ends_in_a_separator() {
         let lines = rows.iter().enumerate().map(|(minute, row)| format!("2024-03-04 12:0{minute},{row}\n"));
         let parsed = parse_table(&format!("time,{header}\n{}", String::from_iter(lines)), berlin()).unwrap();
         assert!(parsed.refused.iter().any(|why| why.contains("21 may be 21.5")), "{header}: {rows:?}");
-        assert!(parsed.readings.iter().all(|reading| reading.2 != 21.0), "{header}: {rows:?}");
+        assert!(parsed.readings.iter().all(|reading| reading.2 != 21.0 && reading.2 != 5.0), "{header}: {rows:?}");
     }
 }
 
 #[test]
-fn whole_numbers_before_a_separator_at_the_end_are_read_with_a_remark() {
-    for (row, is_doubtful) in [("21,5,", true), ("21.5,40,", false), ("21,5", false)] {
+fn whole_numbers_before_a_separator_are_read_with_a_remark_beside_decimals() {
+    for (row, is_doubtful) in [("3.3,21,5,", true), ("3.3,21.5,40,", false), ("3.3,21,5", false)] {
         let file = tempfile::NamedTempFile::new().unwrap();
-        fs::write(file.path(), format!("time,temp (C),hum (%)\n2024-03-04 12:00,{row}\n")).unwrap();
+        fs::write(file.path(), format!("time,U (V),temp (C),hum (%)\n2024-03-04 12:00,{row}\n")).unwrap();
         let logger = Logger::open(file.path(), berlin()).unwrap();
         assert_eq!(logger.decimal_doubt().is_some_and(|doubt| doubt.contains("21.5")), is_doubtful, "{row}");
     }
+}
+
+#[test]
+fn two_cells_that_could_be_one_number_need_an_option_however_late_they_come() {
+    for (rows_before, row, values) in [(0, "4,5,", [4.0, 5.0]), (0, "-4,05,,", [-4.0, 5.0]), (2000, "4,5,", [4.0, 5.0])]
+    {
+        let before = String::from_iter((0..rows_before).map(|row| format!("{},4,,\n", 1_700_000_000 + row)));
+        let table = format!("time,Kühlung (°C),外 (°C)\n{before}1800000000,{row}\n");
+        let why = parse_with(&table, Options::default()).err().unwrap();
+        assert!(why.starts_with("Kühlung (°C): ") && why.contains("--trailing-comma"), "{why}");
+
+        for is_legacy in [false, true] {
+            let options = Options { has_trailing_commas: !is_legacy, is_legacy, ..Options::default() };
+            let parsed = parse_with(&table, options).unwrap();
+            assert_eq!(Vec::from_iter(parsed.readings[rows_before..].iter().map(|reading| reading.2)), values);
+        }
+    }
+
+    let parsed = parse_with("time,a,b\n1700000000,4,5,\n1700000001,4,\n", Options::default()).unwrap();
+    assert!(parsed.refused.len() == 2 && parsed.refused[0].contains("--trailing-comma"), "{:?}", parsed.refused);
+}
+
+#[test]
+fn an_abbreviation_that_means_another_offset_on_this_machine_needs_a_zone() {
+    let read = |table: &str, machine: &str, zone: Option<&str>, is_legacy| {
+        let settings = Settings { zone: zone.map(|zone| times::zone_named(zone).unwrap()), ..Settings::default() };
+        let options = Options { settings, is_legacy, machine_zone: TimeZone::get(machine).ok(), ..Options::default() };
+        parse_with(table, options).map(|parsed| parsed.readings[0].1.clone())
+    };
+
+    for (table, machine, offset, own, usual) in [
+        ("time,t\nMon Jan  8 08:00:00 PST 2024,4\n", "Asia/Manila", "-08", "08 00:00", "08 16:00"),
+        ("time,t\n2024-06-03 08:00 CDT,4\n", "America/Havana", "-05", "03 12:00", "03 13:00"),
+        ("Time zone,UTC+8\ntime,t\n2024-01-08 08:00 PST,4\n", "Asia/Manila", "-08", "08 00:00", "08 16:00"),
+        ("Date-Time (PST),t\n2024-01-08 08:00,4\n", "Asia/Manila", "-08", "08 00:00", "08 16:00"),
+        ("Time zone,PST\ntime,t\n2024-01-08 08:00,4\n", "Asia/Manila", "-08", "08 00:00", "08 16:00"),
+    ] {
+        let why = read(table, machine, None, false).unwrap_err();
+        assert!(
+            why.contains(&format!("--timezone {machine} ")) && why.contains(&format!("--timezone {offset} ")),
+            "{why}"
+        );
+        assert_eq!(read(table, machine, Some(machine), false).unwrap(), own, "{table}");
+        assert_eq!(read(table, machine, Some(offset), false).unwrap(), usual, "{table}");
+        assert_eq!(read(table, machine, None, true).unwrap(), usual, "{table}");
+        for other in ["America/Los_Angeles", "America/Chicago", "Europe/Berlin"] {
+            assert_eq!(read(table, other, None, false).unwrap(), usual, "{table} in {other}");
+        }
+    }
+
+    for table in [
+        "time,t\n2024-01-08 08:00:00 -0800 PST,4\n",
+        "time,t\n2024-01-08 16:00 UTC,4\n",
+        "Time zone,America/Los_Angeles\ntime,t\n2024-01-08 08:00 PST,4\n",
+        "Time zone,America/Los_Angeles (PST)\ntime,t\n2024-01-08 08:00,4\n",
+    ] {
+        assert_eq!(read(table, "Asia/Manila", None, false).unwrap(), "08 16:00", "{table}");
+    }
+}
+
+#[test]
+fn a_windows_table_keeps_its_units_and_can_be_read_as_it_was_imported_before() {
+    let table = b"time,\x8Akoda (\x80/kWh),Salinity (\x89),EC (\xB5S/cm)\n2024-03-04T12:00Z,1,2,3\n";
+    let read = |is_legacy| render(&parse_with(table, Options { is_legacy, ..Options::default() }).unwrap());
+    assert_eq!(read(false), ["Škoda 04 12:00 1€/kWh", "Salinity 04 12:00 2‰", "EC 04 12:00 3µS/cm"]);
+    assert_eq!(read(true), ["koda 04 12:00 1\u{80}/kWh", "Salinity 04 12:00 2", "EC 04 12:00 3µS/cm"]);
 }
 
 #[test]

@@ -44,6 +44,51 @@ pub(super) struct Seasonal {
     pub is_fixed_by_default: bool,
 }
 
+/// An abbreviation that means something else on this machine, which may or may not have written the table.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{name:?} usually means UTC{usual}, but UTC{own} in this machine's zone: pass --timezone {machine} if the times are \
+     local ones, or --timezone {usual} if they are not"
+)]
+pub struct LocalAbbreviation {
+    name: String,
+    usual: Offset,
+    own: Offset,
+    machine: String,
+}
+
+/// Fails if a text ends in an abbreviation that means another offset in the zone `machine`, around that time. A zone
+/// that the table has `named` decides, if it uses the abbreviation.
+pub(super) fn check_abbreviation(
+    text: &str,
+    time_ms: i64,
+    machine: &TimeZone,
+    named: Option<&TimeZone>,
+) -> Result<(), LocalAbbreviation> {
+    let Some((name, usual)) = times::trailing_abbreviation(text) else { return Ok(()) };
+    let offset_in = |zone| times::offset_in(zone, name, Timestamp::from_millisecond(time_ms).ok()?);
+
+    match offset_in(machine) {
+        Some(own) if own != usual && named.and_then(offset_in).is_none() => {
+            let machine = machine.iana_name().unwrap_or("AREA/CITY").to_owned();
+            Err(LocalAbbreviation { name: name.to_owned(), usual, own, machine })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The same for a table that states its zone by nothing but an abbreviation, as in `Date-Time (PST)`.
+pub(super) fn check_stated(header: &Header, time_ms: i64, machine: &TimeZone) -> Result<(), LocalAbbreviation> {
+    let names = header.columns.times.iter().filter_map(|column| header.names.get(*column)).map(String::as_str);
+    let texts = Vec::from_iter(names.chain(header.preamble.iter().flat_map(|row| statements(row))));
+    if texts.iter().any(|text| named_zone(text).is_some() || after_utc(text).is_some()) {
+        return Ok(());
+    }
+
+    let mut words = texts.iter().flat_map(|text| text.split(|c: char| !c.is_alphabetic()));
+    words.try_for_each(|word| check_abbreviation(word, time_ms, machine, None))
+}
+
 /// Finds the zone. `machine` is the one that applies if the table states none.
 pub(super) fn stated(header: &Header, machine: &TimeZone) -> Stated {
     let names: Vec<&String> = header.columns.times.iter().filter_map(|column| header.names.get(*column)).collect();

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::Path;
 
-use calamine::{DataRef, ExcelDateTime, Reader, SheetType, Xlsx};
+use calamine::{DataRef, ExcelDateTime, Reader, SheetType, Style, Xlsx};
 use csv::ByteRecord;
 use flate2::bufread::DeflateDecoder;
 use jiff::SignedDuration;
@@ -22,41 +22,50 @@ const PARTS_MAX: usize = 10_000;
 const COLUMNS_MAX: usize = 16_384;
 const DAY_MS: i64 = 86_400_000;
 
-pub(super) struct Workbook(Xlsx<BufReader<File>>);
+pub(super) struct Workbook {
+    xlsx: Xlsx<BufReader<File>>,
+    /// Whether a cell that shows `45%` is read as the 0.45 that it holds.
+    keeps_fractions: bool,
+}
 
 impl Workbook {
     /// Opens a file that has passed [`check_size`].
-    pub(super) fn open(path: &Path) -> Result<Self, TableError> {
-        calamine::open_workbook(path).map(Self).map_err(TableError::Xlsx)
+    pub(super) fn open(path: &Path, keeps_fractions: bool) -> Result<Self, TableError> {
+        Ok(Self { xlsx: calamine::open_workbook(path).map_err(TableError::Xlsx)?, keeps_fractions })
     }
 
     /// The names of the sheets that have cells.
     pub(super) fn sheets(&self) -> Vec<String> {
-        let sheets = self.0.sheets_metadata().iter().filter(|sheet| sheet.typ == SheetType::WorkSheet);
+        let sheets = self.xlsx.sheets_metadata().iter().filter(|sheet| sheet.typ == SheetType::WorkSheet);
         sheets.map(|sheet| sheet.name.clone()).collect()
     }
 
-    /// Reads the non-empty rows with their numbers, until `take` returns false.
+    /// Reads the non-empty rows with their numbers and their columns of percentages, until `take` returns false.
     pub(super) fn rows(
         &mut self,
         sheet: &str,
-        mut take: impl FnMut(u64, &ByteRecord) -> bool,
+        mut take: impl FnMut(u64, &ByteRecord, &[usize]) -> bool,
     ) -> Result<(), TableError> {
-        let is_1904 = self.0.has_1904_epoch();
-        let mut cells = self.0.worksheet_cells_reader(sheet).map_err(TableError::Xlsx)?;
+        let is_1904 = self.xlsx.has_1904_epoch();
+        let mut cells = self.xlsx.worksheet_cells_reader(sheet).map_err(TableError::Xlsx)?;
+        let is_percent = Vec::from_iter(cells.styles().iter().map(|style| !self.keeps_fractions && is_percent(style)));
 
         let mut record = ByteRecord::new();
+        let mut percentages = Vec::new();
         let mut line = 0;
-        while let Some(cell) = cells.next_cell().map_err(TableError::Xlsx)? {
-            let Some(text) = text(cell.get_value(), is_1904) else { continue };
+        while let Some((cell, style)) = cells.next_cell_with_style_id().map_err(TableError::Xlsx)? {
+            let percentage = if is_percent.get(style) == Some(&true) { percentage(cell.get_value()) } else { None };
+            let is_percentage = percentage.is_some();
+            let Some(text) = percentage.or_else(|| text(cell.get_value(), is_1904)) else { continue };
             let row = u64::from(cell.get_position().0) + 1;
             let column = cell.get_position().1 as usize;
 
             if row != line {
-                if !record.is_empty() && !take(line, &record) {
+                if !record.is_empty() && !take(line, &record, &percentages) {
                     return Ok(());
                 }
                 record.clear();
+                percentages.clear();
                 line = row;
             }
 
@@ -71,10 +80,11 @@ impl Workbook {
                 record.push_field(b"");
             }
             record.push_field(text.as_bytes());
+            percentages.extend(is_percentage.then_some(column));
         }
 
         if !record.is_empty() {
-            take(line, &record);
+            take(line, &record, &percentages);
         }
         Ok(())
     }
@@ -113,6 +123,33 @@ fn unpacks_within(zip: &[u8], mut left: u64) -> bool {
         }
     }
     true
+}
+
+/// Whether a style shows numbers multiplied by 100. A percent sign that is quoted, escaped or in brackets is only printed.
+///
+/// Source: the number format codes of ECMA-376, part 1, 18.8.31.
+fn is_percent(style: &Style) -> bool {
+    let mut code = style.number_format.iter().flat_map(|format| format.format_code.chars());
+    while let Some(c) = code.next() {
+        match c {
+            '%' => return true,
+            '"' => code.find(|c| *c == '"'),
+            '[' => code.find(|c| *c == ']'),
+            '\\' | '_' | '*' => code.next(),
+            _ => None,
+        };
+    }
+    false
+}
+
+/// A number in percent, with all its digits. Moving the decimal point keeps 0.07 from becoming 7.000000000000001.
+fn percentage(cell: &DataRef<'_>) -> Option<String> {
+    let shifted = match cell {
+        DataRef::Int(number) => format!("{number}e2"),
+        DataRef::Float(number) => format!("{number}e2"),
+        _ => return None,
+    };
+    shifted.parse::<f64>().ok().map(|number| format!("{number}%"))
 }
 
 /// A cell as CSV would have it; none if it is empty.
@@ -166,6 +203,45 @@ mod tests {
         assert_eq!(read(&workbook(&[&table], true), None).unwrap()[0], "3 2028-03-05T12:00:00Z Temp 1.125");
     }
 
+    /// The styles from 4 on. Those before are the built-in general, date, `0%` and `0.00%`.
+    const FORMATS: [&str; 5] = [r"[Red]0.0\ %;-0.0\ %", "0&quot; %&quot;", r"0\%", "0_%", "0[$%-407]"];
+
+    #[test]
+    fn a_cell_is_multiplied_by_100_if_it_is_shown_so() {
+        for (style, held, shown) in [
+            (2, "0.45678", "45.678"),
+            (2, "7.0000000000000007E-2", "7"),
+            (2, "1", "100"),
+            (3, "-0.01234", "-1.234"),
+            (4, "0.29", "29"),
+            (0, "0.45", "0.45"),
+            (5, "45", "45"),
+            (6, "45", "45"),
+            (7, "45", "45"),
+            (8, "45", "45"),
+        ] {
+            let row = format!(
+                r#"<row r="3"><c r="B3" s="1"><v>45355.5</v></c><c r="D3" s="{style}"><v>{held}</v></c></row>"#
+            );
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(file.path(), workbook(&[&format!("{}{row}", HEADER.replace("Door", "Влага"))], false))
+                .unwrap();
+            let value_and_notes = |is_legacy| {
+                let mut logger = Logger::open_with(file.path(), Options { is_legacy, ..Options::default() }).unwrap();
+                let mut value = None;
+                let first = logger.read_rows(|row| {
+                    value = row.unwrap().reading.value;
+                    false
+                });
+                first.map(|()| (value, logger.percent_columns().join(""))).unwrap()
+            };
+
+            let noted = if held == shown { "" } else { "Влага" };
+            assert_eq!(value_and_notes(false), (shown.parse().ok(), noted.to_owned()), "style {style}");
+            assert_eq!(value_and_notes(true).0, held.parse().ok());
+        }
+    }
+
     #[test]
     fn of_two_sheets_with_tables_the_user_names_one() {
         let (first, second) = (format!("{HEADER}{ROWS}"), format!("{HEADER}{}", ROWS.replace("1.125", "7")));
@@ -214,11 +290,15 @@ mod tests {
         }
         let root = format!(r#"<Relationship Id="r" Type="{kind}/officeDocument" Target="xl/workbook.xml"/>"#);
         let book = format!(r#"<workbookPr date1904="{}"/><sheets>{names}</sheets>"#, u8::from(is_1904));
-        let styles = r#"<styleSheet><cellXfs><xf numFmtId="0"/><xf numFmtId="22"/></cellXfs></styleSheet>"#;
+        let codes =
+            FORMATS.iter().zip(164..).map(|(code, id)| format!("<numFmt numFmtId='{id}' formatCode='{code}'/>"));
+        let ids = [0, 22, 9, 10].into_iter().chain(164..164 + FORMATS.len()).map(|id| format!("<xf numFmtId='{id}'/>"));
+        let (codes, ids) = (String::from_iter(codes), String::from_iter(ids));
+        let styles = format!("<styleSheet><numFmts>{codes}</numFmts><cellXfs>{ids}</cellXfs></styleSheet>");
         parts.push(("_rels/.rels".into(), format!("<Relationships>{root}</Relationships>")));
         parts.push(("xl/workbook.xml".into(), format!(r#"<workbook xmlns:r="{kind}">{book}</workbook>"#)));
         parts.push(("xl/_rels/workbook.xml.rels".into(), format!("<Relationships>{links}</Relationships>")));
-        parts.push(("xl/styles.xml".into(), styles.into()));
+        parts.push(("xl/styles.xml".into(), styles));
         zip(&parts)
     }
 

@@ -1,6 +1,7 @@
 //! The readings of a table in memory, to compare stored ones with them.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 
 use jiff::Timestamp;
@@ -45,7 +46,9 @@ pub(super) enum Comparison {
     Same { index: usize, is_identical: bool },
     /// The table has another value for its time.
     Different,
-    /// The table has nothing for its channel and time.
+    /// The table has nothing for its time, which lies between the first and the last row of its channel.
+    Lacking,
+    /// The table does not cover its channel and time.
     Absent,
     /// It is a rollup of one of the table's channels, whose readings can no longer be compared.
     Rollup,
@@ -94,6 +97,20 @@ impl Imported {
         self.columns().map(|column| column.entries.len()).sum()
     }
 
+    /// The number of readings of one channel.
+    pub(super) fn count_of(&self, channel: &str) -> usize {
+        self.0.get(channel).map_or(0, |column| column.entries.len())
+    }
+
+    /// Compares only the numbers of these channels, whose units the gateway may replace.
+    pub(super) fn ignore_units(&mut self, channels: &BTreeSet<String>) {
+        for channel in channels {
+            if let Some(column) = self.0.get_mut(channel) {
+                column.entries.iter_mut().for_each(|entry| entry.unit = None);
+            }
+        }
+    }
+
     /// What the table has for a stored reading with this time and value, and the other fields of `row`.
     pub(super) fn compare(&self, time_ms: i64, value: Option<f64>, row: &HistoryRow) -> Comparison {
         let Some(column) = self.0.get(row.channel.as_str()) else { return Comparison::Absent };
@@ -108,6 +125,7 @@ impl Imported {
             }
             _ if row.count.is_some() => Comparison::Rollup,
             Some(_) => Comparison::Different,
+            None if column.covers(time_ms) => Comparison::Lacking,
             None => Comparison::Absent,
         }
     }
@@ -132,6 +150,11 @@ impl Entry {
 }
 
 impl Column {
+    fn covers(&self, time_ms: i64) -> bool {
+        let ends = self.entries.first().zip(self.entries.last());
+        ends.is_some_and(|(first, last)| (first.time_ms..=last.time_ms).contains(&time_ms))
+    }
+
     /// The entry of this time. There is one at most, since conflicts are refused or skipped.
     fn position(&self, time_ms: i64) -> Option<usize> {
         // Stored readings come in the order of time, so most need no search.

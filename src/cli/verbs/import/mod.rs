@@ -28,7 +28,6 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{print_note, print_notes};
 use crate::verbs::put::lines;
 use sensorctl_core::id::Channel;
-use sensorctl_core::series::Declared;
 use sensorctl_core::time::Wall;
 use sensorctl_gateway::api::import::ImportBatch;
 use sensorctl_gateway::api::model::StreamReply;
@@ -43,6 +42,7 @@ use overlap::Overlap;
 use plan::Plan;
 use receipt::Receipt;
 use source::Source;
+use stored::Permission;
 
 /// Batches that are read ahead.
 const AHEAD: usize = 8;
@@ -68,7 +68,10 @@ pub struct ImportArgs {
     /// Strike out the readings that an import of this file has added
     #[arg(long)]
     undo: bool,
-    /// Replace stored readings that have other values without asking
+    /// Write between stored readings that the table lacks, without asking
+    #[arg(long)]
+    add: bool,
+    /// Like --add, and also replace stored readings that have other values
     #[arg(long)]
     replace: bool,
     /// Time column, if it is not detected; give it twice for separate date and time columns
@@ -83,6 +86,9 @@ pub struct ImportArgs {
     /// Import all columns as they are, even if the cells of one look like the labels of several sensors
     #[arg(long)]
     one_sensor: bool,
+    /// The rows end in a comma that is no sign of decimal commas, so `4,5,` is two values
+    #[arg(long)]
+    trailing_comma: bool,
     /// Sheet of an .xlsx file, if several have tables
     #[arg(long, value_name = "NAME")]
     sheet: Option<String>,
@@ -116,6 +122,16 @@ impl ImportArgs {
             sensor_columns: self.sensor_column.clone(),
             ignored_columns: self.ignore_column.clone(),
             sheet: self.sheet.clone(),
+            has_trailing_commas: self.trailing_comma,
+            ..Options::default()
+        }
+    }
+
+    fn permission(&self) -> Permission {
+        match (self.replace, self.add) {
+            (true, _) => Permission::Replace,
+            (false, true) => Permission::Add,
+            (false, false) => Permission::Nothing,
         }
     }
 }
@@ -125,18 +141,15 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
         return Err(CliError::usage("--time names one column, or two for date and time of day"));
     }
 
-    let path = args.file.clone();
     let options = args.options();
-    // An earlier version may have mixed the sensors, and that import must be undone as it was made.
-    let allows_labels = args.one_sensor || args.undo;
-    let skips_conflicts = args.skip_unreadable || args.undo;
-    let checked = read_in_background(move || check_table(&path, options, skips_conflicts, allows_labels)).await?;
-    let (mut source, mut plan, refused) = checked.map_err(|error| unusable(&args.file, error))?;
     if args.undo {
-        let imported = read_in_background(move || Imported::of(&mut source, |_| Some(Declared::default()))).await?;
-        let imported = imported.map_err(|error| unusable(&args.file, error))?;
-        return undo::run(cx, &imported, &plan, &args.file, args.dry_run).await;
+        return undo::run(cx, &args.file, options, args.dry_run).await;
     }
+
+    let path = args.file.clone();
+    let checked =
+        read_in_background(move || check_table(&path, options, args.skip_unreadable, args.one_sensor)).await?;
+    let (source, mut plan, refused) = checked.map_err(|error| unusable(&args.file, error))?;
 
     refused.print_summary();
     kinds::apply(&mut plan, &args.kind)?;
@@ -164,7 +177,8 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
 
     let writer = client.command(&lines::empty_stream(), DISK_TIMEOUT).await?;
     let record = Overlap::path(cx, &writer.node, &plan);
-    let (source, is_stored) = check_stored(&client, &writer.node, &record, source, &plan, args.replace).await?;
+    let (source, is_stored) =
+        check_stored(&client, &writer.node, &record, source, &plan, &by_rule.unit, args.permission()).await?;
     let receipt = Receipt::beside(&record);
     if receipt.take() && is_stored && may_skip {
         receipt.give();
@@ -190,9 +204,7 @@ fn check_table(
 ) -> Result<(Source, Plan, Refused), CheckError> {
     let mut source = Source::open(path, options)?;
     if skips_conflicts {
-        // A first pass finds the conflicts, so that the second one can skip them.
-        source.skips_conflicts = true;
-        Plan::of(&mut source, drop)?;
+        skip_conflicts(&mut source)?;
     }
 
     let mut refused = Refused::default();
@@ -202,6 +214,12 @@ fn check_table(
         return Err(CheckError::MixedLabels(mixed.clone()));
     }
     Ok((source, plan, refused))
+}
+
+/// Finds the conflicts in a pass of its own, so that later ones can skip them.
+fn skip_conflicts(source: &mut Source) -> Result<(), CheckError> {
+    source.skips_conflicts = true;
+    Plan::of(source, drop).map(drop)
 }
 
 async fn read_in_background<T: Send + 'static>(read: impl FnOnce() -> T + Send + 'static) -> Result<T, CliError> {
@@ -233,14 +251,21 @@ async fn check_stored(
     record: &Path,
     mut source: Source,
     plan: &Plan,
-    replace: bool,
+    with_unit_rules: &BTreeSet<String>,
+    permission: Permission,
 ) -> Result<(Source, bool), CliError> {
     let Some(period) = plan.period() else { return Ok((source, false)) };
-    // A token may be allowed to write and not to read.
-    let known = stored::channels(client, node, &period).await.unwrap_or_else(|error| {
-        print_note(&format!("not checked whether stored readings are replaced: {}", error.message));
-        BTreeSet::new()
-    });
+    let known = match stored::channels(client, node, &period).await {
+        Ok(known) => known,
+        Err(error) if permission == Permission::Replace || stored::is_denied(client).await => {
+            print_note(&format!("not checked whether stored readings are replaced: {}", error.message));
+            BTreeSet::new()
+        }
+        Err(error) => {
+            print_note("the table cannot be compared with the stored readings; --replace imports it without that");
+            return Err(error);
+        }
+    };
     if !plan.channels().any(|channel| known.contains(channel)) {
         Overlap::default().save(record);
         return Ok((source, false));
@@ -252,10 +277,11 @@ async fn check_stored(
         known.contains(&*channel.written()).then(|| declarations.get(channel).copied().unwrap_or_default())
     };
     let (imported, source) = read_in_background(move || (Imported::of(&mut source, wanted), source)).await?;
-    let imported = imported.map_err(|error| CliError::usage(error.to_string()))?;
+    let mut imported = imported.map_err(|error| CliError::usage(error.to_string()))?;
+    imported.ignore_units(with_unit_rules);
 
     let stored = stored::compare(client, node, &imported, Overlap::load(record)).await?;
-    stored::confirm(&stored, replace)?;
+    stored::confirm(&stored, permission)?;
     stored.overlap.save(record);
     Ok((source, are_all_known && stored.identical == imported.count()))
 }

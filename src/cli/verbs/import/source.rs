@@ -149,6 +149,10 @@ impl Source {
         for (count, why) in self.skipped_rows() {
             remarks.push(format!("left out {count} {}: {why}", if count == 1 { "row" } else { "rows" }));
         }
+        for column in self.logger.percent_columns().iter().take(LISTED_MAX) {
+            remarks
+                .push(format!("{column}: cells that are formatted as percent are multiplied by 100, so 0.45 is 45 %"));
+        }
         remarks.extend(self.roundings());
         remarks.extend(self.logger.decimal_doubt().map(str::to_owned));
         remarks

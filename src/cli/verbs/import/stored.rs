@@ -1,4 +1,6 @@
-//! Counts the stored readings that an import would replace or repeat, before anything is written.
+//! Counts the stored readings that an import would replace, repeat or mix with others, before anything is written.
+//!
+//! Two loggers of one make have the same header, and only the stored readings show that a table is of the other one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
@@ -12,6 +14,7 @@ use crate::print::output::print_note;
 use crate::verbs::get::pages::{Pages, PastArgs};
 use crate::verbs::import::imported::{Comparison, Imported};
 use crate::verbs::import::overlap::Overlap;
+use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::history_page::PageRow;
 
 /// Maximum channels that are read and listed individually.
@@ -38,6 +41,22 @@ pub(super) async fn channels(
     Ok(channels)
 }
 
+/// Whether this client is refused the history, by its token or by a proxy that passes on only writes.
+pub(super) async fn is_denied(client: &Client) -> bool {
+    let probe = endpoints::HISTORY.with("pattern", "**").with("since", Timestamp::now()).with("limit", 1);
+    client.ask(&probe.request).await.is_ok_and(|response| response.status().is_client_error())
+}
+
+/// What the user allows where a channel has other readings than the table.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Permission {
+    Nothing,
+    /// Writing between them.
+    Add,
+    /// Also writing over them.
+    Replace,
+}
+
 /// What a gateway has stored at the channels and times of a table.
 #[derive(Default)]
 pub(super) struct Stored {
@@ -46,7 +65,9 @@ pub(super) struct Stored {
     /// The number of readings that an import would leave as they are.
     pub identical: usize,
     /// The number of readings with other values, by channel.
-    different: BTreeMap<String, u64>,
+    different: BTreeMap<String, usize>,
+    /// The number of readings that the table lacks, for each channel that it would add readings to.
+    lacking: BTreeMap<String, usize>,
 }
 
 /// Compares a table with the history. If it was imported before, the overlap has only rows that are also in `earlier`.
@@ -64,14 +85,17 @@ pub(super) async fn compare(
         patterns = vec!["**"];
     }
 
+    let mut same = BTreeMap::new();
     let past = PastArgs { begin: None, until: Some(until), every: None };
     for pattern in patterns {
         let mut pages = Pages::new(client, &format!("{node}:{pattern}"), &past, since).with_limit(PAGE_ROWS);
         while let Some(page) = pages.next_shared().await? {
             for PageRow { time, value, template: row } in &page.rows {
                 match imported.compare(time.as_millis().cast_signed(), *value, row) {
-                    Comparison::Different => *stored.different.entry(row.channel.clone()).or_default() += 1,
+                    Comparison::Different => count(&mut stored.different, &row.channel),
+                    Comparison::Lacking => count(&mut stored.lacking, &row.channel),
                     Comparison::Same { index, is_identical } => {
+                        count(&mut same, &row.channel);
                         stored.identical += usize::from(is_identical);
                         if earlier.as_ref().is_none_or(|earlier| earlier.contains(&row.channel, index)) {
                             stored.overlap.add(row.channel.clone(), index);
@@ -82,36 +106,78 @@ pub(super) async fn compare(
             }
         }
     }
+
+    // A table that is stored already mixes nothing, whatever lies between its rows.
+    stored.lacking.retain(|channel, _| same.get(channel) != Some(&imported.count_of(channel)));
     Ok(stored)
 }
 
-/// Reports how many readings would change, and prompts on a terminal unless `is_wanted`.
+fn count(counts: &mut BTreeMap<String, usize>, channel: &str) {
+    match counts.get_mut(channel) {
+        Some(count) => *count += 1,
+        None => drop(counts.insert(channel.to_owned(), 1)),
+    }
+}
+
+/// Reports the stored readings that the table contradicts or lacks. Without permission, it asks on a terminal.
 ///
 /// # Errors
-/// If the user says no.
-pub(super) fn confirm(Stored { different: counts, .. }: &Stored, is_wanted: bool) -> Result<(), CliError> {
-    if counts.is_empty() {
+/// If permission is needed, and the user says no or cannot be asked.
+pub(super) fn confirm(Stored { different, lacking, .. }: &Stored, given: Permission) -> Result<(), CliError> {
+    if !lacking.is_empty() {
+        print_note(&format!("the table lacks stored readings between its rows: {}", listed(lacking)));
+    }
+    if !different.is_empty() {
+        print_note(&format!("the table replaces stored readings with other values: {}", listed(different)));
+    }
+
+    let (needed, question) = match (different.is_empty(), lacking.is_empty()) {
+        (true, true) => return Ok(()),
+        (true, false) => (Permission::Add, "Add its rows between them?"),
+        (false, _) => (Permission::Replace, "Replace them? The originals stay on record."),
+    };
+    if given >= needed {
         return Ok(());
     }
 
-    let listed: Vec<String> =
-        counts.iter().take(CHANNELS_MAX).map(|(name, count)| format!("{count} of {name}")).collect();
-    let total: u64 = counts.values().sum();
-    print_note(&format!(
-        "the table replaces stored readings with other values: {} ({total} in all)",
-        listed.join(", ")
-    ));
-    print_note("the originals stay on record; if this table is from a different sensor, import it with --prefix");
-    if is_wanted || !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        return Ok(());
+    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        let error =
+            CliError::usage("the table may be from another sensor than the stored readings; nothing was written");
+        return Err(error.hint(
+            "for another sensor, give its channels other names with --prefix NAME/. For the same sensor, --add writes \
+             between the stored readings, and --replace also writes over those with other values",
+        ));
     }
 
-    eprint!("Replace them? [y/N] ");
+    print_note("if this table is from another sensor, import it with --prefix");
+    eprint!("{question} [y/N] ");
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;
     if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
         Ok(())
     } else {
         Err(CliError::failed("nothing was written"))
+    }
+}
+
+fn listed(counts: &BTreeMap<String, usize>) -> String {
+    let first = Vec::from_iter(counts.iter().take(CHANNELS_MAX).map(|(name, count)| format!("{count} of {name}")));
+    format!("{} ({} in all)", first.join(", "), counts.values().sum::<usize>())
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::Router;
+    use axum::http::StatusCode;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_refusal_excuses_the_comparison() {
+        for (status, expected) in [(401, true), (403, true), (200, false), (503, false), (504, false)] {
+            let client =
+                Client::of_mock(Router::new().fallback(async move || StatusCode::from_u16(status).unwrap())).await;
+            assert_eq!(is_denied(&client).await, expected, "{status}");
+        }
     }
 }

@@ -6,6 +6,7 @@ use super::imported::Comparison;
 use super::source::Row;
 use super::*;
 use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::series::Declared;
 use sensorctl_gateway::api::history_csv;
 use sensorctl_gateway::api::import::ImportRequest;
 use sensorctl_gateway::api::model::HistoryRow;
@@ -183,6 +184,21 @@ fn a_stored_reading_is_identical_only_if_writing_it_again_changes_nothing() {
     assert_eq!(imported.compare(1_700_000_000_000, Some(2.5), &same()), Comparison::Different);
     let in_another_unit = HistoryRow { unit: text("°C"), ..same() };
     assert_eq!(imported.compare(1_700_000_000_000, Some(1.5), &in_another_unit), Comparison::Different);
+}
+
+#[test]
+fn only_a_single_reading_between_the_rows_of_its_channel_is_lacking() {
+    let (_file, source) = opened("time,a\n1700000000,1\n1700000010,2\n", &[]);
+    let imported = Imported::of(&mut source.unwrap(), |_| Some(Declared::default())).unwrap();
+    for (second, count, expected) in [
+        (5, None, Comparison::Lacking),
+        (5, Some(60), Comparison::Rollup),
+        (-1, None, Comparison::Absent),
+        (11, None, Comparison::Absent),
+    ] {
+        let row = HistoryRow { channel: "a".into(), count, ..HistoryRow::default() };
+        assert_eq!(imported.compare((1_700_000_000 + second) * 1000, Some(7.0), &row), expected);
+    }
 }
 
 fn opened(table: &str, sensor_columns: &[&str]) -> (NamedTempFile, Result<Source, LoggerError>) {

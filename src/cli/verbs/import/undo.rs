@@ -1,4 +1,7 @@
 //! `sensorctl import --undo`: strikes out the readings that a table has added.
+//!
+//! Versions up to 0.1.7 read some tables differently, so the table is read in both ways. The records of imports show
+//! which of them was used.
 
 use std::path::Path;
 
@@ -6,48 +9,65 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::print_note;
 use crate::verbs::history::correct::{self, CorrectionArgs, Selection};
-use crate::verbs::import::DISK_TIMEOUT;
+use crate::verbs::import::conflicts::CheckError;
 use crate::verbs::import::imported::{Comparison, Imported};
 use crate::verbs::import::overlap::Overlap;
 use crate::verbs::import::plan::Plan;
+use crate::verbs::import::source::Source;
+use crate::verbs::import::{DISK_TIMEOUT, read_in_background, skip_conflicts, unusable};
 use crate::verbs::put::lines;
+use sensorctl_core::series::Declared;
 use sensorctl_gateway::api::model::HistoryRow;
+use sensorctl_gateway::formats::logger::Options;
 
 /// Strikes the readings out on the gateway that an import would write to.
-pub(super) async fn run(
-    cx: &Context,
-    imported: &Imported,
-    plan: &Plan,
-    file: &Path,
-    dry_run: bool,
-) -> Result<(), CliError> {
-    let Some((since, until)) = imported.span() else {
-        return Err(CliError::usage(format!("{}: no column has readings; nothing was changed", file.display())));
+pub(super) async fn run(cx: &Context, file: &Path, options: Options, dry_run: bool) -> Result<(), CliError> {
+    let path = file.to_owned();
+    let read_both = move || [false, true].map(|is_legacy| read(&path, Options { is_legacy, ..options.clone() }));
+    let tables: Vec<(Imported, Plan)> = match read_in_background(read_both).await? {
+        [Err(error), Err(_)] => return Err(unusable(file, error)),
+        both => both.into_iter().flatten().collect(),
     };
+    let spans = tables.iter().filter_map(|(imported, _)| imported.span());
+    let Some((since, until)) = spans.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1))) else {
+        return Err(unusable(file, "no column has readings; nothing was changed"));
+    };
+
     let client = cx.client()?.pinned().await?.0;
     let writer = client.command(&lines::empty_stream(), DISK_TIMEOUT).await?;
     let pattern = format!("{}:**", writer.node);
 
-    let overlap = Overlap::load(&Overlap::path(cx, &writer.node, plan)).unwrap_or_else(|| {
+    let record = |plan| Overlap::load(&Overlap::path(cx, &writer.node, plan));
+    let mut imports = Vec::from_iter(tables.iter().filter_map(|(imported, plan)| Some((imported, record(plan)?))));
+    if imports.is_empty() {
         print_note(
             "this import is not on record here: all readings that match the file are affected, whoever wrote them",
         );
-        Overlap::default()
-    });
-    if overlap.count() > 0 {
-        print_note(&format!("{} readings stay, since they were stored before this file was imported", overlap.count()));
+        imports.extend(tables.iter().map(|(imported, _)| (imported, Overlap::default())));
+    }
+    if let Some(count @ 1..) = imports.iter().map(|(_, overlap)| overlap.count()).min() {
+        print_note(&format!("{count} readings stay, since they were stored before this file was imported"));
     }
 
-    let is_added = |row: &HistoryRow| {
-        let comparison = correct::millis(row).map_or(Comparison::Absent, |ms| imported.compare(ms, row.value, row));
-        match comparison {
-            Comparison::Same { index, .. } => !overlap.contains(&row.channel, index),
-            // Selecting a rollup aborts the correction.
-            Comparison::Rollup => true,
-            Comparison::Different | Comparison::Absent => false,
-        }
-    };
-    let selection = Selection { pattern: &pattern, since, until: Some(until), is_selected: &is_added };
+    let is_selected = |row: &HistoryRow| imports.iter().any(|(imported, overlap)| is_added(imported, overlap, row));
+    let selection = Selection { pattern: &pattern, since, until: Some(until), is_selected: &is_selected };
     let what = format!("undid the import of {}", file.file_name().unwrap_or_default().display());
     correct::strike_out(cx, &selection, &what, &CorrectionArgs::new(dry_run)).await
+}
+
+/// Reads a table as leniently as any import may have: with mixed labels, and without the rows that cannot be read.
+fn read(path: &Path, options: Options) -> Result<(Imported, Plan), CheckError> {
+    let mut source = Source::open(path, options)?;
+    skip_conflicts(&mut source)?;
+    let plan = Plan::of(&mut source, drop)?;
+    Ok((Imported::of(&mut source, |_| Some(Declared::default()))?, plan))
+}
+
+fn is_added(imported: &Imported, overlap: &Overlap, row: &HistoryRow) -> bool {
+    match correct::millis(row).map_or(Comparison::Absent, |ms| imported.compare(ms, row.value, row)) {
+        Comparison::Same { index, .. } => !overlap.contains(&row.channel, index),
+        // Selecting a rollup aborts the correction.
+        Comparison::Rollup => true,
+        Comparison::Different | Comparison::Lacking | Comparison::Absent => false,
+    }
 }

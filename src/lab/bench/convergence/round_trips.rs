@@ -53,7 +53,7 @@ struct Header {
 impl RoundTrips {
     pub(super) fn read(path: &Path) -> Result<Self, RoundTripsError> {
         let missing = "no row names two or more places, with a row for one of them below it";
-        let (table, Header { names, is_data }) = Table::open(path, None, locate_header, missing)?;
+        let (table, Header { names, is_data }) = Table::open(path, None, false, locate_header, missing)?;
         if is_data {
             return Err(RoundTripsError::Unnamed);
         }

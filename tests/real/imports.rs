@@ -1,0 +1,87 @@
+//! `import` keeps a second logger out of a channel, and takes back what earlier versions have stored.
+
+use std::fs;
+
+use crate::harness::Cluster;
+
+/// The values of these channels, in the order of channels and times.
+fn values(c: &Cluster, pattern: &str) -> Vec<f64> {
+    let page = c.json(&["get", pattern, "--since", "2020-01-01T00:00Z", "--until", "2025-01-01T00:00Z"]);
+    page["rows"].as_array().unwrap().iter().filter_map(|row| row["value"].as_f64()).collect()
+}
+
+fn write(c: &Cluster, bytes: impl AsRef<[u8]>) -> String {
+    let path = c.home.path().join("table.csv");
+    fs::write(&path, bytes).unwrap();
+    path.display().to_string()
+}
+
+/// A table with rows at these minutes.
+fn table(c: &Cluster, header: &str, rows: &[(u32, &str)]) -> String {
+    let rows = rows.iter().map(|(minute, cells)| format!("2024-01-01T00:{minute:02}Z,{cells}\n"));
+    write(c, format!("time,{header}\n{}", String::from_iter(rows)))
+}
+
+#[test]
+fn a_table_that_lacks_or_contradicts_stored_readings_needs_an_option() {
+    let c = Cluster::of(1).started();
+    let import = |code, rows: &[(u32, &str)], flags: &[&str]| {
+        c.fails(code, &[&["import", &table(&c, "Kühlung (°C)", rows)], flags].concat())
+    };
+    let fridge = [(0, "4"), (10, "5")];
+    let between = [(5, "-18"), (15, "-19")];
+    import(0, &fridge, &[]);
+
+    for (freezer, flags) in
+        [(between, &[][..]), ([(0, "-18"), (10, "-19")], &[]), ([(0, "4"), (10, "-19")], &["--add"])]
+    {
+        let why = import(2, &freezer, flags);
+        assert!(["of Kühlung", "--add", "--replace", "--prefix"].iter().all(|word| why.contains(word)), "{why}");
+        assert_eq!(values(&c, "Kühlung"), [4.0, 5.0]);
+    }
+    import(0, &between, &["--prefix", "freezer/"]);
+
+    // The same file, a longer export, and one that overlaps its end.
+    for rows in [&fridge[..], &[(0, "4"), (10, "5"), (20, "6")], &[(20, "6"), (30, "7")]] {
+        import(0, rows, &[]);
+    }
+    for flags in [&["--add"][..], &[]] {
+        import(0, &between, flags);
+    }
+    assert_eq!(values(&c, "Kühlung"), [4.0, -18.0, 5.0, -19.0, 6.0, 7.0]);
+
+    // Struck readings do not count.
+    import(0, &between, &["--undo"]);
+    import(0, &[(0, "4"), (5, "4.5"), (10, "5"), (20, "6")], &[]);
+    import(0, &[(0, "3"), (25, "6.5")], &["--replace"]);
+    assert_eq!(values(&c, "Kühlung"), [3.0, 4.5, 5.0, 6.0, 6.5, 7.0]);
+}
+
+#[test]
+fn only_the_period_of_each_channel_is_compared() {
+    let c = Cluster::of(1).started();
+    c.ok(&["import", &table(&c, "b", &[(1, "1"), (9, "9")])]);
+    c.ok(&["import", &table(&c, "a,b", &[(0, "0,"), (4, "4,4"), (5, "5,5"), (10, "10,")])]);
+    assert_eq!(values(&c, "b"), [1.0, 4.0, 5.0, 9.0]);
+}
+
+#[test]
+fn undo_takes_back_what_0_1_7_stored_of_tables_that_it_misread() {
+    let c = Cluster::of(1).started();
+    let undoes = |stored: &str, table: &[u8]| {
+        c.ok(&["import", &write(&c, stored)]);
+        assert_eq!(values(&c, "**").len(), 2);
+
+        let file = write(&c, table);
+        let output = c.command(&["import", "--undo", &file]).env("TZ", "Asia/Manila").output().unwrap();
+        assert!(
+            output.status.success() && !String::from_utf8_lossy(&output.stderr).contains("not on record"),
+            "{output:?}"
+        );
+        assert_eq!(values(&c, "**"), [0.0; 0]);
+    };
+
+    undoes("time,koda,a (\u{80}/kWh)\n1700000000,1,2\n", b"time,\x8Akoda,a (\x80/kWh)\n1700000000,1,2\n");
+    undoes("time,b (K),c (K)\n1700000000,4,5\n", b"time,b (K),c (K)\n1700000000,4,5,\n");
+    undoes("time,d,e\n2024-06-03T16:00Z,1,2\n", b"time,d,e\n2024-06-03 08:00 PST,1,2\n");
+}
