@@ -11,6 +11,7 @@ use tokio::time::{MissedTickBehavior, timeout};
 
 use crate::config::sources::ExecSource;
 use crate::formats::json::{read_line, split};
+use crate::formats::text::{decode, utf8};
 use crate::formats::value::{NumberError, ParsedValue};
 use crate::formats::{Readings, value};
 use crate::sensors::feed::{Feed, InternalError};
@@ -97,7 +98,7 @@ async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, CommandE
     let status = status?;
 
     if !status.success() {
-        let stderr_text = String::from_utf8_lossy(&stderr_text);
+        let stderr_text = decode(&stderr_text);
         let last_line = stderr_text.lines().rfind(|line| !line.trim().is_empty());
         let detail = last_line.map(|line| format!(": {}", excerpt(line))).unwrap_or_default();
         return Err(CommandError::Failed { program: program.to_owned(), status, detail });
@@ -170,7 +171,7 @@ enum OutputError {
 
 /// Parses a command's output into readings and errors.
 fn read(output: &[u8], config: &ExecSource, now: Wall) -> Result<(Readings, Vec<String>), OutputError> {
-    let text = std::str::from_utf8(output).map_err(|_| OutputError::NotText)?;
+    let text = utf8(output).map_err(|_| OutputError::NotText)?;
     if !text.trim_start().starts_with(['{', '[']) {
         return Ok((vec![parse_number(text, config, now)?], Vec::new()));
     }

@@ -196,6 +196,7 @@ async fn a_command_gives_one_number_in_the_unit_that_is_wanted() {
     let without = ExecSource { unit: None, ..exec(&["echo", "42.8'C"]) };
     for (config, value, unit) in [
         (exec(&["echo", "12.5"]), 12.5, "V"),
+        (exec(&["echo", "\u{FEFF}12.5"]), 12.5, "V"),
         (exec(&["echo", "1500 mV"]), 1.5, "V"),
         (second, 1.5, "V"),
         (without, 42.8, "°C"),

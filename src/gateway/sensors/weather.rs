@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use crate::config::sources::WeatherSource;
 use crate::formats::profile::Profiles;
+use crate::formats::text::decode;
 use crate::formats::weather;
 use crate::sensors::feed::Feed;
 use crate::sensors::listener::{self, Admission, Connection, Peer, PendingAdmission, Stream};
@@ -99,7 +100,7 @@ impl Stations {
         let path = head.uri.path();
         let appended = ["PASSKEY=", "ID=", "wsid=", "id="].iter().find_map(|first| path.get(path.find(first)?..));
         let in_address = head.uri.query().or(appended).unwrap_or_default();
-        let fields = weather::fields(&format!("{in_address}&{}", String::from_utf8_lossy(&body).trim()));
+        let fields = weather::fields(&format!("{in_address}&{}", decode(&body).trim()));
 
         if let Some((_, password)) = fields.iter().find(|(key, _)| key == "PASSWORD" || key == "wspw") {
             listener::add_password(&mut head.headers, password.as_bytes());
