@@ -32,7 +32,7 @@ pub(super) async fn run(cx: &Context, args: LsArgs) -> Result<(), CliError> {
 /// Columns of checkpoints.
 pub(super) const COLUMNS: &[Column<CheckpointRow>] = &[
     number("index", |row| row.index.to_string()),
-    text("hash", |row| row.hash[..12].to_owned()),
+    text("hash", |row| format!("{:.12}", row.hash)),
     text("taken at", |row| taken_at(row.index, &row.taken_at)),
     text("proposer", |row| row.proposer.clone()),
     number("readings", |row| row.readings.to_string()),
@@ -40,3 +40,27 @@ pub(super) const COLUMNS: &[Column<CheckpointRow>] = &[
     wide(text("group", |row| row.group.clone())),
     wide(text("parent", |row| or_dash(row.parent.clone()))),
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hash_is_shortened_whatever_text_the_gateway_sends() {
+        for (hash, shown) in [("0123456789abcdef", "0123456789ab "), ("abc", "abc "), ("aÖÖÖÖÖÖ", "aÖÖÖÖÖÖ ")]
+        {
+            let row = CheckpointRow {
+                group: "top".to_owned(),
+                index: 1,
+                hash: hash.to_owned(),
+                parent: None,
+                taken_at: "2026-01-31T12:00:00Z".to_owned(),
+                proposer: "gw-1".to_owned(),
+                readings: 0,
+                body_held: true,
+            };
+            let table = output::table_within(COLUMNS, [&row], false, None);
+            assert!(table.contains(shown), "{table}");
+        }
+    }
+}

@@ -101,7 +101,7 @@ pub enum LedgerError {
     )]
     WrongParent { index: Index, parent: Option<Hash>, last: Index, hash: Hash },
     /// `listed` is the hash as the gateway has sent it.
-    #[error("checkpoint {index} hashes to {}, not to {}", found.short(), &listed[..12])]
+    #[error("checkpoint {index} hashes to {}, not to {listed:.12}", found.short())]
     WrongHash { index: u64, found: Hash, listed: String },
     #[error("checkpoint {index}: {error}")]
     Document { index: u64, error: DocumentError },
@@ -351,4 +351,18 @@ async fn check(
         }
     }
     Ok(Ok(()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_hash_is_shortened_whatever_text_the_gateway_sends() {
+        for (listed, shown) in [("0123456789abcdef", "0123456789ab"), ("abc", "abc"), ("aÖÖÖÖÖÖ", "aÖÖÖÖÖÖ")]
+        {
+            let error = LedgerError::WrongHash { index: 1, found: Hash::of(b""), listed: listed.to_owned() };
+            assert!(error.to_string().ends_with(&format!("not to {shown}")), "{error}");
+        }
+    }
 }
