@@ -306,6 +306,9 @@ pub fn summary(before: &[Table], after: &[Table]) -> String {
 }
 
 #[cfg(test)]
+mod property_tests;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -1,0 +1,6 @@
+//! Pages of Prometheus exporters.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    sensorctl_fuzz::formats::exposition(input);
+});

@@ -1,0 +1,6 @@
+//! Tables of data loggers.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    sensorctl_fuzz::formats::logger(input);
+});

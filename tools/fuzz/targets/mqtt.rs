@@ -1,0 +1,6 @@
+//! Payloads of MQTT messages.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    sensorctl_fuzz::formats::mqtt(input);
+});
