@@ -378,6 +378,7 @@ impl Cluster for ClusterState<'_> {
         let state = |region: &RegionId, voters| RegionState {
             voters,
             is_hub: hubs.contains(region),
+            needs_hub: self.topology.is_region_metered(region),
             is_overdue: self.is_overdue(region, now),
         };
 
@@ -390,7 +391,7 @@ impl Cluster for ClusterState<'_> {
         }
         for (region, nodes) in absent {
             let voters = nodes.into_iter().map(|node| Voter { node, store: StoreId(0) }).collect();
-            regions.insert(region, RegionState { voters, is_hub: false, is_overdue: None });
+            regions.insert(region, RegionState { voters, is_hub: false, needs_hub: false, is_overdue: None });
         }
         if let Some(group) = self.topology.group() {
             let own = &self.topology.params.region;

@@ -85,6 +85,8 @@ pub(crate) struct RegionState {
     pub voters: BTreeSet<Voter>,
     /// Whether it is one of the first regions, to which the others connect.
     pub is_hub: bool,
+    /// Whether it is filtered or metered, and so has a link only to a hub.
+    pub needs_hub: bool,
     /// Whether its report is overdue. `None` if there is no recent global document.
     pub is_overdue: Option<bool>,
 }

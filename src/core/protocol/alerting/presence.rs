@@ -6,7 +6,8 @@
 //! # Rules
 //!
 //! - **W6** Alarms about a lost region and its voters begin in the first running hub, or else the first running region
-//!   by name, and end where they began. Unless that region is the only hub, they go only to receivers with a sender in
+//!   by name, and end where they began. While no hub runs, filtered and metered regions come last, since they have no
+//!   other link. Unless that region is the only hub, they go only to receivers with a sender in
 //!   that region, or a sender elsewhere that has been alive for 45 s. Sites have 45 s to reconnect after a restart of
 //!   the hub, and metered ones two more minutes if their hub gateway fails. A disconnected site reports the hub, but no
 //!   other site, to its own receivers. The survivors of a lost region leave reporting its voters to a reachable hub.
@@ -313,6 +314,7 @@ impl Survey<'_> {
         let inputs = self.inputs;
         let of_groups = alarms.alarms.iter().filter(|alarm| alarm.is_on() && alarm.about.group.is_some());
         let undecided: Vec<&Alarm> = of_groups
+            .filter(|alarm| !alarm.about.is_member())
             .filter(|alarm| alarm.sight.cause == Some(Cause::CannotTell) || alarm.sight.is_outdated())
             .collect();
         let mut absences =
@@ -478,7 +480,7 @@ impl Survey<'_> {
     }
 
     /// Whether this region reports the others. The first running hub does. If that runs an older version or lacks the rule,
-    /// the first running region by name does.
+    /// the first running region by name does. Without a hub, a filtered or metered region reaches nobody, and comes last.
     fn is_first_reporter(
         &mut self,
         regions: &BTreeMap<RegionId, RegionState>,
@@ -486,10 +488,11 @@ impl Survey<'_> {
     ) -> bool {
         let inputs = self.inputs;
         let home = &inputs.params.region;
-        let mut running =
+        let running =
             regions.iter().filter(|(region, _)| matches!(statuses[region], Status::Present | Status::Unknown));
 
-        if let Some((hub, state)) = running.clone().find(|(_, state)| state.is_hub) {
+        let hub = running.clone().find(|(_, state)| state.is_hub);
+        if let Some((hub, state)) = hub {
             if hub == home {
                 return true;
             }
@@ -498,7 +501,8 @@ impl Survey<'_> {
             }
         }
 
-        running.next().is_some_and(|(first, _)| first == home) && self.has_lasted(Timer::Takeover, TAKEOVER_DELAY)
+        let first = running.min_by_key(|(_, state)| hub.is_none() && state.needs_hub);
+        first.is_some_and(|(first, _)| first == home) && self.has_lasted(Timer::Takeover, TAKEOVER_DELAY)
     }
 
     /// The status of another region, and of its voters.

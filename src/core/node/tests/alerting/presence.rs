@@ -326,3 +326,32 @@ fn the_readings_of_a_sites_dead_observer_raise_no_alarm_in_the_hub() {
     let regions: BTreeSet<_> = about_observer.map(|(_, message)| message.region.clone()).collect();
     assert_eq!(regions, [Some(region("shop"))].into());
 }
+
+#[test]
+fn a_dead_hub_is_reported_once_although_the_first_site_has_no_other_link() {
+    fn add_rule(params: &mut Params) {
+        let sends = if params.node.as_str() == "c1" { ["duty".to_owned()].into() } else { [].into() };
+        params.alarms = AlarmParams { rules: lost_rules()[1..].to_vec(), sends };
+    }
+    let configurations: [fn(&mut Params); 3] = [
+        add_rule,
+        |params| {
+            add_rule(params);
+            params.uplink.filtered = params.region.as_str() == "a";
+        },
+        |params| {
+            add_rule(params);
+            params.uplink.metered = params.region.as_str() == "a";
+        },
+    ];
+
+    for configure in configurations {
+        let mut chain = super::super::site_links::Chain::new(1, configure);
+        chain.join(&["a", "b", "c"], 1);
+        chain.world.pass(SECONDS(60));
+        chain.world.kill("hub1");
+        chain.world.pass(SECONDS(60));
+        let lost: Vec<_> = chain.world.told.iter().map(|(_, it)| it.alarm.about.to_string()).collect();
+        assert_eq!(lost, ["hub"]);
+    }
+}
