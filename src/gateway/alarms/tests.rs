@@ -165,6 +165,29 @@ async fn a_refusal_has_the_reason_without_secrets_and_its_message_does_not_block
 }
 
 #[tokio::test]
+async fn a_page_or_a_stated_failure_is_no_delivery_to_a_chat() {
+    type Answering = fn(&Request, usize) -> Answer;
+    let answers: [(Answering, bool); 6] = [
+        (|_, _| (200, "", "\n<!DOCTYPE html><title>Sign in</title>".into()), false),
+        (|_, _| (200, "", "<html lang='de'>Anmeldung für Gäste".into()), false),
+        (|_, _| (200, "", r#"{"error": "no_team", "ok": false}"#.into()), false),
+        (|_, _| (200, "", "ok".into()), true),
+        (|_, _| (200, "", r#"{"ok":true,"result":{"text":"<html","ok":false}}"#.into()), true),
+        (|_, _| (202, "", "äää".repeat(9)), true),
+    ];
+    for (answer, is_delivered) in answers {
+        let (url, _) = mock(answer).await;
+        for kind in ["ntfy", "slack", "discord", "teams"] {
+            let outcome =
+                notifier(&format!("kind = '{kind}'\nwebhook = '{url}/a'")).send(&notification(1, "warm")).await;
+            assert_eq!(outcome.is_ok(), is_delivered, "{kind}: {outcome:?}");
+        }
+        let plain = notifier(&format!("webhook = '{url}'")).send(&notification(1, "warm")).await;
+        assert_eq!(plain, Ok(()), "a plain webhook may answer anything");
+    }
+}
+
+#[tokio::test]
 async fn a_command_that_fails_is_quoted() {
     let failed = notifier("command = ['sh', '-c', 'echo no modem >&2; exit 3']").send(&notification(1, "warm")).await;
     assert_eq!(failed, Err("sh ended with exit status: 3: no modem".to_owned()));
@@ -295,8 +318,8 @@ async fn a_gateway_that_stops_again_and_again_notifies_once() {
     assert!(requests.len() == 1 && requests[0].body.contains("the disk is full"));
 }
 
-/// A mock mail server without TLS. It refuses `closed@`, `grey@` once and `full@` three times.
-/// Returns its port, and all lines it gets.
+/// A mock mail server without TLS. It refuses `closed@`, `grey@` once and `full@` three times, and the second mail from
+/// `limited@`. Returns its port, and all lines it gets.
 async fn mail_server() -> (u16, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -314,6 +337,11 @@ async fn mail_server() -> (u16, Arc<Mutex<Vec<String>>>) {
                 let answer = match line.as_str() {
                     "DATA" => "354 go on\r\n",
                     _ if in_data => "",
+                    "MAIL FROM:<limited@example.org>"
+                        if received.lock().unwrap().iter().filter(|it| **it == line).count() == 1 =>
+                    {
+                        "550 daily limit exceeded\r\n"
+                    }
                     "RCPT TO:<closed@example.org>" => "550 no such user\r\n",
                     "RCPT TO:<grey@example.org>" if !received.lock().unwrap().contains(&line) => "450 later\r\n",
                     "RCPT TO:<full@example.org>"
@@ -364,6 +392,21 @@ async fn an_address_that_is_refused_for_long_gets_its_mails_later_and_holds_up_n
     let lines = received.lock().unwrap();
     let subjects = lines.iter().filter(|line| line.starts_with("Subject:"));
     assert_eq!(subjects.map(|line| line.contains("warm")).collect::<Vec<_>>(), [true, false, true, false]);
+}
+
+#[tokio::test]
+async fn a_refusal_of_the_sender_drops_no_mail_and_blames_no_address() {
+    let (port, received) = mail_server().await;
+    let to = ["b@example.org", "c@example.org"];
+    let send = SendConfig { from: "limited@example.org".into(), ..mail_receiver("duty", port, &to) };
+    let notifier = Notifier::from_shared(Shared::default(), vec![send]);
+
+    let why = notifier.send(&notification(1, "warm")).await.unwrap_err();
+    assert!(why.starts_with("the mail server") && why.contains("daily limit"), "{why}");
+    while notifier.send(&notification(1, "warm")).await.is_err() {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert_eq!(recipients(&received), to);
 }
 
 const FULL_AND_OTHER: &[&str] = &["full@example.org", "b@example.org"];

@@ -22,8 +22,8 @@ use crate::tls::ca_file::explain;
 
 const TELEGRAM: &str = "https://api.telegram.org";
 const PAGERDUTY: &str = "https://events.pagerduty.com";
-/// Bytes of an error response that are read, and characters that are quoted.
-const READ_MAX: usize = 4096;
+/// Bytes of a response that are read, and characters that are quoted.
+const READ_MAX: usize = 64 * 1024;
 const EXCERPT_MAX: usize = 200;
 /// The delay after a rate limit response that specifies none.
 const RETRY_AFTER_DEFAULT: Duration = Duration::from_secs(10);
@@ -78,7 +78,22 @@ impl WebClient {
         secrets.extend(headers.values().filter_map(|value| value.to_str().ok()).map(str::to_owned).chain(token));
 
         let answer = request.headers(headers).send().await.map_err(|error| explain(&error.without_url()))?;
-        if answer.status().is_success() { Ok(()) } else { Err(refusal(answer, secrets).await) }
+        let status = answer.status();
+        let is_chat = matches!(
+            send.kind,
+            Some(Service::Ntfy | Service::Slack | Service::Discord | Service::Telegram | Service::Teams)
+        );
+        if status.is_success() && !is_chat {
+            return Ok(());
+        }
+
+        let in_header = retry_after(answer.headers());
+        let body = beginning_of(answer).await;
+        if status.is_success() && !shows_failure(&body) {
+            Ok(())
+        } else {
+            Err(refusal(status, in_header, &body, secrets))
+        }
     }
 
     async fn client(&self, send: &SendConfig, url: &Url) -> Result<Client, RequestError> {
@@ -158,27 +173,40 @@ fn headers(send: &SendConfig) -> Result<HeaderMap, RequestError> {
         .collect()
 }
 
-async fn refusal(mut answer: Response, mut secrets: Vec<String>) -> Refusal {
-    let status = answer.status();
-    let in_header = retry_after(answer.headers());
+async fn beginning_of(mut answer: Response) -> Vec<u8> {
     let mut body = Vec::new();
     while let (true, Ok(Some(part))) = (body.len() < READ_MAX, answer.chunk().await) {
         body.extend(part);
     }
+    body
+}
 
+/// Whether the body of an answer is a page, as of a sign-in portal, or says that the request has failed. The content type
+/// does not tell: Slack labels its `ok` as `text/html`.
+fn shows_failure(body: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(body);
+    let text = text.trim_start_matches('\u{feff}').trim_start();
+    let begins_with = |start: &str| text.get(..start.len()).is_some_and(|first| first.eq_ignore_ascii_case(start));
+    begins_with("<!doctype html")
+        || begins_with("<html")
+        || serde_json::from_str::<Value>(text).is_ok_and(|json| json["ok"] == false)
+}
+
+/// `in_header` is the wait that the answer's headers ask for.
+fn refusal(status: StatusCode, in_header: Option<Duration>, body: &[u8], mut secrets: Vec<String>) -> Refusal {
     // Discord and Telegram name the wait in the body, in seconds.
-    let json: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let json: Value = serde_json::from_slice(body).unwrap_or_default();
     let seconds = json["retry_after"].as_f64().or(json["parameters"]["retry_after"].as_f64());
     let in_body = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     let by_default = (status == StatusCode::TOO_MANY_REQUESTS).then_some(RETRY_AFTER_DEFAULT);
 
     secrets.retain(|secret| secret.len() >= SECRET_BYTES_MIN);
     secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
-    let content = secrets
-        .iter()
-        .fold(String::from_utf8_lossy(&body).into_owned(), |content, secret| content.replace(secret, "…"));
+    let content =
+        secrets.iter().fold(String::from_utf8_lossy(body).into_owned(), |content, secret| content.replace(secret, "…"));
     let content: String = one_line(content.trim()).chars().take(EXCERPT_MAX).collect();
-    let why = format!("the webhook answers {status}{}{content}", if content.is_empty() { "" } else { ": " });
+    let but = if status.is_success() { ", but has not taken the message" } else { "" };
+    let why = format!("the webhook answers {status}{but}{}{content}", if content.is_empty() { "" } else { ": " });
 
     let stated = in_header.or(in_body);
     let is_permanent = stated.is_none() && status.is_client_error() && status != StatusCode::REQUEST_TIMEOUT;

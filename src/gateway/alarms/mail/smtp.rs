@@ -5,10 +5,10 @@ use std::time::{Duration, UNIX_EPOCH};
 use jiff::Timestamp;
 use lettre::address::Envelope;
 use lettre::message::{Mailbox, SinglePart};
-use lettre::transport::smtp::authentication::Credentials;
-use lettre::transport::smtp::client::{Certificate, CertificateStore, Tls, TlsParameters};
-use lettre::transport::smtp::extension::ClientId;
-use lettre::{SmtpTransport, Transport as _};
+use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
+use lettre::transport::smtp::client::{Certificate, CertificateStore, SmtpConnection, TlsParameters};
+use lettre::transport::smtp::extension::{ClientId, Extension, MailBodyParameter, MailParameter};
+use lettre::transport::smtp::{Error as SmtpError, commands};
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ use crate::config::credentials::SecretError;
 use crate::tls::ca_file;
 use sensorctl_runtime::{entropy, task};
 
-/// Replies that are about the server or the login, and not about an address (RFC 5321, 4.2.3; RFC 4954, 6).
+/// Replies that are about the server or the login, even after an address (RFC 5321, 4.2.3; RFC 4954, 6).
 const SERVER_REPLIES: [&str; 5] = ["421", "454", "530", "534", "535"];
 
 /// The parts of a mail that are constant across attempts. Sender and server come from the current settings.
@@ -42,6 +42,24 @@ pub(super) enum Failure {
         why: String,
         is_permanent: bool,
     },
+}
+
+impl Failure {
+    /// An error from before any recipient was named, such as a refusal of the sender.
+    fn of_server(send: &SendConfig, error: &SmtpError) -> Self {
+        Self::Server(Refusal { is_permanent: error.is_permanent(), ..describe(send, error).into() })
+    }
+
+    fn of_address(send: &SendConfig, error: &SmtpError) -> Self {
+        if error.status().is_none_or(|code| SERVER_REPLIES.contains(&code.to_string().as_str())) {
+            return Self::of_server(send, error);
+        }
+        Self::Address { why: describe(send, error), is_permanent: error.is_permanent() }
+    }
+}
+
+fn describe(send: &SendConfig, error: &SmtpError) -> String {
+    one_line(&format!("the mail server {}: {}", send.server, ca_file::explain(error)))
 }
 
 impl From<SetupError> for Failure {
@@ -69,14 +87,42 @@ pub(super) async fn submit(send: &SendConfig, to: &str, mail: &Mail) -> Result<(
     let message = encode(send, to, mail)?;
     let send = send.clone();
     let sending = task::spawn_blocking(move || {
-        let Err(error) = transport(&send)?.send(&message) else { return Ok(()) };
-        let why = one_line(&format!("the mail server {}: {}", send.server, ca_file::explain(&error)));
-        if error.status().is_none_or(|code| SERVER_REPLIES.contains(&code.to_string().as_str())) {
-            return Err(Failure::Server(Refusal { is_permanent: error.is_permanent(), ..why.into() }));
-        }
-        Err(Failure::Address { why, is_permanent: error.is_permanent() })
+        let mut connection = connect(&send)?;
+        let outcome = transact(&mut connection, &send, &message);
+        connection.abort();
+        outcome
     });
     sending.await.map_err(|error| Failure::Server(error.to_string().into()))?
+}
+
+/// Sends the commands one by one, since the error of lettre's `send` does not say which of them was refused.
+fn transact(connection: &mut SmtpConnection, send: &SendConfig, message: &lettre::Message) -> Result<(), Failure> {
+    let envelope = message.envelope();
+    let content = message.formatted();
+
+    // RFC 6531 and RFC 6152.
+    let has_utf8_address = envelope.from().into_iter().chain(envelope.to()).any(|it| !it.to_string().is_ascii());
+    let extensions = [
+        (has_utf8_address, Extension::SmtpUtfEight, MailParameter::SmtpUtfEight),
+        (!content.is_ascii(), Extension::EightBitMime, MailParameter::Body(MailBodyParameter::EightBitMime)),
+    ];
+    let mut parameters = Vec::new();
+    for (_, extension, parameter) in extensions.into_iter().filter(|(is_needed, ..)| *is_needed) {
+        if !connection.server_info().supports_feature(extension) {
+            return Err(SetupError::MissingExtension(extension).into());
+        }
+        parameters.push(parameter);
+    }
+
+    let sender = commands::Mail::new(envelope.from().cloned(), parameters);
+    connection.command(sender).map_err(|error| Failure::of_server(send, &error))?;
+
+    let of_address = |error| Failure::of_address(send, &error);
+    for to in envelope.to() {
+        connection.command(commands::Rcpt::new(to.clone(), Vec::new())).map_err(of_address)?;
+    }
+    connection.command(commands::Data).map_err(of_address)?;
+    connection.message(&content).map(drop).map_err(of_address)
 }
 
 /// Why a mail or its transport cannot be built from the settings.
@@ -86,6 +132,8 @@ pub(super) enum SetupError {
     InvalidMailbox { text: String, error: lettre::address::AddressError },
     #[error("the server is not a valid address")]
     InvalidServer,
+    #[error("the mail server lacks {0}, which an address outside ASCII needs")]
+    MissingExtension(Extension),
     #[error(transparent)]
     Message(#[from] lettre::error::Error),
     #[error(transparent)]
@@ -93,7 +141,7 @@ pub(super) enum SetupError {
     #[error(transparent)]
     CaFile(#[from] ca_file::CaFileError),
     #[error(transparent)]
-    Tls(#[from] lettre::transport::smtp::Error),
+    Tls(#[from] SmtpError),
 }
 
 /// Encodes the mail for one address. The header lists all recipients, so that people see who else was notified.
@@ -123,20 +171,30 @@ fn own_domain(send: &SendConfig) -> Result<String, SetupError> {
     Ok(url.as_ref().and_then(Url::domain).unwrap_or(address.domain()).to_owned())
 }
 
-fn transport(send: &SendConfig) -> Result<SmtpTransport, SetupError> {
+/// Connects and logs in.
+fn connect(send: &SendConfig) -> Result<SmtpConnection, Failure> {
     let url: Url = send.server.parse().map_err(|_| SetupError::InvalidServer)?;
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    let (port, tls) = match url.scheme() {
-        "smtps" => (465, Tls::Wrapper(tls(host, &send.ca_file)?)),
-        "smtp+plain" => (25, Tls::None),
-        _ => (587, Tls::Required(tls(host, &send.ca_file)?)),
+    let (port, implicit_tls, starttls) = match url.scheme() {
+        "smtps" => (465, Some(tls(host, &send.ca_file)?), None),
+        "smtp+plain" => (25, None, None),
+        _ => (587, None, Some(tls(host, &send.ca_file)?)),
     };
-    // `builder_dangerous` starts without TLS, which is safe here because `tls` sets it immediately.
-    let mut builder = SmtpTransport::builder_dangerous(host).tls(tls).port(url.port().unwrap_or(port));
-    if !send.user.is_empty() {
-        builder = builder.credentials(Credentials::new(send.user.clone(), send.credentials().password()?));
+    let name = ClientId::Domain(own_domain(send)?);
+    let password = (!send.user.is_empty()).then(|| send.credentials().password());
+    let password = password.transpose().map_err(SetupError::from)?;
+
+    let of_server = |error| Failure::of_server(send, &error);
+    let (server, timeout) = ((host, url.port().unwrap_or(port)), Some(send.attempt_timeout()));
+    let mut connection =
+        SmtpConnection::connect(server, timeout, &name, implicit_tls.as_ref(), None).map_err(of_server)?;
+    if let Some(tls) = &starttls {
+        connection.starttls(tls, &name).map_err(of_server)?;
     }
-    Ok(builder.hello_name(ClientId::Domain(own_domain(send)?)).timeout(Some(send.attempt_timeout())).build())
+    if let Some(password) = password {
+        connection.auth(DEFAULT_MECHANISMS, &Credentials::new(send.user.clone(), password)).map_err(of_server)?;
+    }
+    Ok(connection)
 }
 
 /// Trusts the authorities of a file, or without one those of this machine.
