@@ -204,3 +204,32 @@ fn a_watch_on_the_side_that_was_cut_off_ends_its_outages_and_all_gateways_name_t
         });
     }
 }
+
+#[test]
+fn each_short_alarm_is_listed_once_at_each_gateway() {
+    let c = Cluster::start();
+    let rules = c.home.path().join("rules.toml");
+    std::fs::write(&rules, "[[alarm]]\nname = \"leak\"\nsensor = \"*/leak\"\nabove = 0.5\n").unwrap();
+    c.until("the rule is applied", || {
+        c.run(&["rules", "apply", rules.to_str().unwrap()]).status.success().then_some(())
+    });
+
+    for sensor in 0..5 {
+        let channel = format!("küche-{sensor}/leak");
+        c.ok(&["put", &channel, "1", "--node", "gw-2"]);
+        let is_ringing = |alarm: &Value| alarm["state"] == "ringing" && alarm["number"] == sensor + 1;
+        c.until("it rings", || {
+            let (_, body) = ask(&c.apis[0], "GET", "/v1/alarms", &[("Host", &c.apis[0])], "").unwrap();
+            serde_json::from_str::<Value>(&body).ok()?["alarms"].as_array()?.iter().any(is_ringing).then_some(())
+        });
+        c.ok(&["put", &channel, "0", "--node", "gw-2"]);
+    }
+
+    for api in &c.apis {
+        let list = c.until("all have ended", || {
+            let (_, body) = ask(api, "GET", "/v1/events", &[("Host", api)], "").unwrap();
+            serde_json::from_str(&body).ok().filter(|list| of_kind(list, "alarm_over").len() >= 5)
+        });
+        assert_eq!(["alarm_rings", "alarm_over"].map(|kind| of_kind(&list, kind).len()), [5, 5], "{list}");
+    }
+}

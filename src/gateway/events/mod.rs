@@ -4,6 +4,7 @@
 //! [`Events::note`]. Events are not replicated: the lists of several gateways are merged on request.
 
 mod audit;
+mod checkpoints;
 mod conditions;
 mod downtime;
 mod elections;

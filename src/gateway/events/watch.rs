@@ -1,5 +1,5 @@
 //! Polls the node and its estimates every few seconds, and logs conditions that begin and end. Elections are logged at
-//! once, since several may fall between two polls.
+//! once, since several may fall between two polls. For the same reason, alarms are taken from every checkpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,12 +10,14 @@ use tokio::time::MissedTickBehavior;
 use crate::alarms::Names;
 use crate::api::events::Event;
 use crate::events::alarms::AlarmEvents;
+use crate::events::checkpoints::CheckpointCursor;
 use crate::events::conditions::{Condition, Debouncer, stopped};
 use crate::events::elections::Elections;
 use crate::events::liveness::LivenessChanges;
 use crate::events::recovery::{Evidence, Membership, room_name};
 use crate::events::{Audit, Events};
 use crate::fusion::{EstimateView, Fuser};
+use crate::history::parse_time;
 use crate::offload::offload;
 use crate::status::reasons::stale_after;
 use crate::status::regions::RegionState;
@@ -53,6 +55,9 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
     let before = events.list(|_| true);
     let mut detector = Debouncer::after(before.iter());
     let mut alarm_events = AlarmEvents::after(before.iter());
+    let last_alarm =
+        before.iter().filter(|event| event.alarm.is_some()).filter_map(|event| parse_time(&event.time)).max();
+    let mut cursor = CheckpointCursor::after(last_alarm.unwrap_or_default());
     let names = Names::of(node.params());
     let audit = Arc::new(Audit::new(events.clone()));
     let Ok(started) = node.inspect(|_: &Node, now| now.wall).await else { return };
@@ -81,19 +86,17 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
         }
 
         let inspected = node.inspect(|node: &Node, now| {
-            let agreed = node.group().and_then(|group| group.committed());
-            let alarms = agreed.map(|document| document.header().alarms.as_deref().cloned());
             (
                 node.view(now),
                 now,
-                alarms,
+                node.group().and_then(|group| group.committed()).cloned(),
                 node.newest_rules().clone(),
                 node.alarm_rules(),
                 Membership::of(node.roster()),
                 agreed_regions(node),
             )
         });
-        let Ok((view, now, alarms, rule_set, alarm_rules, membership, agreed)) = inspected.await else { return };
+        let Ok((view, now, newest, rule_set, alarm_rules, membership, agreed)) = inspected.await else { return };
 
         // The notices that have led to this view come first: they have the exact times.
         elections.learn_labels(&view);
@@ -120,7 +123,15 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
             changed.extend(removed.map(|id| event("info", "region_removed", id, format!("region {id} was removed"))));
             regions = agreed;
         }
-        if let Some(alarms) = alarms {
+        if let Some(newest) = newest {
+            let storage = node.storage().clone();
+            let reading = offload(async move {
+                let checkpoints = cursor.advance(&newest, |hash| storage.document(hash).ok().flatten());
+                (cursor, checkpoints)
+            });
+            let (advanced, checkpoints) = reading.await;
+            cursor = advanced;
+
             let region = node.params().region.as_str();
             let prefix = if view.regions.len() > 1 { format!("{region}:") } else { String::new() };
             let is_watched = |rule: Option<&str>, event: &Event| {
@@ -128,7 +139,11 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
                 has_rule && !evidence.is_subject_gone(event)
             };
             let names = names.with_rules(rules);
-            changed.extend(alarm_events.update(region, &prefix, &alarms.unwrap_or_default(), &names, is_watched));
+            for (taken_at, alarms) in checkpoints {
+                for event in alarm_events.update(region, &prefix, &alarms, &names, is_watched) {
+                    note(&events, event, taken_at.min(now.wall)).await;
+                }
+            }
         }
         changed.extend(detector.evaluate(now.mono, active, |start| evidence.outcome_of(start)));
 
