@@ -318,6 +318,19 @@ impl Groups {
         explain(key.subject(region, unit), &partial, &terms, at)
     }
 
+    /// Explains each input of a derived value. Any other group is its own input.
+    pub fn explain_inputs(
+        &self,
+        key: &GroupKey,
+        region: Option<&RegionId>,
+        at: Wall,
+    ) -> Vec<(Estimate, Vec<Contribution>)> {
+        match self.derived(key) {
+            Some(derived) => self.inputs(derived, key, region).map(|key| self.explain(key, region, at)).collect(),
+            None => vec![self.explain(key, region, at)],
+        }
+    }
+
     /// Takes the sensors that a group's estimate has left out as outliers or for a statistical mark, and gives each an
     /// estimate of its own.
     fn take_marked<'a>(&self, key: &'a GroupKey, of: &mut Estimate, at: Wall) -> Vec<(&'a GroupKey, Estimate)> {

@@ -22,7 +22,7 @@ for = "300ms"
 "#;
 
 #[test]
-fn a_probe_that_gets_too_warm_to_count_is_named_in_the_all_clear_and_rings_disagree() {
+fn a_probe_that_gets_too_warm_to_count_holds_the_alarm_and_rings_disagree() {
     let (url, received) = webhook();
     let c = Cluster::of(1);
     let text = std::fs::read_to_string(c.file()).unwrap();
@@ -31,25 +31,29 @@ fn a_probe_that_gets_too_warm_to_count_is_named_in_the_all_clear_and_rings_disag
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
 
     let put = |probe: &str, value: &str| c.ok(&["put", &format!("cold/{probe}/temp"), value, "--unit", "°C"]);
-    let message = |name: &str, state: &str| -> Value {
-        c.until(&format!("{name} is sent as {state}"), || {
+    // On a slow machine, both rules ring as `cannot tell` before the first reading.
+    let message = |state: &str, field: &str, value: &Value| -> Value {
+        c.until(&format!("the alarm with {field} {value} is sent as {state}"), || {
             let received = received.lock().unwrap();
-            received.iter().find(|message| message["name"] == name && message["state"] == state).cloned()
+            received.iter().find(|message| message[field] == *value && message["state"] == state).cloned()
         })
     };
 
     for (probe, value) in [("a", "3.5"), ("b", "4.2"), ("c", "4.9"), ("door", "8.6")] {
         put(probe, value);
     }
-    message("too warm", "ringing");
+    let too_warm = message("ringing", "cause", &json!("above"));
 
     put("door", "11.5");
-    for sent in [message("too warm", "over"), message("probes differ", "ringing")] {
-        assert!(sent["text"].as_str().unwrap().contains("gw-1:cold/door/temp at 11.5 °C (outlier)"), "{sent}");
-    }
+    let sent = message("ringing", "cause", &json!("disagree"));
+    assert!(sent["text"].as_str().unwrap().contains("gw-1:cold/door/temp at 11.5 °C (outlier)"), "{sent}");
+    c.ok(&["alarms", "acknowledge", "too warm"]);
+    let ended = message("over", "number", &too_warm["number"]);
+    assert_eq!(ended["ended"], "gone");
+    assert!(ended["text"].as_str().unwrap().contains("acknowledged while it had no reliable value"), "{ended}");
 
     put("door", "4");
-    let over = message("probes differ", "over");
+    let over = message("over", "number", &sent["number"]);
     assert!(!over.to_string().contains("door"), "{over}");
 }
 

@@ -236,7 +236,7 @@ impl Sights {
             let still_read: VecSet<_> = readings.iter().filter_map(|(_, reading)| reading.device.as_ref()).collect();
             let mut expired = recent_readings(&self.expired);
             expired.retain(|(_, reading)| reading.device.as_ref().is_none_or(|device| !still_read.contains(device)));
-            add_expired(&rules, &Scene { readings: &expired, ..scene.clone() }, &mut found);
+            add_expired(&rules, &scene, &expired, &mut found);
         }
 
         cache.keep(readings);

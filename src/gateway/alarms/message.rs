@@ -88,7 +88,8 @@ struct Fields<'a> {
     /// As in the rule.
     severity: Severity,
     /// Why the alarm ended, present only if `over` is not an all-clear: `rule-removed`, `gone` (its subject was
-    /// removed), `replaced` (by an alarm with another cause), or `past` (the alarm is about the past).
+    /// removed, or it was acknowledged without a reliable value), `replaced` (by an alarm with another cause), or `past`
+    /// (the alarm is about the past).
     #[serde(skip_serializing_if = "Option::is_none")]
     ended: Option<Ending>,
     /// The whole message as a sentence.
@@ -107,7 +108,8 @@ struct Fields<'a> {
     /// The display name of the group, if the gateway that sends has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     label: Option<String>,
-    /// The subject: `group` with `quantity`, `sensor`, `gateway`, or `other_region` for a lost region.
+    /// The subject: `group` with `quantity`, `sensor`, `gateway`, or `other_region` for a lost region. A member of a
+    /// group that has no value has `group`, `quantity` and `sensor`.
     #[serde(flatten)]
     about: &'a About,
     /// `above`, `below`, `silent`, `disagree`, `lost`, `unhealthy`, `cannot-tell` or `overflow`.
@@ -300,6 +302,9 @@ pub fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> String 
     let why = match (alarm.state, alarm.ended) {
         (State::Over, Some(Ending::RuleRemoved)) => Some("its rule was removed"),
         (State::Over, Some(Ending::Replaced)) => Some("another alarm follows"),
+        (State::Over, Some(Ending::Gone)) if alarm.missing.is_some() && alarm.seen > alarm.missing => {
+            Some("it was acknowledged while it had no reliable value")
+        }
         (State::Over, Some(Ending::Gone | Ending::Unknown)) => Some("its subject is gone"),
         _ => alarm.sight.detail.as_deref(),
     };

@@ -112,7 +112,8 @@ async fn for_number(client: &Client, wanted: NewSilence) -> Result<NewSilence, C
 
     let about = alarm.about;
     let is_about_member = about.gateway.is_some() || about.other_region.is_some();
-    let subject = about.group.or(about.sensor).or(about.gateway).or(about.other_region);
+    // The alarm of a group's member names both. Silencing the group would hide its other members.
+    let subject = about.sensor.or(about.group).or(about.gateway).or(about.other_region);
     let subject = subject.map(|subject| written(&subject).into_owned());
 
     // Beside a pattern, the reporter's region would not cover a gateway or region that is elsewhere.

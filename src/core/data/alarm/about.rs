@@ -12,7 +12,8 @@ use crate::spelling::written;
 /// The length to which a detail is cut.
 pub(crate) const DETAIL_CHARS_MAX: usize = 200;
 
-/// The subject of an alarm. One of `group`, `sensor`, `gateway` and `other_region` is set.
+/// The subject of an alarm. One of `group`, `sensor`, `gateway` and `other_region` is set, or `group` and `sensor` for a
+/// member of a group that has no value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -40,8 +41,18 @@ impl About {
     }
 
     pub(crate) fn sensor_key(&self) -> Option<Key> {
-        let (node, channel) = self.sensor.as_deref()?.split_once(':')?;
+        Self::key_of(self.sensor.as_deref()?)
+    }
+
+    /// Parses `NODE:CHANNEL`.
+    pub(crate) fn key_of(sensor: &str) -> Option<Key> {
+        let (node, channel) = sensor.split_once(':')?;
         Some(Key::new(NodeId::new(node).ok()?, Channel::new(channel).ok()?))
+    }
+
+    /// Whether it is one sensor of a group.
+    pub fn is_member(&self) -> bool {
+        self.group.is_some() && self.sensor.is_some()
     }
 
     pub(crate) fn gateway_id(&self) -> Option<NodeId> {

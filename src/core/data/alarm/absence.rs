@@ -56,7 +56,8 @@ impl Absences {
                     && has_excursion(&live, finding)
                 {
                     let of_room = absent.iter().filter(|key| is_member(key, &subject.1, &groups));
-                    *finding = cannot_tell(live, &of_room.map(|key| &key.origin).collect());
+                    let lost = of_room.map(|key| &key.origin).collect();
+                    *finding = Finding { members: finding.members.take(), ..cannot_tell(live, &lost) };
                 }
             }
         }

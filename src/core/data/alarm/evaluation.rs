@@ -2,15 +2,18 @@
 
 mod groups;
 mod left_out;
+mod members;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::contradiction::Contradiction;
 use crate::data::alarm::index::{AlarmIndex, IndexedRules};
 use crate::data::alarm::problems::ProblemId;
+use crate::data::alarm::queued::Cached;
 use crate::data::alarm::rule::{Checked, Condition, Names, Selector};
 use crate::data::alarm::{gap, limit_units, queued, readers};
 use crate::data::fusion::groups::{Groups, SteadyCache};
@@ -24,6 +27,7 @@ use crate::time::Wall;
 pub(super) use groups::{GroupFindings, evaluate_groups, is_member, of_groups_with, update_groups};
 #[doc(hidden)]
 pub use left_out::IgnoredProbe;
+pub(super) use members::{Combination, Member, Members};
 
 /// Readings that are older than this when they are written are archives, and notify nobody.
 pub(crate) const ARCHIVE_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -99,9 +103,17 @@ pub struct Finding {
     pub(crate) is_of_mean: bool,
     /// Whether it is about a group whose value leaves out a sensor as an outlier, or as suspect.
     pub(crate) has_outvoted: bool,
-    /// Whether it rests on a bridge's cache, or on values that were queued for longer than their `ttl`. It resolves no
-    /// alarm then.
+    /// Whether it rests on values that were queued for longer than their `ttl`. It resolves no alarm then.
     pub(crate) may_be_outdated: bool,
+    /// Set if it rests on a bridge's cache.
+    pub(crate) cached: Option<Cached>,
+    /// The members of a group under a rule with a limit. Those of a mean only if it violates the rule, or leaves out a probe
+    /// that does.
+    pub(crate) members: Option<Arc<Members>>,
+    /// For an excursion between two evaluations: the sensor whose reading began it.
+    pub(crate) trigger: Option<Key>,
+    /// Whether the group's alarm goes on because of a member that may never be good again, so that an acknowledgement ends it.
+    pub(crate) is_held: bool,
     /// Whether the sensor's own gateway decides if the excursion has lasted.
     pub(crate) has_finder: bool,
 }
@@ -128,6 +140,10 @@ impl Finding {
             is_of_mean: false,
             has_outvoted: false,
             may_be_outdated: false,
+            cached: None,
+            members: None,
+            trigger: None,
+            is_held: false,
             has_finder: false,
         }
     }
@@ -141,6 +157,11 @@ impl Finding {
             cause.unwrap_or(Cause::CannotTell),
             None,
         )
+    }
+
+    /// The findings about the members of a group that have no value.
+    pub fn of_missing_members(&self) -> impl Iterator<Item = &Self> {
+        self.members.iter().flat_map(|members| members.without_value()).map(|member| &member.own)
     }
 
     /// Sets the evidence. With `must_be_new`, the reading that an alarm fired on does not resolve that alarm.
@@ -254,10 +275,12 @@ pub fn evaluate_with_units(rules: &mut [Checked], scene: &Scene<'_>) -> Findings
     if limit_units::fix(rules, &found) { evaluate(rules, scene) } else { found }
 }
 
-/// Adds the subjects whose last readings have `expired`. Their alarms become pending, so documents record them from
-/// then on.
-pub(crate) fn add_expired(rules: &[Checked], expired: &Scene<'_>, found: &mut Findings) {
-    for ((index, about), last) in evaluate(rules, expired) {
+/// Adds the subjects and the members of groups whose last readings have `expired`, and so are not in the scene. Their alarms
+/// become pending, so documents record them from then on.
+pub(crate) fn add_expired(rules: &[Checked], scene: &Scene<'_>, expired: &[(Key, Reading)], found: &mut Findings) {
+    add_expired_members(rules, scene, expired, found);
+
+    for ((index, about), last) in evaluate(rules, &Scene { readings: expired, ..scene.clone() }) {
         let finding = match rules[index].condition {
             // The sensor has been silent since its last reading. That reading must not resolve the alarm when its
             // gateway republishes it.
@@ -269,6 +292,29 @@ pub(crate) fn add_expired(rules: &[Checked], expired: &Scene<'_>, found: &mut Fi
             Condition::Disagree | Condition::Lost | Condition::Unhealthy => continue,
         };
         found.entry((index, about)).or_insert(finding);
+    }
+}
+
+/// Lets the groups whose members do not stand in for each other have the `expired` sensors as failed members.
+fn add_expired_members(rules: &[Checked], scene: &Scene<'_>, expired: &[(Key, Reading)], found: &mut Findings) {
+    let needs_all = |finding: &Finding| finding.members.as_ref().is_some_and(|it| it.combination != Combination::Mean);
+    if !found.values().any(needs_all) {
+        return;
+    }
+
+    let mut readings = BTreeMap::new();
+    for (key, last) in expired {
+        let note = Some("there is no reading".to_owned());
+        readings.insert(key.clone(), Reading { value: None, quality: Quality::Bad, note, ..last.clone() });
+    }
+    readings.extend(scene.readings.iter().cloned());
+    let readings: Vec<_> = readings.into_iter().collect();
+
+    // `evaluate_groups` would leave out a sum that lacks a term, as unitless.
+    for (subject, whole) in evaluate(rules, &Scene { readings: &readings, ..scene.clone() }) {
+        if let Some(finding) = found.get_mut(&subject).filter(|finding| needs_all(finding) && needs_all(&whole)) {
+            finding.members = whole.members;
+        }
     }
 }
 
@@ -302,6 +348,7 @@ pub(super) fn excursions(
             continue;
         }
         for (subject, finding) in findings.into_iter().filter(|(_, finding)| finding.sight.is_beyond_limit()) {
+            let finding = Finding { trigger: Some(key.clone()), ..finding };
             found.entry(subject).or_insert(finding.measured_at(reading.time, false));
         }
     }

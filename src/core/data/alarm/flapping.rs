@@ -19,10 +19,10 @@ use crate::data::alarm::state::{ALARMS_MAX, Alarm, Alarms, Ending, State, is_zer
 use crate::time::Wall;
 
 /// Messages wait from this many ends within the window on.
-const ENDS_MAX: usize = 4;
+pub(super) const ENDS_MAX: usize = 4;
 const WINDOW: Duration = Duration::from_secs(3600);
 /// A message waits until the value has been good for this long, or alarms have rung for as long.
-const HOLD: Duration = Duration::from_secs(15 * 60);
+pub(super) const HOLD: Duration = Duration::from_secs(15 * 60);
 /// A value is clearly worse than another if it is more than this many times as far beyond the limit.
 const WORSE_FACTOR: f64 = 2.0;
 

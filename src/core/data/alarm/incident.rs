@@ -43,7 +43,7 @@ impl Incident {
         Self {
             region: region.clone(),
             receiver: receiver.to_owned(),
-            alarm: Alarm { unsure: None, silenced: false, is_unverified: false, ..alarm },
+            alarm: Alarm { unsure: None, silenced: false, is_unverified: false, basis: None, ..alarm },
             epoch: None,
             may_be_overtaken: false,
             is_unanswered: false,

@@ -300,7 +300,10 @@ impl Alarms {
 
     /// Whether `document` lacks other state that a new leader could not reconstruct.
     pub(crate) fn remembers_more_than(&self, document: &Self) -> bool {
-        self.said != document.said
+        let [ours, theirs] = [self, document]
+            .map(|alarms| alarms.alarms.iter().filter(|alarm| alarm.is_firing()).map(|alarm| &alarm.basis));
+        ours.ne(theirs)
+            || self.said != document.said
             || self.units != document.units
             || self.members != document.members
             || self.departed != document.departed

@@ -1,11 +1,12 @@
 //! Values that have waited at a broker. A sensor's newest one is its state, and only its time is unknown.
 //!
 //! Such a reading has the time of its arrival. It was measured at most `queued_s` before that. A value from a bridge's
-//! cache is like one that has waited for too long: it can raise an alarm, and ends none.
+//! cache can raise an alarm, and ends none that began before it came.
 
 use std::time::Duration;
 
 use crate::data::alarm::evaluation::{Finding, Scene, Verdict};
+use crate::data::alarm::flapping::is_switch_value;
 use crate::data::state::entry::Key;
 use crate::reading::fault::Fault;
 use crate::reading::note::Note;
@@ -14,6 +15,15 @@ use crate::time::Wall;
 
 /// A queued value counts after this time. Until then a newer one may follow, or the news that its device is offline.
 pub(super) const SETTLED_AFTER: Duration = Duration::from_secs(5);
+
+/// The values from a bridge's cache on which a finding rests.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Cached {
+    /// When they came.
+    pub since: Wall,
+    /// Whether all are on or off. Those stay uncertain until they change, which may be never.
+    pub is_of_switches: bool,
+}
 
 /// A reading as alarms take it: without the doubt about its time. A mark of the diagnosis stays, and makes a failed
 /// reading of a probe's error code.
@@ -50,6 +60,8 @@ pub(super) fn qualify<'a>(
 ) {
     let mut outdated = 0;
     let mut recent = 0;
+    let mut cached_since = Vec::new();
+    let mut is_of_switches = true;
     for (key, reading) in readings {
         let age = Duration::from_millis(scene.at.millis_after(reading.time).unsigned_abs());
         if reading.queued_s.is_some() && age < SETTLED_AFTER {
@@ -58,12 +70,20 @@ pub(super) fn qualify<'a>(
 
         let waited_ms = u64::from(reading.queued_s.unwrap_or_default()) * 1000;
         let ttl_ms = || scene.rules.ttl_of(scene.region, &key.origin, &key.channel, reading.interval_s);
-        if reading.may_be_cached() || (waited_ms > 0 && waited_ms > ttl_ms()) {
+        if waited_ms > 0 && waited_ms > ttl_ms() {
             outdated += 1;
+        } else if reading.may_be_cached() {
+            cached_since.push(reading.cached_since.unwrap_or(reading.time));
+            is_of_switches &= reading.unit.is_none() && reading.value.is_some_and(is_switch_value);
         } else if reading.usable_value().is_some() {
             recent += 1;
         }
     }
 
-    finding.may_be_outdated = outdated > 0 && (needs_all || outdated >= recent);
+    // This many doubtful values keep an alarm from ending. Of the cached ones, the newest count for the most alarms.
+    let decisive = if needs_all { 1 } else { (outdated + cached_since.len() + recent).div_ceil(2).max(1) };
+    cached_since.sort_by(|a, b| b.cmp(a));
+    finding.may_be_outdated = outdated >= decisive;
+    let since = decisive.checked_sub(outdated + 1).and_then(|index| cached_since.get(index));
+    finding.cached = since.map(|since| Cached { since: *since, is_of_switches });
 }

@@ -14,6 +14,7 @@
 //! and is no all-clear.
 
 mod advance;
+mod basis;
 mod transition;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +32,7 @@ use crate::data::state::entry::Value;
 use crate::id::{ClusterId, NodeId};
 use crate::time::Wall;
 
+pub use basis::Basis;
 #[doc(hidden)]
 pub use transition::due;
 pub(crate) use transition::repeat;
@@ -171,7 +173,7 @@ pub struct Alarm {
     /// The time of the newest reading that showed its condition, or of the one that has resolved it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evidence: Option<Wall>,
-    /// The time since which nothing is known about the alarm's subject.
+    /// The time since which nothing is known about the alarm's subject, or since which only an acknowledgement may end it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<Wall>,
     /// For an unhealthy gateway: hashes of the texts of the problems that it has had during this alarm.
@@ -210,6 +212,9 @@ pub struct Alarm {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     #[doc(hidden)]
     pub held: BTreeSet<String>,
+    /// For a group with a limit: the members on which it rests. `None` until an evaluation has noted them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub basis: Option<Basis>,
 }
 
 /// Why an alarm has ended without a good value.
@@ -219,7 +224,7 @@ pub struct Alarm {
 pub enum Ending {
     /// Its rule was removed or renamed.
     RuleRemoved,
-    /// Its subject was removed, or was acknowledged as missing.
+    /// Its subject was removed, or it was acknowledged while it had no reliable value.
     Gone,
     /// Its subject has an alarm with another cause, under another reader's name, or in its own region.
     Replaced,
@@ -366,6 +371,26 @@ impl Alarm {
         // Alarms from older versions have no `evidence`. For a silent sensor, `since` is the time of its last reading.
         let silent_since = (self.sight.cause == Some(Cause::Silent)).then_some(self.since);
         finding.evidence.is_some() && is_later(self.evidence.or(silent_since), finding.evidence)
+    }
+
+    /// Whether a finding would end it, if it can be trusted. `until` applies only after a crossed limit.
+    fn is_good(&self, finding: &Finding) -> bool {
+        let has_only_lacked_value = self.sight.cause == Some(Cause::CannotTell) && !self.was_beyond_limit;
+        finding.verdict == Verdict::Right
+            || (finding.verdict == Verdict::Between && has_only_lacked_value && finding.sight.value.is_some())
+    }
+
+    /// Whether it fires, and a finding rests on values that have come from a bridge's cache since.
+    fn is_older_than_cache(&self, finding: &Finding) -> bool {
+        // A sensor's own gateway ignores the cache, and may fire an alarm that was pending when that came.
+        let began = if self.about.sensor.is_some() { self.since } else { self.rang.unwrap_or(self.since) };
+        self.is_firing() && finding.cached.is_some_and(|cached| began < cached.since)
+    }
+
+    /// Whether a finding leaves it to an acknowledgement to end it, since better evidence may never come.
+    fn awaits_acknowledgement(&self, finding: &Finding) -> bool {
+        let is_of_switches = finding.cached.is_some_and(|cached| cached.is_of_switches);
+        finding.is_held || (is_of_switches && self.is_good(finding) && self.is_older_than_cache(finding))
     }
 
     /// Whether a finding shows another cause than the one for which this alarm fires. A missing value does not.

@@ -8,6 +8,7 @@ mod grace;
 mod hold_bound;
 mod lost_site;
 mod lost_voters;
+mod members;
 mod minority;
 mod old_news;
 mod pairs;

@@ -420,6 +420,7 @@ fn step(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, evaluatio
     alarms.add_excursions(&rules, &mut found, excursions);
 
     alarms.end_where(at, |alarm| ending(alarm, &rules[position_of(&rules, &alarm.rule)?], inputs, presence));
+    alarms.remove_members(|key| is_sensor_removed(inputs, key), at);
     alarms.advance(&rules, found, at);
 }
 
@@ -448,18 +449,19 @@ fn ending(alarm: &Alarm, rule: &Checked, inputs: &Inputs<'_>, presence: &Presenc
     if !rule.matches(&inputs.params.region, &alarm.about) {
         return Some(Ending::RuleRemoved);
     }
-    (presence.is_removed(inputs, &alarm.about) || is_sensor_removed(inputs, alarm)).then_some(Ending::Gone)
+    let is_removed = presence.is_removed(inputs, &alarm.about)
+        || alarm.about.sensor_key().is_some_and(|key| is_sensor_removed(inputs, &key));
+    is_removed.then_some(Ending::Gone)
 }
 
-/// Whether the alarm is about a sensor that an operator has had forgotten, or whose gateway has left the region.
-fn is_sensor_removed(inputs: &Inputs<'_>, alarm: &Alarm) -> bool {
-    let Some(key) = alarm.about.sensor_key() else { return false };
+/// Whether an operator has had a sensor forgotten, or its gateway has left the region.
+fn is_sensor_removed(inputs: &Inputs<'_>, key: &Key) -> bool {
     if inputs.cluster.is_remote(&key.origin) {
         return true;
     }
 
-    inputs.replica.get(&key).is_none()
-        && (inputs.has_entry_in(system::forget_key_channel(&key).as_str()) || inputs.is_removed(&key.origin))
+    inputs.replica.get(key).is_none()
+        && (inputs.has_entry_in(system::forget_key_channel(key).as_str()) || inputs.is_removed(&key.origin))
 }
 
 /// Names the senders of all alarms, and the receivers of those with a number above `after`.

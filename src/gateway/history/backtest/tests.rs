@@ -102,6 +102,24 @@ fn a_probe_that_dies_beyond_the_limit_keeps_the_room_ringing_unless_another_take
 }
 
 #[test]
+fn a_dead_member_of_a_leak_room_is_listed_until_another_takes_its_place() {
+    let tried = |others: &[(&str, Range<u64>)]| {
+        let sensors = [("a", 0..300), ("b", 0..60)].into_iter().chain(others.iter().cloned());
+        let series = sensors
+            .map(|(name, minutes)| samples(&format!("{name}/leak"), "%", minutes.map(|minute| (minute * MINUTE, 0.0))));
+        let text = "[[fusion.group]]\nname = 'room'\nchannels = ['*/leak']\n".to_owned();
+        let report = Stored::of(series).backtest(&(text + &alarm("group = 'room'\nabove = 0.5")), 0..300);
+        Vec::from_iter(report.rang.into_iter().map(|it| (it.about, it.cause, it.from, it.until)))
+    };
+
+    // A group counts a reading up to the last instant of its `ttl`.
+    let from = rfc3339(time(64) + Duration::from_millis(45_001));
+    let dead = |until| [("room leak gw-1:b/leak".to_owned(), "cannot tell".to_owned(), from.clone(), until)];
+    assert_eq!(tried(&[]), dead(None));
+    assert_eq!(tried(&[("c", 200..300)]), dead(Some(rfc3339(time(200)))));
+}
+
+#[test]
 fn the_worst_value_of_a_room_is_that_of_its_worst_sensor_which_alone_rings_no_alarm() {
     let worst = |peaks: [f64; 3]| {
         let series = ["a/temp", "b/temp", "c/temp"].into_iter().zip(peaks).map(|(channel, peak)| {

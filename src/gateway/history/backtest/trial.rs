@@ -175,6 +175,7 @@ impl Trial {
             readings.retain(|(key, reading)| {
                 reading.time >= self.last_joined || reading.time + self.validity(key, reading) > at
             });
+            self.alarms.remove_members(|key| readings.binary_search_by(|(known, _)| known.cmp(key)).is_err(), at);
             self.readings = readings;
         }
     }
@@ -330,7 +331,8 @@ impl Trial {
         // A contradiction has no due time in its first seconds.
         let dues = pending.flat_map(|alarm| {
             let settled = alarm.since + SEEN_WITHIN;
-            found.values().map(move |finding| due(alarm.since, &self.rule, finding, self.at)).chain([settled])
+            let findings = found.values().flat_map(|finding| finding.of_missing_members().chain([finding]));
+            findings.map(move |finding| due(alarm.since, &self.rule, finding, self.at)).chain([settled])
         });
         expiries.flat_map(|expiry| [expiry, expiry + MILLISECOND]).chain(dues).filter(|time| *time > self.at).min()
     }
@@ -341,7 +343,7 @@ impl Trial {
         for alarm in self.alarms.alarms.iter().filter(|alarm| alarm.is_on() || at > self.since) {
             let mut course = before.remove(&alarm.about).unwrap_or_default();
             course.observe(alarm, at);
-            if alarm.is_on() {
+            if alarm.is_on() && !alarm.about.is_member() {
                 for (cause, value) in self.sensors_beyond(&alarm.sight, at, &self.readings) {
                     if course.is_exceeded_by_sensor(cause, value) {
                         course.of_sensors.insert(cause, value);

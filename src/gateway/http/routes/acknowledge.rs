@@ -85,7 +85,8 @@ async fn answer(api: &Api, caller: &Caller, method: Method, gateway: &str, token
 
     let names = Names::of(api.node.params()).with_rules(api.node.rules().get());
     let text = sentence(&row.id.unwrap_or_default(), &row.region, &alarm, &names);
-    if row.seen.is_none() {
+    // A further acknowledgement may end an alarm that has lost its value.
+    if row.seen.is_none() || alarm.sight.is_outdated() {
         if method == Method::GET {
             return page(StatusCode::OK, &alarm.rule, &text, BUTTON);
         }

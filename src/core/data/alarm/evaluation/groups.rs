@@ -2,8 +2,10 @@
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use super::members::{Combination, Input, Members};
 use super::{Finding, Findings, Scene, Verdict, add_worst, compare, left_out, of_sensor, shows_excursion, violation};
 use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::contradiction::Contradiction;
@@ -82,6 +84,7 @@ fn evaluate_group<'a>(
         parts.iter().filter(|part| is_selected(part)).filter_map(|part| reading_of(&part.sensor)).collect()
     };
     let current = LazyCell::new(|| sensors(|part| !is_stale(part)));
+    let inputs = LazyCell::new(|| inputs(groups, key, scene, reading_of));
     let retry_s = LazyCell::new(|| {
         let retries = sensors(|_| true).into_iter().filter_map(|(_, reading)| reading.retry_s);
         retries.filter(|retry_s| gap::is_soon(*retry_s)).max()
@@ -101,7 +104,9 @@ fn evaluate_group<'a>(
     let mut by_rule = Vec::with_capacity(watching.len());
     for index in watching {
         let rule = &rules.all[index];
-        let mut finding = of_group(rule, &estimate, || &parts, || &left_out).measured_at(time, is_partial);
+        let finding = of_group(rule, &estimate, || &parts, || &left_out);
+        let finding = with_members(finding, rule, &estimate, has_only_switches, || &inputs, scene);
+        let mut finding = finding.measured_at(time, is_partial);
         finding.is_partial = is_partial;
         finding.has_only_switches = has_only_switches;
         finding.is_of_mean = is_of_mean(&estimate);
@@ -118,6 +123,9 @@ fn evaluate_group<'a>(
                 left_out.iter().filter(|probe| left_out::rings(probe)).filter_map(|probe| reading_of(&probe.sensor));
             finding.contradiction = Some(Contradiction::among(far.map(|(_, reading)| reading)));
         } else if finding.sight.value.is_none() {
+            qualify_missing(&mut finding, rule, &estimate, &current, *retry_s, scene);
+        } else if estimate.derived == Some(Operation::Sum) && estimate.status != Status::Ok && !has_only_switches {
+            // The missing term may be negative, so the sum of the others waits as a missing value does.
             qualify_missing(&mut finding, rule, &estimate, &current, *retry_s, scene);
         }
         if is_partial && finding.verdict == Verdict::Right {
@@ -148,6 +156,44 @@ fn evaluate_group<'a>(
 
     let is_unitless = key.measures.is_none() && estimate.status == Status::Insufficient;
     (GroupFindings { about: about_group(key, scene.region), by_rule, is_unitless }, steady)
+}
+
+/// Adds the members to the finding about a limit. If the group has no reliable value, some of them may still show a violation.
+fn with_members<'a, 'b: 'a>(
+    finding: Finding,
+    rule: &Checked,
+    estimate: &Estimate,
+    has_only_switches: bool,
+    inputs: impl Fn() -> &'a [Input<'b>],
+    scene: &Scene<'_>,
+) -> Finding {
+    let Some(combination) = Combination::of(estimate) else { return finding };
+    let is_good_mean =
+        combination == Combination::Mean && finding.verdict != Verdict::Wrong && finding.ignored.is_empty();
+    // The estimate of a very large group does not list its sensors.
+    if !rule.has_limit() || is_good_mean || inputs().iter().any(|input| input.sensors.is_empty()) {
+        return finding;
+    }
+
+    let is_count = estimate.kind == Kind::State || (combination == Combination::Sum && has_only_switches);
+    let members = Members::of(rule, estimate, combination, is_count, inputs(), scene);
+    let of_the_rest = (estimate.status != Status::Ok).then(|| members.violation_of_the_rest(rule, estimate, inputs()));
+    Finding { members: Some(Arc::new(members)), ..of_the_rest.flatten().unwrap_or(finding) }
+}
+
+/// The estimates from which a group's value is made, with their sensors.
+fn inputs<'a>(
+    groups: &Groups,
+    key: &GroupKey,
+    scene: &Scene<'_>,
+    reading_of: &impl Fn(&Sensor) -> Option<&'a (Key, Reading)>,
+) -> Vec<Input<'a>> {
+    let explained = groups.explain_inputs(key, Some(scene.region), scene.at).into_iter();
+    let inputs = explained.map(|(estimate, parts)| {
+        let sensors = parts.into_iter().filter_map(|part| reading_of(&part.sensor).map(|sensor| (part, sensor)));
+        Input { estimate, sensors: sensors.collect() }
+    });
+    inputs.collect()
 }
 
 /// Whether a rule is satisfied by every value that a steady estimate can take as its readings age.

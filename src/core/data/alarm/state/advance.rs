@@ -20,6 +20,7 @@ impl Alarms {
     pub fn advance(&mut self, rules: &[Checked], mut found: Findings, now: Wall) {
         let indices: VecMap<&str, usize> =
             rules.iter().enumerate().map(|(index, rule)| (rule.rule().name.as_str(), index)).collect();
+        let groups = self.add_members(rules, &mut found);
         self.keep_subject_names(rules, &mut found, now);
         let matched: BTreeSet<usize> = found.keys().map(|(index, _)| *index).collect();
 
@@ -35,6 +36,7 @@ impl Alarms {
         self.advance_listed(rules, &indices, &matched, &mut found, now);
 
         let omitted = self.admit(rules, found, now);
+        self.update_bases(rules, &groups, now);
         self.omitted = omitted.iter().map(|graces| graces.len() as u64).sum();
         self.count_omitted(rules, &omitted, now);
         self.merge_oldest_ends(now);
@@ -78,7 +80,8 @@ impl Alarms {
             // The alarm is about a subject that the rule names, and that has appeared under its full name.
             let has_appeared = own.is_none() && matched.contains(&index) && rule.one().as_ref() == Some(&alarm.about);
             // Its rule would raise the alarm again at once.
-            let is_required = rule.is_expected && rule.one().is_some() && !matched.contains(&index);
+            let is_required =
+                rule.is_expected && rule.one().is_some() && !matched.contains(&index) && !alarm.about.is_member();
             // Only an acknowledgement given after the subject went missing confirms that the subject is gone.
             let is_confirmed_gone = alarm.missing.is_some() && is_later(alarm.seen, alarm.missing);
 
@@ -87,8 +90,11 @@ impl Alarms {
                     replacements.push((rule, alarm.about.clone(), finding, alarm.is_unverified));
                     end(alarm, Some(Ending::Replaced), now)
                 }
+                Some(finding) if is_confirmed_gone && alarm.awaits_acknowledgement(&finding) => {
+                    end(alarm, Some(Ending::Gone), now)
+                }
                 Some(finding) => {
-                    alarm.missing = None;
+                    alarm.missing = alarm.awaits_acknowledgement(&finding).then(|| alarm.missing.unwrap_or(now));
                     step(alarm, rule, finding, now, last)
                 }
                 // The sensor or group that was missing is back and violates the rule, so it gets its own alarm.
@@ -280,7 +286,8 @@ impl Alarms {
             let fires_anyway =
                 current.is_some_and(|current| current.verdict == Verdict::Wrong && current.grace.is_zero());
             if !is_firing && !fires_anyway {
-                found.insert(key, Finding { aliases, ..finding });
+                let members = current.and_then(|current| current.members.clone());
+                found.insert(key, Finding { aliases, members, ..finding });
             }
         }
     }

@@ -36,10 +36,13 @@ pub(super) fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wal
     let fault_since = alarm.new_fault.take().unwrap_or(if was_firing { now } else { Wall::default() });
     alarm.new_fault = finding.failed_member.and(Some(fault_since));
 
-    if was_firing && finding.may_be_outdated && finding.verdict == Verdict::Right && alarm.sight.value.is_some() {
-        alarm
-            .sight
-            .mark_outdated(Some("a good value is from a broker's queue or a bridge's cache, and may be too old"));
+    if was_firing && finding.verdict == Verdict::Right && alarm.sight.value.is_some() {
+        if finding.is_held {
+            alarm.sight.mark_outdated(finding.sight.detail.as_deref());
+        } else if is_too_old(alarm, &finding) {
+            let why = "a good value is from a broker's queue or a bridge's cache, and may be too old";
+            alarm.sight.mark_outdated(Some(why));
+        }
     }
 
     let verdict = trusted_verdict(alarm, rule, &finding, fault_since, now);
@@ -111,17 +114,15 @@ fn trusted_verdict(alarm: &Alarm, rule: &Checked, finding: &Finding, fault_since
 
     // The sensor that has just failed may be the one for which the alarm fires.
     let awaits_member = rule.delay().is_zero() && finding.failed_member.is_some_and(|grace| now < fault_since + grace);
-    let is_too_old = alarm.is_firing() && finding.may_be_outdated;
-    if awaits_member || is_too_old || alarm.is_newer_than(finding) {
+    if awaits_member || finding.is_held || is_too_old(alarm, finding) || alarm.is_newer_than(finding) {
         return Verdict::Unknown;
     }
+    if alarm.is_good(finding) { Verdict::Right } else { finding.verdict }
+}
 
-    // `until` applies only after a crossed limit.
-    let has_only_lacked_value = alarm.sight.cause == Some(Cause::CannotTell) && !alarm.was_beyond_limit;
-    if finding.verdict == Verdict::Between && has_only_lacked_value && finding.sight.value.is_some() {
-        return Verdict::Right;
-    }
-    finding.verdict
+/// Whether the values of a finding may have been measured before an alarm fired.
+fn is_too_old(alarm: &Alarm, finding: &Finding) -> bool {
+    (alarm.is_firing() && finding.may_be_outdated) || alarm.is_older_than_cache(finding)
 }
 
 /// Sends an alarm again if a violation shows that it holds after an interruption, or after a merge.

@@ -105,9 +105,18 @@ fn detail(observation: &Observation) -> &str {
 }
 
 #[test]
-fn an_all_clear_names_the_probe_that_got_warmer_and_a_real_excursion_rings_anew() {
+fn an_alarm_names_the_probe_that_got_warmer_and_holds_it() {
     let mut room = Room::with_limit();
-    assert_eq!(room.step("3.5 4.2 4.9 8.6").unwrap().state, State::Ringing);
+    room.step("3.5 4.2 4.9 8.6");
+    let held = room.step("3.5 4.2 4.9 11.5").unwrap();
+    assert_eq!((held.state, held.news), (State::Ringing, 1));
+    assert!(detail(&held.sight).ends_with("beyond the limit: gw:3/value at 11.5 °C (outlier)"), "{held:?}");
+}
+
+#[test]
+fn an_all_clear_names_the_probe_that_stayed_warm_and_a_real_excursion_rings_anew() {
+    let mut room = Room::with_limit();
+    assert_eq!(room.step("10 10.5 11 11.5").unwrap().state, State::Ringing);
 
     let over = room.step("3.5 4.2 4.9 11.5").unwrap();
     assert_eq!((over.state, over.ended), (State::Over, None));
@@ -145,7 +154,7 @@ fn an_all_clear_that_was_held_back_still_names_the_probe() {
     let mut room = Room::with_limit();
     room.step("3.5 4.2 4.9 4");
     for _ in 0..5 {
-        room.step("3.5 4.2 4.9 8.6");
+        room.step("10 10.5 11 11.5");
         for alarm in &mut room.alarms.alarms {
             alarm.told.entry("duty".into()).or_default().news = 1;
         }

@@ -1,0 +1,378 @@
+//! The sensors on which the alarm of a group rests, and the alarms of its members.
+//!
+//! A group's value can improve although nothing has: its wet leak sensor dies, or its warm probe becomes so warm that the
+//! mean leaves it out. So the alarm remembers its *basis*, and is *held* while one of those sensors explains the
+//! improvement. Where members do not stand in for each other, each that has no value gets an alarm of its own.
+//!
+//! Invariant: an alarm that is held, or acknowledged, hides no further excursion.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::data::alarm::about::{About, Cause, Observation};
+use crate::data::alarm::evaluation::{Combination, Finding, Findings, Member, Members, Verdict};
+use crate::data::alarm::flapping;
+use crate::data::alarm::rule::Checked;
+use crate::data::alarm::state::{Alarm, Alarms, Ending, is_zero};
+use crate::data::state::entry::Key;
+use crate::spelling::written;
+use crate::time::Wall;
+use crate::vec_map::VecMap;
+
+/// The most that the names of one basis may take, since each document has all alarms.
+const NAME_BYTES_MAX: usize = 1024;
+/// An excess has grown only if it has by more than a rounding error.
+const ROUNDING: f64 = 1e-9;
+
+/// What the alarm of a group remembers of its members.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Basis {
+    /// Each sensor with its [`Member::excess`] when it was added. For a mean, these are the probes that counted when the
+    /// alarm fired. Otherwise they are the members that are beyond the limit, and with zero those that lack a value.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    sensors: BTreeMap<String, f64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_of_mean: bool,
+    /// Whether the group has been within its limit while the alarm was held.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    was_within: bool,
+    /// The start of a further excursion that has not been sent yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    further: Option<Wall>,
+    /// The number of further excursions that have been sent.
+    #[serde(skip_serializing_if = "is_zero")]
+    resent: u64,
+}
+
+impl Basis {
+    fn excess_of(&self, member: &Member) -> Option<f64> {
+        member.names.iter().find_map(|name| self.sensors.get(name)).copied()
+    }
+
+    /// Adds a member if it fits. One that is listed with an excess keeps that. Returns whether it was added.
+    fn add(&mut self, member: &Member, excess: f64) -> bool {
+        let bytes: usize = self.sensors.keys().map(String::len).sum();
+        let is_added = match self.excess_of(member) {
+            Some(listed) => listed == 0.0 && excess != 0.0,
+            None => bytes + member.name().len() <= NAME_BYTES_MAX,
+        };
+        if is_added {
+            self.sensors.retain(|name, _| !member.names.contains(name));
+            self.sensors.insert(member.name().to_owned(), excess);
+        }
+        is_added
+    }
+}
+
+/// A group's finding, and its alarm before that is applied.
+pub(super) struct Group {
+    rule: usize,
+    about: About,
+    /// The finding as it was evaluated.
+    finding: Finding,
+    members: Arc<Members>,
+    basis: Option<Basis>,
+    /// The number of its alarm, if that fires.
+    number: Option<u64>,
+    /// Whether its alarm is held.
+    is_held: bool,
+}
+
+impl Alarms {
+    /// Replaces the findings that would end an alarm that is held, and adds those about members. The result is for
+    /// [`Alarms::update_bases`].
+    pub(super) fn add_members(&self, rules: &[Checked], found: &mut Findings) -> Vec<Group> {
+        let active = self.alarms.iter().filter(|alarm| alarm.is_on() && alarm.about.group.is_some());
+        let active: VecMap<_, _> = active.map(|alarm| ((alarm.rule.as_str(), &alarm.about), alarm)).collect();
+
+        let mut groups = Vec::new();
+        let mut of_members = Vec::new();
+        for ((index, about), finding) in found.iter_mut() {
+            let Some(members) = finding.members.clone() else { continue };
+            let rule = rules[*index].rule().name.as_str();
+            let alarm_about = |about: &About| active.get(&(rule, about)).copied();
+            let alarm = alarm_about(about);
+            let is_of_mean = members.combination == Combination::Mean;
+
+            let mut group = Group {
+                rule: *index,
+                about: about.clone(),
+                finding: finding.clone(),
+                members,
+                basis: alarm.and_then(|alarm| alarm.basis.clone()).filter(|basis| basis.is_of_mean == is_of_mean),
+                number: alarm.and_then(|alarm| alarm.number),
+                is_held: false,
+            };
+            if is_of_mean {
+                group.is_held = alarm.is_some_and(|alarm| group.has_left_out_worse_probe(alarm));
+                finding.is_held = group.is_held;
+            } else {
+                if let Some(held) = group.held_finding() {
+                    group.is_held = true;
+                    *finding = held;
+                }
+                of_members.extend(group.member_findings(alarm_about));
+            }
+            groups.push(group);
+        }
+
+        found.extend(of_members);
+        groups
+    }
+
+    /// After the findings were applied: notes what the alarms rest on, and sends those again that have a further excursion.
+    pub(super) fn update_bases(&mut self, rules: &[Checked], groups: &[Group], now: Wall) {
+        let groups: BTreeMap<_, _> =
+            groups.iter().map(|group| ((rules[group.rule].rule().name.as_str(), &group.about), group)).collect();
+
+        for alarm in &mut self.alarms {
+            if !alarm.is_on() {
+                alarm.basis = None;
+                continue;
+            }
+            let Some(group) = groups.get(&(alarm.rule.as_str(), &alarm.about)).copied() else { continue };
+            group.update(alarm, &rules[group.rule], now);
+        }
+    }
+
+    /// Ends the alarms about members that were removed, and those that were held only for them.
+    pub fn remove_members(&mut self, is_removed: impl Fn(&Key) -> bool, now: Wall) {
+        let is_removed = |name: &String| About::key_of(name).is_some_and(|key| is_removed(&key));
+        self.end_where(now, |alarm| {
+            let lacks_value = alarm.sight.is_outdated() || alarm.sight.cause == Some(Cause::CannotTell);
+            let is_gone = match &alarm.basis {
+                Some(basis) if basis.is_of_mean => false,
+                Some(Basis { sensors, .. }) => lacks_value && !sensors.is_empty() && sensors.keys().all(is_removed),
+                None => alarm.about.is_member() && alarm.about.sensor.as_ref().is_some_and(is_removed),
+            };
+            is_gone.then_some(Ending::Gone)
+        });
+
+        for basis in self.alarms.iter_mut().filter_map(|alarm| alarm.basis.as_mut()) {
+            basis.sensors.retain(|name, _| !is_removed(name));
+        }
+    }
+}
+
+impl Group {
+    fn listed(&self) -> impl Iterator<Item = (&str, f64)> {
+        self.basis.iter().flat_map(|basis| &basis.sensors).map(|(name, excess)| (name.as_str(), *excess))
+    }
+
+    /// Whether a mean would end its alarm, although a probe that it leaves out is worse than when it counted.
+    fn has_left_out_worse_probe(&self, alarm: &Alarm) -> bool {
+        let Some(basis) = &self.basis else { return false };
+        let is_worse = |probe: &Member| {
+            let now = probe.excess();
+            let is_on_side = match alarm.sight.cause {
+                Some(Cause::Above) => now > 0.0,
+                Some(Cause::Below) => now < 0.0,
+                _ => true,
+            };
+            is_on_side && basis.excess_of(probe).is_some_and(|then| now.abs() > then * now.signum() + ROUNDING)
+        };
+
+        let mut left_out = self.finding.ignored.iter().filter_map(|probe| self.members.get(&probe.key.to_string()));
+        alarm.is_good(&self.finding) && left_out.any(is_worse)
+    }
+
+    /// Whether the group could be beyond its limit by a missing member that is listed with this excess.
+    fn depends_on(&self, excess: f64) -> bool {
+        match self.members.combination {
+            Combination::Mean => false,
+            Combination::Sum => true,
+            Combination::Highest => excess > 0.0,
+            Combination::Lowest => excess < 0.0,
+        }
+    }
+
+    /// Whether the group's alarm stands for all members that have no value.
+    fn reports_all_gaps(&self) -> bool {
+        match self.members.combination {
+            Combination::Sum => self.finding.sight.cause != Some(Cause::Above),
+            _ => self.members.all.iter().all(Member::lacks_value),
+        }
+    }
+
+    /// The finding in place of one that is good only without the members that are missing.
+    fn held_finding(&self) -> Option<Finding> {
+        let is_sum = self.members.combination == Combination::Sum;
+        let is_misleading = match self.finding.verdict {
+            Verdict::Right | Verdict::Between => true,
+            Verdict::Wrong => is_sum && self.finding.sight.cause == Some(Cause::Below),
+            Verdict::Unknown => false,
+        };
+        if !is_misleading {
+            return None;
+        }
+
+        let unit = self.finding.sight.unit.clone();
+        let failed_member = self.finding.failed_member;
+        let mut needed = self.listed().filter(|(_, excess)| self.depends_on(*excess));
+        if let Some(member) = self.members.without_value().find(|member| is_sum || self.is_held_for(member)) {
+            let sight = Observation { unit, detail: Some(member.describe().into()), ..member.own.sight.clone() };
+            return Some(Finding { sight, failed_member, ..member.own.clone() });
+        }
+
+        let (expired, _) = needed.find(|(name, _)| self.members.get(name).is_none())?;
+        let mut finding = Finding::missing(&Observation { unit, ..Observation::default() });
+        finding.sight.detail = Some(format!("{}: there is no reading", written(expired)).into());
+        Some(Finding { is_held: true, failed_member, ..finding })
+    }
+
+    fn is_held_for(&self, member: &Member) -> bool {
+        self.basis.as_ref().and_then(|basis| basis.excess_of(member)).is_some_and(|excess| self.depends_on(excess))
+    }
+
+    /// The findings about the members that have an alarm of their own, or need one.
+    fn member_findings<'a>(&self, alarm_about: impl Fn(&About) -> Option<&'a Alarm>) -> Vec<((usize, About), Finding)> {
+        let subject = |name: &str| About { sensor: Some(name.to_owned()), ..self.about.clone() };
+        let reports_all_gaps = self.reports_all_gaps();
+        let is_sum = self.members.combination == Combination::Sum;
+
+        let mut found = Vec::new();
+        for member in &self.members.all {
+            let alarm = member.names.iter().find_map(|name| alarm_about(&subject(name)));
+            let is_reported = reports_all_gaps || (!is_sum && self.is_held_for(member));
+            let finding = match alarm {
+                Some(alarm) if alarm.is_pending() && is_reported => {
+                    Finding::new(Verdict::Right, Observation::default())
+                }
+                None if is_reported || !member.lacks_value() => continue,
+                _ => member.own.clone(),
+            };
+            let aliases = member.names[1..].iter().map(|name| subject(name)).collect();
+            found.push(((self.rule, subject(member.name())), Finding { aliases, ..finding }));
+        }
+
+        // These have expired while the group's alarm stood for them.
+        for (name, _) in self.listed().filter(|(_, excess)| !reports_all_gaps && !self.depends_on(*excess)) {
+            if self.members.get(name).is_none() && alarm_about(&subject(name)).is_none() {
+                found.push(((self.rule, subject(name)), Finding::missing(&Observation::default())));
+            }
+        }
+        found
+    }
+
+    fn update(&self, alarm: &mut Alarm, rule: &Checked, now: Wall) {
+        let combination = self.members.combination;
+        let was_sent = self.number.is_some() && self.number == alarm.number && self.basis.is_some();
+        if combination == Combination::Mean && !was_sent {
+            let has_fired = alarm.is_firing() && self.finding.verdict == Verdict::Wrong;
+            alarm.basis = has_fired.then(|| self.with_used_probes(Basis { is_of_mean: true, ..Basis::default() }));
+            return;
+        }
+
+        // An alarm that replaces another still waits for the same members.
+        let mut basis = self.basis.clone().unwrap_or_default();
+        if self.finding.verdict == Verdict::Unknown {
+            alarm.basis = self.basis.clone();
+            return;
+        }
+        if combination != Combination::Mean {
+            self.follow_gaps(&mut basis);
+        }
+
+        if !self.finding.sight.is_beyond_limit() || self.is_held {
+            let is_within = match combination {
+                Combination::Mean => self.is_held,
+                Combination::Sum => self.has_missing_member(),
+                Combination::Highest | Combination::Lowest => false,
+            };
+            basis.was_within |= is_within && alarm.sight.is_beyond_limit();
+            basis.further = None;
+            alarm.basis = Some(basis);
+            return;
+        }
+
+        // A sum that is complete again has only got its value back.
+        basis.was_within &= combination == Combination::Mean || self.has_missing_member();
+        let (mut extended, added) = self.with_excursions(basis.clone());
+        if was_sent && (basis.was_within || added.is_some()) {
+            let since = basis.further.map_or(now, |since| since.min(now));
+            if now < self.further_due(alarm, &basis, since + rule.delay()) {
+                alarm.basis = Some(Basis { further: Some(since), ..basis });
+                return;
+            }
+            send_anew(alarm, since, added, now);
+            extended.resent += 1;
+        }
+        alarm.basis = Some(Basis { was_within: false, further: None, ..extended });
+    }
+
+    fn has_missing_member(&self) -> bool {
+        self.members.without_value().next().is_some() || self.listed().any(|(name, _)| self.members.get(name).is_none())
+    }
+
+    /// Drops the members that are good again, and adds those whose missing value the alarm stands for.
+    fn follow_gaps(&self, basis: &mut Basis) {
+        let lists_gaps = self.reports_all_gaps() || self.members.combination == Combination::Sum;
+        basis.sensors.retain(|name, excess| match self.members.get(name) {
+            Some(member) if !member.lacks_value() => *excess != 0.0 && !member.is_back_from(*excess),
+            _ => lists_gaps || self.depends_on(*excess),
+        });
+
+        if lists_gaps {
+            for member in self.members.without_value() {
+                basis.add(member, 0.0);
+            }
+        }
+    }
+
+    /// Adds the members on which a crossed limit rests. Also returns one that is new, unless the group is a mean.
+    fn with_excursions(&self, mut basis: Basis) -> (Basis, Option<&Member>) {
+        if self.members.combination == Combination::Mean {
+            return (if basis.was_within { self.with_used_probes(basis) } else { basis }, None);
+        }
+
+        let sign = if self.finding.sight.cause == Some(Cause::Above) { 1.0 } else { -1.0 };
+        let mut added = None;
+        for member in self.members.all.iter().filter(|member| !member.lacks_value() && member.excess() * sign > 0.0) {
+            if basis.add(member, member.excess()) {
+                added = Some(member);
+            }
+        }
+
+        // It may have failed since the reading that crossed the limit.
+        let trigger = self.finding.trigger.as_ref().and_then(|key| self.members.get(&key.to_string()));
+        if let Some(member) = trigger.filter(|member| member.lacks_value()) {
+            basis.add(member, sign);
+        }
+        (basis, added)
+    }
+
+    /// Adds the probes that count in a mean, those that are furthest beyond a limit first.
+    fn with_used_probes(&self, mut basis: Basis) -> Basis {
+        let mut used: Vec<&Member> = self.members.all.iter().filter(|probe| probe.is_used).collect();
+        used.retain(|probe| basis.excess_of(probe).is_none());
+        used.sort_by(|a, b| b.excess().abs().total_cmp(&a.excess().abs()));
+        for probe in used {
+            basis.add(probe, probe.excess());
+        }
+        basis
+    }
+
+    /// When a further excursion is sent that has `lasted` for the rule's delay by this time. A held alarm has no all-clears,
+    /// by which its flapping would be noticed.
+    fn further_due(&self, alarm: &Alarm, basis: &Basis, lasted: Wall) -> Wall {
+        let is_flapping = !self.finding.has_only_switches && basis.resent + 1 >= flapping::ENDS_MAX as u64;
+        match alarm.news_at {
+            Some(last) if is_flapping => lasted.max(last + flapping::HOLD),
+            _ => lasted,
+        }
+    }
+}
+
+/// Lets a firing alarm stand for a further excursion, which has to be acknowledged too.
+fn send_anew(alarm: &mut Alarm, since: Wall, member: Option<&Member>, now: Wall) {
+    if let Some(member) = member {
+        alarm.sight.detail.get_or_insert_with(|| format!("now at {}", written(member.name())).into());
+    }
+    alarm.since = since;
+    alarm.seen = None;
+    alarm.has_reported_gap = false;
+    alarm.notify(now);
+}
