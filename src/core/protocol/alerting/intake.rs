@@ -127,7 +127,9 @@ impl<'a> Intake<'a> {
             let awaits_reading =
                 is_starting && !has_evidence_since(finding, started) && !self.goes_on_after_upload(alarm);
             if is_being_checked || awaits_reading {
-                evaluation.found.insert(subject, Finding::new(Verdict::Unknown, alarm.sight.clone()));
+                let members = finding.and_then(|finding| finding.members.clone());
+                let waiting = Finding { members, ..Finding::new(Verdict::Unknown, alarm.sight.clone()) };
+                evaluation.found.insert(subject, waiting);
             }
         }
     }

@@ -6,7 +6,7 @@
 //!
 //! Invariant: an alarm that is held, or acknowledged, hides no further excursion.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -128,6 +128,7 @@ impl Alarms {
         let groups: BTreeMap<_, _> =
             groups.iter().map(|group| ((rules[group.rule].rule().name.as_str(), &group.about), group)).collect();
 
+        let mut replaced = BTreeSet::new();
         for alarm in &mut self.alarms {
             if !alarm.is_on() {
                 alarm.basis = None;
@@ -135,7 +136,13 @@ impl Alarms {
             }
             let Some(group) = groups.get(&(alarm.rule.as_str(), &alarm.about)).copied() else { continue };
             group.update(alarm, &rules[group.rule], now);
+            replaced.extend(group.reported_by(alarm).map(|about| (alarm.rule.clone(), about)));
         }
+
+        self.end_where(now, |alarm| {
+            let is_replaced = alarm.about.is_member() && replaced.contains(&(alarm.rule.clone(), alarm.about.clone()));
+            is_replaced.then_some(Ending::Replaced)
+        });
     }
 
     /// Ends the alarms about members that were removed, and those that were held only for them.
@@ -160,6 +167,33 @@ impl Alarms {
 impl Group {
     fn listed(&self) -> impl Iterator<Item = (&str, f64)> {
         self.basis.iter().flat_map(|basis| &basis.sensors).map(|(name, excess)| (name.as_str(), *excess))
+    }
+
+    fn about_member(&self, name: &str) -> About {
+        About { sensor: Some(name.to_owned()), ..self.about.clone() }
+    }
+
+    /// The sign of the excess of a member that is on the group's side of the limits. Zero while the group is within them.
+    fn side(&self) -> f64 {
+        match self.finding.sight.cause {
+            Some(Cause::Above) => 1.0,
+            Some(Cause::Below) => -1.0,
+            _ => 0.0,
+        }
+    }
+
+    /// Whether the group is beyond a limit, and this member's value is too.
+    fn is_crossed_by(&self, member: &Member) -> bool {
+        !member.lacks_value() && member.excess() * self.side() > 0.0
+    }
+
+    /// The members whose values a firing alarm has reported, under all their names.
+    fn reported_by<'a>(&'a self, alarm: &'a Alarm) -> impl Iterator<Item = About> {
+        let basis = alarm.basis.as_ref().filter(|basis| alarm.is_firing() && !basis.is_of_mean);
+        let is_listed =
+            move |member: &Member| basis.and_then(|basis| basis.excess_of(member)).is_some_and(|excess| excess != 0.0);
+        let reported = self.members.all.iter().filter(move |member| self.is_crossed_by(member) && is_listed(member));
+        reported.flat_map(|member| &member.names).map(|name| self.about_member(name))
     }
 
     /// Whether a mean would end its alarm, although a probe that it leaves out is worse than when it counted.
@@ -229,7 +263,7 @@ impl Group {
 
     /// The findings about the members that have an alarm of their own, or need one.
     fn member_findings<'a>(&self, alarm_about: impl Fn(&About) -> Option<&'a Alarm>) -> Vec<((usize, About), Finding)> {
-        let subject = |name: &str| About { sensor: Some(name.to_owned()), ..self.about.clone() };
+        let subject = |name: &str| self.about_member(name);
         let reports_all_gaps = self.reports_all_gaps();
         let is_sum = self.members.combination == Combination::Sum;
 
@@ -238,6 +272,10 @@ impl Group {
             let alarm = member.names.iter().find_map(|name| alarm_about(&subject(name)));
             let is_reported = reports_all_gaps || (!is_sum && self.is_held_for(member));
             let finding = match alarm {
+                // An all-clear would show the value that is wrong. The group's alarm takes its place when that is sent.
+                Some(alarm) if alarm.is_firing() && self.is_crossed_by(member) => {
+                    Finding::new(Verdict::Unknown, Observation::default())
+                }
                 Some(alarm) if alarm.is_pending() && is_reported => {
                     Finding::new(Verdict::Right, Observation::default())
                 }
@@ -328,9 +366,8 @@ impl Group {
             return (if basis.was_within { self.with_used_probes(basis) } else { basis }, None);
         }
 
-        let sign = if self.finding.sight.cause == Some(Cause::Above) { 1.0 } else { -1.0 };
         let mut added = None;
-        for member in self.members.all.iter().filter(|member| !member.lacks_value() && member.excess() * sign > 0.0) {
+        for member in self.members.all.iter().filter(|member| self.is_crossed_by(member)) {
             if basis.add(member, member.excess()) {
                 added = Some(member);
             }
@@ -339,7 +376,7 @@ impl Group {
         // It may have failed since the reading that crossed the limit.
         let trigger = self.finding.trigger.as_ref().and_then(|key| self.members.get(&key.to_string()));
         if let Some(member) = trigger.filter(|member| member.lacks_value()) {
-            basis.add(member, sign);
+            basis.add(member, self.side());
         }
         (basis, added)
     }

@@ -118,6 +118,11 @@ impl Room {
         self.sensors.insert(("gw-1", sensor), failed);
     }
 
+    fn fail_without_unit(&mut self, sensor: &'static str) {
+        self.fail(sensor);
+        self.sensors.get_mut(&("gw-1", sensor)).unwrap().unit = None;
+    }
+
     /// The sensor repeats a value that comes from the cache now.
     fn cache(&mut self, sensor: &'static str, value: f64) {
         let cached_since = Some(self.fleet.world.now.wall);
@@ -177,7 +182,7 @@ impl Room {
 
 #[test]
 fn a_member_without_a_value_has_its_own_alarm_and_hides_no_other() {
-    for lose in [Room::silence, Room::fail] {
+    for lose in [Room::silence, Room::fail, Room::fail_without_unit] {
         for (mut room, good, wrong) in Room::of_each_kind() {
             let crossed = if wrong > good { "room above" } else { "room below" };
             lose(&mut room, "tür");
@@ -193,6 +198,24 @@ fn a_member_without_a_value_has_its_own_alarm_and_hides_no_other() {
             assert_eq!(room.run(5), ["tür over"]);
         }
     }
+}
+
+#[test]
+fn a_member_that_returns_beyond_the_limit_gets_no_all_clear() {
+    for (mut room, good, wrong) in Room::of_each_kind() {
+        room.silence("tür");
+        assert_eq!(room.run(NOTICED_S), ["tür cannot tell"]);
+        room.set("tür", wrong);
+        assert_eq!(room.run(5), ["tür replaced", if wrong > good { "room above" } else { "room below" }]);
+    }
+
+    let mut room = Room::new(Rule { for_ms: 20_000, ..above("doors", 0.5) }, "door", None, 0.0);
+    room.silence("b");
+    assert_eq!(room.run(NOTICED_S), ["b cannot tell"]);
+    room.set("b", 1.0);
+    assert_eq!(room.run(10), NOTHING);
+    room.set("b", 0.0);
+    assert_eq!(room.run(5), ["b over"], "the room has not rung, so nothing replaces its alarm");
 }
 
 #[test]
@@ -274,7 +297,7 @@ fn a_room_that_loses_all_members_rings_once_and_then_for_those_that_stay_away() 
 
 #[test]
 fn an_alarm_gets_no_all_clear_while_the_member_that_raised_it_has_no_value() {
-    for lose in [Room::silence, Room::fail] {
+    for lose in [Room::silence, Room::fail, Room::fail_without_unit] {
         for (mut room, good, wrong) in Room::of_each_kind() {
             let crossed = if wrong > good { "room above" } else { "room below" };
             room.set("a", wrong);
