@@ -110,7 +110,7 @@ pub struct Finding {
     /// The members of a group under a rule with a limit. Those of a mean only if it violates the rule, or leaves out a probe
     /// that does.
     pub(crate) members: Option<Arc<Members>>,
-    /// For an excursion between two evaluations: the sensor whose reading began it.
+    /// For an excursion between two evaluations: the first sensor whose own reading crossed the limit.
     pub(crate) trigger: Option<Key>,
     /// Whether the group's alarm goes on because of a member that may never be good again, so that an acknowledgement ends it.
     pub(crate) is_held: bool,
@@ -348,8 +348,11 @@ pub(super) fn excursions(
             continue;
         }
         for (subject, finding) in findings.into_iter().filter(|(_, finding)| finding.sight.is_beyond_limit()) {
-            let finding = Finding { trigger: Some(key.clone()), ..finding };
-            found.entry(subject).or_insert(finding.measured_at(reading.time, false));
+            let own_cause = of_sensor(&rules.all[subject.0], key, reading, scene).sight.cause;
+            let first = found.entry(subject).or_insert(finding.measured_at(reading.time, false));
+            if first.trigger.is_none() && own_cause == first.sight.cause {
+                first.trigger = Some(key.clone());
+            }
         }
     }
     found

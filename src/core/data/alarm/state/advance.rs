@@ -266,10 +266,11 @@ impl Alarms {
     }
 
     /// Adds to `found` the excursions that began and ended between two evaluations. Subjects with a firing alarm keep
-    /// their finding in `found`.
+    /// their finding in `found`, unless that alarm is only held.
     #[doc(hidden)]
     pub fn add_excursions(&self, rules: &[Checked], found: &mut Findings, excursions: Findings) {
-        let firing = self.alarms.iter().filter(|alarm| alarm.is_firing());
+        let is_held = |alarm: &Alarm| alarm.basis.is_some() && alarm.sight.is_outdated();
+        let firing = self.alarms.iter().filter(|alarm| alarm.is_firing() && !is_held(alarm));
         let firing: VecSet<_> = firing.map(|alarm| (alarm.rule.as_str(), &alarm.about)).collect();
         let mut names = BTreeMap::new();
         for ((index, about), finding) in found.iter() {
@@ -287,7 +288,8 @@ impl Alarms {
                 current.is_some_and(|current| current.verdict == Verdict::Wrong && current.grace.is_zero());
             if !is_firing && !fires_anyway {
                 let members = current.and_then(|current| current.members.clone());
-                found.insert(key, Finding { aliases, members, ..finding });
+                let has_only_switches = current.is_some_and(|current| current.has_only_switches);
+                found.insert(key, Finding { aliases, members, has_only_switches, ..finding });
             }
         }
     }

@@ -373,12 +373,10 @@ impl Group {
             }
         }
 
-        // It may have failed since the reading that crossed the limit.
+        // It may have failed or recovered since the reading that crossed the limit.
         let trigger = self.finding.trigger.as_ref().and_then(|key| self.members.get(&key.to_string()));
-        if let Some(member) = trigger.filter(|member| member.lacks_value()) {
-            basis.add(member, self.side());
-        }
-        (basis, added)
+        let trigger = trigger.filter(|member| basis.add(member, self.side()));
+        (basis, added.or(trigger.filter(|member| !self.is_held_for(member))))
     }
 
     /// Adds the probes that count in a mean, those that are furthest beyond a limit first.

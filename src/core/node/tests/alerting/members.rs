@@ -329,6 +329,29 @@ fn a_member_that_fails_right_after_its_leak_holds_the_alarm() {
 }
 
 #[test]
+fn a_held_alarm_is_sent_again_for_a_short_leak_only_at_another_member() {
+    for (sensor, is_sent) in [("tür", true), ("a", false)] {
+        let mut room = Room::cellar();
+        room.set("a", 1.0);
+        room.set("b", 1.0);
+        room.run(5);
+        room.silence("b");
+        room.fail("a");
+        room.run(NOTICED_S);
+        room.acknowledge();
+
+        let channel = room.channel(sensor);
+        for value in [1.0, 0.0] {
+            let reading = Reading::new(value, room.fleet.world.now.wall);
+            room.fleet.put_reading("gw-1", channel.as_str(), reading);
+            room.fleet.world.pass(Duration::from_millis(1));
+        }
+        room.fleet.world.pass(SECONDS(2));
+        assert_eq!(room.run(10), if is_sent { &["room above"][..] } else { &[] });
+    }
+}
+
+#[test]
 fn a_count_that_a_missing_member_cannot_lower_gets_its_all_clear() {
     let mut room = Room::new(below("doors", 0.5), "door", None, 1.0);
     for sensor in ["a", "b", "tür"] {
