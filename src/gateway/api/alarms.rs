@@ -78,6 +78,9 @@ pub struct AlarmRow {
     pub over: Option<String>,
     /// When the alarm was acknowledged.
     pub seen: Option<String>,
+    /// Whether it has lost its subject or its reliable value since then, so that a further acknowledgement may end it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub changed_since_seen: bool,
     /// The receivers of its notifications.
     pub told: Vec<ToldRow>,
     /// `info`, `warning` or `critical`.

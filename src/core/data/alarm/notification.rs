@@ -300,8 +300,9 @@ impl Alarms {
 
     /// Whether `document` lacks other state that a new leader could not reconstruct.
     pub(crate) fn remembers_more_than(&self, document: &Self) -> bool {
-        let [ours, theirs] = [self, document]
-            .map(|alarms| alarms.alarms.iter().filter(|alarm| alarm.is_firing()).map(|alarm| &alarm.basis));
+        let [ours, theirs] = [self, document].map(|alarms| {
+            alarms.alarms.iter().filter(|alarm| alarm.is_firing()).map(|alarm| (&alarm.basis, alarm.missing))
+        });
         ours.ne(theirs)
             || self.said != document.said
             || self.units != document.units

@@ -47,7 +47,7 @@ export function ring(alarm, overview) {
   const region = id => id && regionName(overview, id);
   const group = overview.rooms.find(row => row.group === alarm.group)?.label ?? alarm.group;
   const about = alarm.gateway ?? alarm.sensor ?? region(alarm.other_region) ?? [(overview.regions.length > 1 || !group) && region(alarm.region), alarm.group === alarm.region ? null : group].filter(Boolean).join(', ');
-  const act = alarm.id && !alarm.seen && button('Acknowledge', { method: 'POST', path: `v1/alarms/${encodeURIComponent(alarm.id)}/seen`, done: `Acknowledged “${alarm.name}”.`,
+  const act = alarm.id && (!alarm.seen || alarm.changed_since_seen) && button('Acknowledge', { method: 'POST', path: `v1/alarms/${encodeURIComponent(alarm.id)}/seen`, done: `Acknowledged “${alarm.name}”.`,
     failed: 'Not acknowledged', help: 'It needs a link from “sensorctl web --share --acknowledge”, or a token from “sensorctl token write”.' });
   const screen = ['sensor', 'gateway'].find(name => alarm[name]);
   const room = overview.rooms.find(row => ringingIn(row, { alarms: [alarm] }).length > 0);

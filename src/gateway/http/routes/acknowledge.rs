@@ -85,8 +85,7 @@ async fn answer(api: &Api, caller: &Caller, method: Method, gateway: &str, token
 
     let names = Names::of(api.node.params()).with_rules(api.node.rules().get());
     let text = sentence(&row.id.unwrap_or_default(), &row.region, &alarm, &names);
-    // A further acknowledgement may end an alarm that has lost its value.
-    if row.seen.is_none() || alarm.sight.is_outdated() {
+    if row.seen.is_none() || row.changed_since_seen {
         if method == Method::GET {
             return page(StatusCode::OK, &alarm.rule, &text, BUTTON);
         }

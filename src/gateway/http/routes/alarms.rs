@@ -235,6 +235,7 @@ fn row(alarm: &Alarm, region: &RegionId, is_alone: bool, unconfirmed: bool) -> A
         rang: alarm.rang.map(rfc3339),
         over: alarm.over.map(rfc3339),
         seen: alarm.seen.map(rfc3339),
+        changed_since_seen: alarm.state == Ring::Ringing && alarm.seen.is_some() && alarm.seen <= alarm.missing,
         told: deliveries.collect(),
         severity: alarm.severity.unwrap_or_default(),
         silenced: alarm.silenced,
