@@ -9,6 +9,8 @@ use sensorctl_core::time::Wall;
 
 /// How far before the newest checkpoint others are read. A gateway that was away for longer leaves those to its peers.
 const LOOKBACK: Duration = Duration::from_secs(60);
+/// This many are read whatever their age, if they are stored: those from just before a stop may be in nobody's events.
+const LOOKBACK_COUNT: usize = 32;
 /// A follower fetches the checkpoints that it has skipped. It has this many polls for that.
 const WAITS_MAX: u32 = 3;
 
@@ -37,13 +39,13 @@ impl CheckpointCursor {
             return Vec::new();
         }
 
-        let newest_at = newest.header().taken_at.wall();
-        let from = self.taken_at.max(newest_at - LOOKBACK);
+        let newest_at = newest.header().taken_at.time.wall();
+        let is_recent = |document: &Document| newest_at - LOOKBACK < document.header().taken_at.time.wall();
         let mut listed = Vec::new();
         let mut document = newest.clone();
         loop {
             let header = document.header();
-            listed.push((header.taken_at.wall(), header.alarms.as_deref().cloned().unwrap_or_default()));
+            listed.push((header.taken_at.time.wall(), header.alarms.as_deref().cloned().unwrap_or_default()));
 
             // The parent of an epoch's first document numbers its alarms differently.
             let Some(parent) = header.parent else { break };
@@ -51,8 +53,9 @@ impl CheckpointCursor {
                 break;
             }
             match stored(&parent) {
-                Some(parent) if from < parent.header().taken_at.wall() => document = parent,
-                None if self.waits < WAITS_MAX => {
+                Some(parent) if parent.header().taken_at.time.wall() <= self.taken_at => break,
+                Some(parent) if is_recent(&parent) || listed.len() < LOOKBACK_COUNT => document = parent,
+                None if is_recent(&document) && self.waits < WAITS_MAX => {
                     self.waits += 1;
                     return Vec::new();
                 }
@@ -101,6 +104,15 @@ mod tests {
         assert_eq!(read(&mut cursor, &ledger[5], &ledger), [0; 0]);
         assert_eq!(read(&mut cursor, &ledger[8], &ledger), [6, 7, 8]);
         assert_eq!(read(&mut cursor, &ledger[99], &ledger), Vec::from_iter(40..100));
+    }
+
+    #[test]
+    fn the_checkpoints_from_just_before_a_long_stop_are_read() {
+        let ledger = ledger(10);
+        let mut header = ledger[9].header().clone();
+        header.taken_at.time = Hlc::new(Wall::from_millis(3_600_000), 0);
+        let mut cursor = CheckpointCursor::after(Wall::from_millis(6000));
+        assert_eq!(read(&mut cursor, &Document::seal(header), &ledger), [7, 8, 9]);
     }
 
     #[test]
