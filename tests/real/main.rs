@@ -38,6 +38,7 @@ mod lost_stores;
 mod long_answers;
 mod maintenance;
 mod monitor;
+mod moved_api;
 mod outcomes;
 mod pages;
 mod partitions;

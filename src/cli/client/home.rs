@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::CliError;
+use crate::local::address;
 use sensorctl_core::id::Hash;
 use sensorctl_gateway::config::paths;
 use sensorctl_runtime::access::{ClusterIdentity, seed};
@@ -138,7 +139,7 @@ impl Home {
     /// If there is none, or its file is damaged.
     pub fn cluster(&self, name: &str) -> Result<LocalCluster, CliError> {
         let path = self.cluster_dir(name).join("cluster.json");
-        read_json(&path)?.map(|cluster: LocalCluster| cluster.with_partition_file(self)).ok_or_else(|| {
+        read_json(&path)?.map(|cluster: LocalCluster| cluster.with_partition_file(self).with_current_apis()).ok_or_else(|| {
             if self.contexts().is_ok_and(|contexts| contexts.remote.contains_key(name)) {
                 let why =
                     format!("{name} runs on other machines, but this command only manages processes on this machine");
@@ -263,6 +264,16 @@ impl LocalCluster {
         self
     }
 
+    /// Gives each gateway the API address that it has now. Gateways in one process do not read their files.
+    pub(crate) fn with_current_apis(mut self) -> Self {
+        if !self.in_process {
+            for node in &mut self.nodes {
+                node.api = node.current_api();
+            }
+        }
+        self
+    }
+
     pub(crate) fn partition_file(&self) -> Option<&Path> {
         self.nodes.first()?.partition_file.as_deref()
     }
@@ -284,6 +295,13 @@ impl LocalNode {
     /// Its ports for gateways and for clients.
     pub(crate) fn ports(&self) -> impl Iterator<Item = u16> {
         [&self.listen, &self.api].into_iter().filter_map(|addr| addr.rsplit_once(':')?.1.parse().ok())
+    }
+
+    /// Where its API is reached now, which an edit of its file may have changed.
+    pub(crate) fn current_api(&self) -> String {
+        // The loopback address of another namespace cannot be reached from here.
+        let found = self.namespace.is_none().then(|| address::of(&self.config_file())).flatten();
+        found.map_or_else(|| self.api.clone(), address::dialed)
     }
 
     /// Its configuration file.

@@ -12,6 +12,7 @@ pub mod retry;
 pub mod tokens;
 
 use std::io;
+use std::path::Path;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ use crate::client::home::{Home, LocalCluster, LocalNode, SavedToken};
 use crate::client::identity::Expected;
 use crate::client::refusal::{RequestError, checked};
 use crate::error::{CliError, chain};
+use crate::local;
 use crate::print::output::print_note;
 use sensorctl_gateway::api::OWNER_PROOF;
 use sensorctl_gateway::api::endpoints;
@@ -39,6 +41,8 @@ use sensorctl_gateway::tls::by_key::UnknownKey;
 
 /// Where `cluster start` puts the API of its first node.
 pub(crate) const DEFAULT_API: &str = "127.0.0.1:7501";
+/// The file of the gateway that `setup` makes.
+const SERVICE_FILE: &str = "/etc/sensorctl/gateway.toml";
 /// How long a node may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a gateway may take to name its cluster, before a request that has no timeout of its own.
@@ -130,7 +134,9 @@ impl Target {
         }
 
         let Some(name) = home.selected_if_any(name.as_deref())? else {
-            return Ok(Self { addrs: vec![DEFAULT_API.to_owned()], cluster: None });
+            let api = local::address::of(Path::new(SERVICE_FILE)).map(local::address::dialed);
+            let api = api.unwrap_or_else(|| DEFAULT_API.to_owned());
+            return Ok(Self { addrs: vec![api], cluster: None });
         };
         let cluster = home.cluster(&name)?;
         let addrs = match node {

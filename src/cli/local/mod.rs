@@ -1,5 +1,6 @@
 //! Clusters on this machine: their files, keys and processes.
 
+pub(crate) mod address;
 pub(crate) mod edit;
 pub mod files;
 pub mod keys;

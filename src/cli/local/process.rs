@@ -5,7 +5,7 @@ use std::fs::{self, OpenOptions};
 #[cfg(target_os = "linux")]
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use sysinfo::{Pid, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System,
 use crate::client::home::{LocalCluster, LocalNode, ProcessRef, read_json, write_json};
 use crate::client::{Client, Target};
 use crate::error::CliError;
+use crate::local::address;
 use crate::poll::until_every;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_runtime::storage::is_in_use;
@@ -192,12 +193,12 @@ pub fn running(cluster: &LocalCluster) -> Vec<(&LocalNode, u32)> {
 /// Whether the gateway runs in a process that no `cluster` command has started. Only the lock on its store shows
 /// that. Its pid is not known, so it is never signalled.
 pub(crate) fn runs_by_hand(node: &LocalNode) -> bool {
-    Processes::running(node).is_none() && is_in_use(&data_dir(node))
+    Processes::running(node).is_none() && is_in_use(&address::data_dir(&node.config_file()))
 }
 
 /// Whether the gateway runs, however it was started.
 pub(crate) fn runs(node: &LocalNode) -> bool {
-    Processes::running(node).is_some() || is_in_use(&data_dir(node))
+    Processes::running(node).is_some() || is_in_use(&address::data_dir(&node.config_file()))
 }
 
 /// Fails if one of these gateways was started by hand. `consequence` says what the command has therefore not done.
@@ -213,12 +214,6 @@ pub(crate) fn refuse_started_by_hand<'a>(
     };
     Err(CliError::failed(format!("{} {verb}; {consequence}", names.join(", ")))
         .hint(format!("stop {them} there, as with Ctrl-C or `systemctl stop`")))
-}
-
-/// The data directory in the gateway's file, which may have mistakes elsewhere.
-fn data_dir(node: &LocalNode) -> PathBuf {
-    let file = fs::read_to_string(node.config_file()).unwrap_or_default().parse::<toml::Table>().unwrap_or_default();
-    node.dir.join(file.get("node").and_then(|section| section.get("data_dir")?.as_str()).unwrap_or("data"))
 }
 
 /// A client for the gateways that run now. It has no address if none does.
@@ -255,14 +250,14 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Starts a node's process and waits until it answers.
 pub async fn run_node(node: &LocalNode, set: &[String]) -> Result<Child, CliError> {
     let mut child = spawn(node, set)?;
-    let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: None });
+    let client = Client::new(Target { addrs: Vec::new(), cluster: None });
 
     let answer = async || {
         if let Ok(Some(status)) = child.try_wait() {
             let log = tail(&node.log_file(), 5);
             return Some(Err(CliError::failed(format!("{} ended with {status}; the end of its log:\n{log}", node.id))));
         }
-        client.get_bytes(&endpoints::LIVEZ, Duration::from_secs(1)).await.ok().map(Ok)
+        client.at(&node.current_api()).get_bytes(&endpoints::LIVEZ, Duration::from_secs(1)).await.ok().map(Ok)
     };
     let in_time = until_every(POLL_INTERVAL, START_TIMEOUT, answer).await;
     in_time.ok_or_else(|| CliError::unreachable(format!("{} is running but does not answer", node.id)))??;

@@ -10,9 +10,10 @@ use toml::Table;
 use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::{CliError, Kind};
+use crate::local::address;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::fleet::{ConfigFile, RunningConfig};
-use sensorctl_gateway::config::{NodeConfig, Overrides, RawNode};
+use sensorctl_gateway::config::RawNode;
 use sensorctl_runtime::file;
 
 pub(super) const API_TIMEOUT: Duration = Duration::from_secs(60);
@@ -60,8 +61,7 @@ pub(super) async fn find_gateway(
 
 /// Where this machine reaches the API of the gateway that has this file.
 pub(super) fn api_in(file: &Path) -> Option<String> {
-    let api = NodeConfig::load(file, &Overrides::default()).ok()?.api_listen?;
-    Some(api.replace("0.0.0.0", "127.0.0.1"))
+    address::of(file).or_else(|| address::in_file(file)).map(address::dialed)
 }
 
 /// The file's text, and its settings.

@@ -1,5 +1,6 @@
 //! `sensorctl node`: one gateway in the foreground.
 
+use std::net::TcpListener;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use tracing::{error, info, warn};
 
 use crate::context::Context;
 use crate::error::{CliError, Kind, chain};
+use crate::local::address::Record;
 use crate::local::member;
 use crate::signals::GatewaySignals;
 use crate::verbs::membership::{first, rejoin};
@@ -122,6 +124,8 @@ pub fn run(_: &Context, args: NodeArgs) -> Result<(), CliError> {
 /// Runs the gateway until a signal stops it, or it has to restart.
 async fn serve(mut config: NodeConfig, manager: &Manager, mut signals: GatewaySignals) -> Result<End, CliError> {
     let address = OwnAddress::apply(&mut config);
+    let data_dir = config.data_dir.clone();
+    let starting = data_dir.as_deref().and_then(Record::starting);
     let mut gateway = Gateway::start(config, None).await.map_err(|error| match error {
         StartError::Open(error) => error.into(),
         other => CliError::failed(chain(&other)),
@@ -129,6 +133,11 @@ async fn serve(mut config: NodeConfig, manager: &Manager, mut signals: GatewaySi
     if let Some(port) = gateway.port() {
         manager.keep(port);
     }
+    let _record = data_dir.zip(gateway.port()).and_then(|(dir, port)| {
+        let listener = port.try_clone_to_owned().map(TcpListener::from);
+        let record = listener.and_then(|listener| Record::listening(starting, &dir, listener.local_addr()?));
+        record.inspect_err(|error| warn!(err = %error, "the address of the API cannot be recorded")).ok()
+    });
     task::spawn(manager.clone().follow(gateway.node.clone()));
 
     let api = gateway.door();

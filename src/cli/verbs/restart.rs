@@ -31,7 +31,8 @@ pub struct RestartArgs {
 }
 
 pub async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError> {
-    let client = cx.client_for(args.gateway.as_deref().or(cx.node.as_deref()))?;
+    let find = || cx.client_for(args.gateway.as_deref().or(cx.node.as_deref()));
+    let client = find()?;
     if client.target.addrs.len() > 1 {
         return Err(CliError::usage("which gateway should be restarted?").hint(
             "name it: sensorctl restart NAME; on one machine, `sensorctl cluster restart --all` restarts all of them",
@@ -45,13 +46,15 @@ pub async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError> {
     client.try_command(&restart, timeout).await.map_err(with_exit_code)?;
 
     progress.show("waiting until it runs again");
-    if let Some(missing) = until_ready(&client, READY_TIMEOUT).await {
+    // The restart may move the API of a gateway on this machine.
+    let current = || find().map(|found| if found.target.addrs == client.target.addrs { client.clone() } else { found });
+    if let Some(missing) = until_ready(current, READY_TIMEOUT).await {
         let why = format!("the gateway is not ready {} s after its restart: {missing}", READY_TIMEOUT.as_secs());
         return Err(CliError::unreachable(why).hint("see its log for details"));
     }
     drop(progress);
 
-    let own = client.get(&endpoints::NODE, TIMEOUT).await?;
+    let own = current()?.get(&endpoints::NODE, TIMEOUT).await?;
     print_note(&format!("{} runs again, with sensorctl {}", own.id, own.version));
     Ok(())
 }

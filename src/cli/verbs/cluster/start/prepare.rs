@@ -149,14 +149,16 @@ async fn resume(
     }
 
     if ports::are_derived(&original) {
+        let before = local_nodes(&config, &root);
         config = ports::choose(&cx.home, &config, base_port)?;
-        ports::rewrite_files(&cluster.nodes, &local_nodes(&config, &root))?;
+        ports::rewrite_files(&before, &local_nodes(&config, &root))?;
     } else if !cluster.is_part_of_fleet() {
         require_ports(cx, &config)?;
     }
     cluster = LocalCluster { nodes: local_nodes(&config, &root), ..cluster }.with_partition_file(&cx.home);
     cluster.config = config.to_toml();
     cluster.in_process = args.in_process;
+    let cluster = cluster.with_current_apis();
     Ok(Prepared { down: cluster.nodes.clone(), cluster, config, is_new: false })
 }
 

@@ -20,7 +20,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Starts the gateways that are `down`, and gives the status after the start to `report`. Unless `detach` is set, it
 /// then shows the cluster until Ctrl-C stops it. If the start fails, it ends the processes that it has started. A
-/// cluster that has started and is not healthy keeps running.
+/// cluster that is not healthy, or does not answer in time, keeps running.
 pub(super) async fn run(
     home: &Home,
     cluster: &LocalCluster,
@@ -47,7 +47,7 @@ pub(super) async fn run(
             stop_all(home, cluster).await;
             return Err(error);
         }
-        Err(error) if !matches!(error.kind, Kind::Interrupted | Kind::Unhealthy) => {
+        Err(error) if !matches!(error.kind, Kind::Interrupted | Kind::Unhealthy | Kind::Unreachable) => {
             end_children(children).await;
             if down.len() > 1 {
                 print_note(&format!(
@@ -57,9 +57,10 @@ pub(super) async fn run(
             }
             return Err(error);
         }
-        Err(error) if error.hint.is_none() && !process::running(cluster).is_empty() => {
-            let name = &cluster.name;
-            return Err(error.hint(format!("gateways keep running until `sensorctl cluster stop --name {name}`")));
+        Err(error) if !process::running(cluster).is_empty() => {
+            let running = format!("gateways keep running until `sensorctl cluster stop --name {}`", cluster.name);
+            let hint = error.hint.as_ref().map(|hint| format!("{hint}; {running}"));
+            return Err(error.hint(hint.unwrap_or(running)));
         }
         outcome => return outcome,
     }
