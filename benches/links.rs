@@ -66,7 +66,7 @@ impl Sink for End {
         panic!("{why}");
     }
 
-    fn dialed(&self, addr: &Addr, outcome: Result<(), String>) {
+    fn dialed(&self, addr: &Addr, outcome: Result<(), sensorctl_runtime::transport::DialError>) {
         outcome.unwrap_or_else(|why| panic!("{addr}: {why}"));
     }
 

@@ -8,6 +8,7 @@ mod attacks;
 mod benches;
 mod browsers;
 mod capacity;
+mod causes;
 mod channel_limit;
 mod closed;
 mod closed_pipes;

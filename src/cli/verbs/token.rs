@@ -195,6 +195,10 @@ pub(crate) async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(
         print_note(&warning);
     }
 
+    if issued.names_by_key {
+        print_note("add --name NAME to `join`, or the gateway is named by digits of its key, such as gw-3fa2c19b07d4");
+    }
+
     let who = match (&args.name, args.uses) {
         (Some(name), _) => name.to_string(),
         (None, None | Some(1)) => "one gateway".to_owned(),

@@ -156,6 +156,11 @@ impl UplinkKind {
 }
 
 impl Params {
+    /// Whether this is the one gateway that names newcomers `gw-2`, `gw-3` and so on.
+    pub fn numbers_newcomers(&self) -> bool {
+        self.initial_voters.values().flatten().min() == Some(&self.node)
+    }
+
     /// The uplink of this gateway after it has joined `region` again, with a token for the kind `of_token`.
     pub fn uplink_after_rejoin(&self, region: &RegionId, of_token: UplinkKind) -> UplinkKind {
         if of_token == UplinkKind::Unmetered && self.region == *region { self.uplink.kind() } else { of_token }

@@ -27,8 +27,7 @@ pub(super) fn admit(
     own_key: Hash,
 ) -> Result<RosterChange, RefusedCommand> {
     let roster = topology.access.roster();
-    let is_founder = topology.params.initial_voters.values().flatten().min() == Some(&topology.me.node);
-    let naming = if is_founder { Naming::Number } else { Naming::Key };
+    let naming = if topology.params.numbers_newcomers() { Naming::Number } else { Naming::Key };
     let newcomer = &Newcomer { region: region_to_bind(roster, newcomer), ..newcomer.clone() };
     let (assignment, mut lines) = roster
         .admit_naming(newcomer, own_key, &topology.me.node, now, |node| is_known(topology, node), naming)

@@ -3,6 +3,7 @@
 pub mod health;
 pub(crate) mod history_lag;
 pub(crate) mod lost_store;
+mod links;
 pub(crate) mod members;
 pub mod readings;
 pub mod reasons;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::api::overview::Problem;
 use crate::api::warning::{self, Warning};
 use crate::status::health::Health;
+use crate::status::links;
 use crate::status::members::is_cut_off;
 use crate::status::regions::voters_alive;
 use crate::status::rules::Reports;
@@ -191,6 +192,10 @@ fn of_members(node: &NodeHandle, view: &View) -> Vec<Problem> {
         let voter = if member.voter { "voter " } else { "" };
         let last_seen =
             member.last_heard.map_or_else(String::new, |last_seen| format!(", last heard {} ago", duration(last_seen)));
+        if let Some(why) = links::refusal(node, member) {
+            problems.push(of_member(member, format!("{voter}{name} is missing: {why}")));
+            continue;
+        }
         let offline = |text| Problem { offline: true, ..of_member(member, text) };
         problems.push(match member.liveness {
             Liveness::Dead if member.entries == 0 => {
@@ -251,7 +256,7 @@ fn caveat(view: &View) -> &'static str {
 /// Names the address of a voter that may run, although this gateway cannot dial it.
 fn unanswered_address(node: &NodeHandle, view: &View, voter: &MemberView) -> Option<String> {
     let MemberView { node: name, addr, .. } = voter;
-    let why = node.dials().why(addr)?;
+    let why = node.dials().why(addr).filter(|_| links::refusal(node, voter).is_none())?;
     if voter.liveness == Liveness::Alive {
         return Some(format!(
             "voter {name} runs, but its address {addr} does not answer ({why}): check `advertise` in its file"
@@ -270,11 +275,7 @@ fn of_regions(node: &NodeHandle, roster: &Roster, view: &View, now: Now) -> Vec<
     let Some(top) = &view.top else { return Vec::new() };
     if is_cut_off(node.params(), view) {
         // All other symptoms in the other regions follow from this problem.
-        return vec![format!(
-            "region {} reaches no gateway of another region: check its uplink, and whether those gateways run. It goes on by \
-             itself, and catches up when the link is back",
-            node.params().region
-        ).into()];
+        return vec![links::cut_off(node, view)];
     }
 
     let mut problems = Vec::new();

@@ -175,7 +175,7 @@ impl Sink for Shared {
         }
     }
 
-    fn dialed(&self, addr: &Addr, outcome: Result<(), String>) {
+    fn dialed(&self, addr: &Addr, outcome: Result<(), crate::transport::DialError>) {
         self.span.in_scope(|| self.dials.note(addr, outcome));
     }
 

@@ -18,13 +18,13 @@ use crate::task;
 use crate::transport::frames::Frames;
 use crate::transport::socket::{SocketWriter, WriteProgress, halves};
 use crate::transport::{
-    FRAME_TIMEOUT, HANGUP_TIMEOUT, HELLO_BYTES_MAX, HELLO_TIMEOUT, QUEUE_BYTES_MAX, Sink, WRITE_TIMEOUT, frame,
+    DialError, FRAME_TIMEOUT, HANGUP_TIMEOUT, HELLO_BYTES_MAX, HELLO_TIMEOUT, QUEUE_BYTES_MAX, Sink, WRITE_TIMEOUT, frame,
     partition, tls,
 };
 use crate::waiting::IdleTimer;
 use sensorctl_core::event::Event;
 use sensorctl_core::id::{Hash, LinkId, NodeId};
-use sensorctl_core::message::session::ErrorMessage;
+use sensorctl_core::message::session::{ErrorCode, ErrorMessage};
 use sensorctl_core::message::{DecodeError, Message, SessionMessage};
 use sensorctl_core::system::Addr;
 
@@ -34,6 +34,9 @@ const NO_GATEWAY: &str = "what answers there is no gateway; `bootstrap` needs th
 /// Dial error when the remote end closes without sending anything.
 const HUNG_UP: &str = "the gateway there closed the connection without a reply, as gateways of a closed \
     cluster do: to join one you need a token";
+
+/// Characters that are kept of the reason for a refusal.
+const REFUSAL_CHARS_MAX: usize = 500;
 
 /// The sending end of a link.
 #[derive(Clone)]
@@ -201,7 +204,7 @@ async fn read_frames<S: Sink>(
             Some(Err(error)) => return report_read_error(&*sink, link, dialed.as_ref(), error).await,
             None => {
                 if let Some(addr) = &dialed {
-                    sink.dialed(addr, Err(HUNG_UP.to_owned()));
+                    sink.dialed(addr, Err(DialError::Unreachable(HUNG_UP.to_owned())));
                 }
                 return;
             }
@@ -232,7 +235,7 @@ async fn read_frames<S: Sink>(
                 peer = Some(hello.node.clone());
             }
             if let Some(addr) = dialed.take() {
-                sink.dialed(&addr, Ok(()));
+                sink.dialed(&addr, refusal_in(&message).map_or(Ok(()), Err));
             }
             frame_timeout = FRAME_TIMEOUT;
             bytes_max = sink.frame_bytes_max();
@@ -245,6 +248,13 @@ async fn read_frames<S: Sink>(
     }
 }
 
+/// The refusal that a peer has sent in place of its `HELLO`, if it has.
+fn refusal_in(first: &Message) -> Option<DialError> {
+    let Message::Session(SessionMessage::Error(error)) = first else { return None };
+    let why = error.message.chars().take(REFUSAL_CHARS_MAX).collect();
+    matches!(error.code, ErrorCode::Cluster | ErrorCode::Version | ErrorCode::Access).then_some(DialError::Refused(why))
+}
+
 /// Reports why a link cannot be read any more. `dialed` is its address, if the dial has not succeeded yet.
 async fn report_read_error<S: Sink>(sink: &S, link: LinkId, dialed: Option<&Addr>, error: io::Error) {
     let tls_failure = tls::why(&error);
@@ -252,8 +262,8 @@ async fn report_read_error<S: Sink>(sink: &S, link: LinkId, dialed: Option<&Addr
 
     // We learn only now that the peer rejects our key, since our side of the handshake finishes first.
     if let Some(addr) = dialed {
-        let why = tls_failure.unwrap_or(if is_invalid { NO_GATEWAY } else { HUNG_UP });
-        sink.dialed(addr, Err(why.to_owned()));
+        let unreachable = || DialError::Unreachable(if is_invalid { NO_GATEWAY } else { HUNG_UP }.to_owned());
+        sink.dialed(addr, Err(tls_failure.map_or_else(unreachable, |why| DialError::Refused(why.to_owned()))));
     }
 
     if let Some(why) = tls_failure {

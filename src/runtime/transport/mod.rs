@@ -53,6 +53,17 @@ const HANGUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bytes waiting to be sent on one link before the peer is given up as too slow.
 pub const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
+/// Why a dial has led to no link.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DialError {
+    /// No gateway has answered.
+    #[error("{0}")]
+    Unreachable(String),
+    /// A gateway has answered, and one of the two does not accept the other.
+    #[error("{0}")]
+    Refused(String),
+}
+
 /// Receives the events and counts of links. Implemented by the runtime.
 pub trait Sink: Send + Sync + 'static {
     /// A link is established; its handle must be registered before any of its events is handled. `key` is the peer's
@@ -65,7 +76,7 @@ pub trait Sink: Send + Sync + 'static {
     /// A frame was refused; the connection ends unless `unknown`.
     fn reject(&self, link: LinkId, why: String, unknown: bool);
     /// Reports the outcome of a dial.
-    fn dialed(&self, addr: &Addr, outcome: Result<(), String>);
+    fn dialed(&self, addr: &Addr, outcome: Result<(), DialError>);
     /// A number no other link of this node has had.
     fn next_link(&self) -> LinkId;
     /// Largest frame, in bytes.
@@ -111,7 +122,7 @@ pub fn dial<S: Sink>(addr: Addr, sink: Arc<S>) {
         match connected {
             Ok(Ok(stream)) => greet(stream, addr, sink).await,
             Ok(Err(error)) => {
-                sink.dialed(&addr, Err(error.to_string()));
+                sink.dialed(&addr, Err(DialError::Unreachable(error.to_string())));
                 let refused = error.kind() == io::ErrorKind::ConnectionRefused;
                 sink.event(Event::DialFailed { addr, refused }).await;
             }
@@ -122,7 +133,7 @@ pub fn dial<S: Sink>(addr: Addr, sink: Arc<S>) {
 }
 
 async fn report_dial_timeout(addr: Addr, sink: &impl Sink) {
-    sink.dialed(&addr, Err(format!("no answer within {} s", DIAL_TIMEOUT.as_secs())));
+    sink.dialed(&addr, Err(DialError::Unreachable(format!("no answer within {} s", DIAL_TIMEOUT.as_secs()))));
     sink.event(Event::DialFailed { addr, refused: false }).await;
 }
 
@@ -148,11 +159,11 @@ async fn greet_by_tls<S: Sink>(stream: TcpStream, addr: Addr, keyring: Arc<Keyri
             return link::run_tls(stream, session.into(), Some(addr), sink).await;
         }
         Ok(Err(error)) => match (tls::why(&error), error.kind()) {
-            (Some(why), _) => why.to_owned(),
-            (None, io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => tls::NO_TLS.to_owned(),
-            (None, _) => format!("the TLS handshake failed: {error}"),
+            (Some(why), _) => DialError::Refused(why.to_owned()),
+            (None, io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => DialError::Unreachable(tls::NO_TLS.to_owned()),
+            (None, _) => DialError::Unreachable(format!("the TLS handshake failed: {error}")),
         },
-        Err(_) => format!("no TLS handshake within {} s", HELLO_TIMEOUT.as_secs()),
+        Err(_) => DialError::Unreachable(format!("no TLS handshake within {} s", HELLO_TIMEOUT.as_secs())),
     };
     // An open cluster may have gateways of a release without TLS.
     if !keyring.is_closed()

@@ -65,8 +65,8 @@ impl Sink for RecordingSink {
         let _ = self.received.send(SinkEvent::Rejected(why));
     }
 
-    fn dialed(&self, _: &Addr, outcome: Result<(), String>) {
-        let _ = self.received.send(SinkEvent::Dialed(outcome));
+    fn dialed(&self, _: &Addr, outcome: Result<(), DialError>) {
+        let _ = self.received.send(SinkEvent::Dialed(outcome.map_err(|error| error.to_string())));
     }
 
     fn next_link(&self) -> LinkId {

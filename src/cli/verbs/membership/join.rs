@@ -222,7 +222,9 @@ fn local_part(cx: &Context, found: &ClusterIdentity) -> Result<Option<LocalClust
         return Ok(Some(cluster));
     }
     Err(CliError::failed(format!("this machine has another cluster that is also called {name}")).hint(format!(
-        "`sensorctl cluster destroy --name {name}` deletes it with its data; then join with the same token"
+        "if the hub has lost its data and was set up anew, keep this gateway, and run `sensorctl restore FILE` with a backup \
+         at the hub. Otherwise `sensorctl cluster destroy --name {name}` deletes this cluster with its data; then join \
+         with the same token"
     )))
 }
 

@@ -87,6 +87,9 @@ pub struct MadeToken {
     /// When it expires, if it does, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_ms: Option<u64>,
+    /// Whether a gateway that joins with it, and asks for no name, is named by the digits of its key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub names_by_key: bool,
 }
 
 /// Answer to `POST /v1/invitations`: a link that lets one browser in.

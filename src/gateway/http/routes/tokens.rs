@@ -107,6 +107,8 @@ pub(super) async fn make(
         _ => None,
     };
 
+    let names_by_key = matches!(grant, Grant::Newcomers { node: None, .. }) && !params.numbers_newcomers();
+
     note(&api, &caller, Action::Added(token.id())).await?;
     api.run(Command::Grant { token: token.id(), grant }, TIMEOUT).await?;
 
@@ -116,6 +118,7 @@ pub(super) async fn make(
         may: wanted.may,
         name,
         until_ms: until.map(Wall::as_millis),
+        names_by_key,
     }))
 }
 

@@ -1,0 +1,54 @@
+//! Why this gateway has no link to a member, or its region none to the others.
+
+use std::time::Duration;
+
+use crate::api::overview::Problem;
+use crate::text::first_few;
+use sensorctl_core::view::{Liveness, MemberView, View};
+use sensorctl_runtime::runner::NodeHandle;
+
+/// Regions and gateways that a sentence names.
+const NAMED_MAX: usize = 4;
+
+/// The refusal that this gateway has met at the address of a missing member, since it last heard that member.
+pub(super) fn refusal(node: &NodeHandle, member: &MemberView) -> Option<String> {
+    if !matches!(member.liveness, Liveness::Suspect | Liveness::Dead) {
+        return None;
+    }
+    let why = node.dials().refusal(&member.addr, member.last_heard.unwrap_or(Duration::MAX))?;
+    Some(format!("its address {} answers, but {why}", member.addr))
+}
+
+/// The problem of a region that reaches no other.
+pub(super) fn cut_off(node: &NodeHandle, view: &View) -> Problem {
+    let own = &node.params().region;
+    let remote = || view.members.iter().filter(|member| member.region != *own && member.liveness != Liveness::Left);
+
+    if let Some((member, why)) = remote().find_map(|member| Some((member, refusal(node, member)?))) {
+        let MemberView { node: name, region, .. } = member;
+        return format!(
+            "region {own} has no link to {name} of region {region}: {why}. If {region} has lost all its gateways' data, \
+             `sensorctl restore FILE` there brings it back from a backup, as recovery.md shows. Keep the data of this region"
+        )
+        .into();
+    }
+
+    let others = Vec::from_iter(view.regions.iter().filter(|region| region.id != *own));
+    if let [site] = others[..]
+        && site.top_voters.is_empty()
+    {
+        let gateways = first_few(Vec::from_iter(remote().map(|member| member.node.as_str())), NAMED_MAX);
+        let text = format!(
+            "region {} is dead or unreachable from {own}: check its gateways ({gateways}), and the uplinks of both",
+            site.id
+        );
+        return Problem::of_region(&site.id, text);
+    }
+
+    format!(
+        "region {own} reaches no gateway of another region ({}): check its uplink, and whether those gateways run. It goes \
+         on by itself, and catches up when the link is back",
+        first_few(Vec::from_iter(others.iter().map(|region| &region.id)), NAMED_MAX)
+    )
+    .into()
+}
