@@ -1,5 +1,6 @@
 //! `--find-max`: searches for the highest rate within a limit. It doubles the rate until one fails, and then searches
-//! between the highest passing and the lowest failing rate.
+//! between the highest passing and the lowest failing rate. A rate fails only if it does so twice in a row, since one
+//! pause of the machine would otherwise decide the result.
 
 /// The rates that were tried, and the next one.
 #[derive(Debug)]
@@ -7,6 +8,8 @@ pub(super) struct Search {
     rate: f64,
     holds: Option<f64>,
     fails: Option<f64>,
+    /// Whether the present rate has failed once.
+    is_repeated: bool,
 }
 
 /// The search ends when the lowest rate that fails is at most this many times the highest one that passes.
@@ -17,7 +20,7 @@ const RATE_MIN: f64 = 1.0;
 impl Search {
     /// A search that begins at this rate.
     pub(super) fn new(rate: f64) -> Self {
-        Self { rate, holds: None, fails: None }
+        Self { rate, holds: None, fails: None, is_repeated: false }
     }
 
     /// The rate to try next; `None` when the search is over.
@@ -32,15 +35,20 @@ impl Search {
 
     /// Records the result of the last rate.
     pub(super) fn tried(&mut self, is_met: bool) {
+        self.is_repeated = !is_met && !self.is_repeated;
+        if self.is_repeated {
+            return;
+        }
+
         if is_met {
             self.holds = Some(self.rate);
         } else {
             self.fails = Some(self.rate);
         }
         self.rate = match (self.holds, self.fails) {
-            (Some(holds), Some(fails)) => (holds * fails).sqrt(),
+            (Some(holds), Some(fails)) => rounded((holds * fails).sqrt()),
             (Some(holds), None) => holds * 2.0,
-            (None, Some(fails)) => (fails / 2.0).max(RATE_MIN),
+            (None, Some(fails)) => rounded(fails / 2.0).max(RATE_MIN),
             (None, None) => self.rate,
         };
     }
@@ -49,6 +57,11 @@ impl Search {
     pub(super) fn found(&self) -> Option<f64> {
         self.holds
     }
+}
+
+/// A rate with three significant digits.
+fn rounded(rate: f64) -> f64 {
+    format!("{rate:.2e}").parse().expect("a number is read as it is printed")
 }
 
 #[cfg(test)]
@@ -71,5 +84,17 @@ mod tests {
             assert!((2_233.0..=2_345.0).contains(&found), "{found}");
         }
         assert_eq!(find(100.0, 0.0), None, "nothing holds");
+    }
+
+    #[test]
+    fn a_rate_fails_only_if_it_fails_twice() {
+        let mut search = Search::new(100.0);
+        let mut rates = Vec::new();
+        for is_met in [false, true, false, false, false, true] {
+            rates.push(search.next().unwrap());
+            search.tried(is_met);
+        }
+        assert_eq!(rates, [100.0, 100.0, 200.0, 200.0, 141.0, 141.0]);
+        assert_eq!(search.found(), Some(141.0));
     }
 }

@@ -221,6 +221,7 @@ async fn load(cx: &Context, args: LoadArgs) -> Result<(), CliError> {
     if let Some(bound) = &args.find_max {
         let mut search = Search::new(args.rate);
         let mut steps = Vec::new();
+        let mut best = None;
         loop {
             let why = failing(&report, bound);
             let held = why.is_none();
@@ -240,7 +241,18 @@ async fn load(cx: &Context, args: LoadArgs) -> Result<(), CliError> {
             job.plan.ramp = Ramp { from: rate, to: rate };
             // Late readings of the last step must not count for the next one.
             job.base += 1 << 32;
-            (result, report) = run_once(&args, &status, &job, &stop).await?;
+            let (next_result, next_report) = run_once(&args, &status, &job, &stop).await?;
+            let last = (std::mem::replace(&mut result, next_result), std::mem::replace(&mut report, next_report));
+            if held {
+                best = Some(last);
+            }
+        }
+
+        // The table is that of the rate which the search names.
+        if let Some(best) = best.filter(|_| steps.last().is_some_and(|last| !last.held)) {
+            let interrupted = report.interrupted;
+            (result, report) = best;
+            report.interrupted = interrupted;
         }
         report.max_rate = Some(search.found());
         report.steps = steps;
@@ -561,7 +573,7 @@ fn show(cx: &Context, report: &Report) -> Result<(), CliError> {
 
     match report.max_rate {
         Some(Some(rate)) => output::print_note(&format!(
-            "the highest sustainable rate is {rate:.0}/s, found in {} steps",
+            "the highest sustainable rate is {rate}/s, found in {} steps",
             report.steps.len()
         )),
         Some(None) => output::print_note("no rate holds"),
