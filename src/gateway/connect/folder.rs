@@ -73,7 +73,17 @@ impl Folder {
 
 /// Suggests a remedy for an operating system error.
 fn hint(dir: &Path, error: &io::Error) -> String {
+    let is_in_home = dir.starts_with("/home") || dir.starts_with("/root");
     let dir = dir.display();
+    let unit_lines = match error.kind() {
+        io::ErrorKind::ReadOnlyFilesystem => Some(format!("ReadWritePaths=\"{dir}\"")),
+        io::ErrorKind::PermissionDenied if is_in_home => Some(format!("ProtectHome=no and ReadWritePaths=\"{dir}\"")),
+        _ => None,
+    };
+    if let Some(hint) = unit_lines.as_deref().and_then(crate::systemd::edit_hint) {
+        return format!("the service may not write to {dir} ({error}); {hint}");
+    }
+
     match error.kind() {
         io::ErrorKind::NotFound => {
             format!("{dir} is not there; is its disk mounted? A new folder has to be made first")

@@ -1,7 +1,8 @@
 //! A command's output: one number, or JSON.
 
 use std::num::NonZeroUsize;
-use std::process::Stdio;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -15,6 +16,7 @@ use crate::formats::text::{decode, utf8};
 use crate::formats::value::{NumberError, ParsedValue};
 use crate::formats::{Readings, value};
 use crate::sensors::feed::{Feed, InternalError};
+use crate::systemd;
 use sensorctl_core::fusion::units::{Conversion, UnitError};
 use sensorctl_core::id::{Channel, NameError};
 use sensorctl_core::reading::{Reading, ReadingError};
@@ -58,7 +60,7 @@ enum CommandError {
     #[error("{program} took longer than {limit_ms} ms")]
     Timeout { program: String, limit_ms: u128 },
     #[error("{program} ended with {status}{detail}")]
-    Failed { program: String, status: std::process::ExitStatus, detail: String },
+    Failed { program: String, status: ExitStatus, detail: String },
     #[error("{program} printed more than {OUTPUT_BYTES_MAX} bytes")]
     TooMuchOutput { program: String },
 }
@@ -100,7 +102,9 @@ async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, CommandE
     if !status.success() {
         let stderr_text = decode(&stderr_text);
         let last_line = stderr_text.lines().rfind(|line| !line.trim().is_empty());
-        let detail = last_line.map(|line| format!(": {}", excerpt(line))).unwrap_or_default();
+        let hint = systemd::edit_hint("MemoryDenyWriteExecute=no").filter(|_| is_trapped(status));
+        let hint = hint.map(|hint| format!("; for Node.js, {hint}"));
+        let detail = hint.or(last_line.map(|line| format!(": {}", excerpt(line)))).unwrap_or_default();
         return Err(CommandError::Failed { program: program.to_owned(), status, detail });
     }
     if text.len() > OUTPUT_BYTES_MAX {
@@ -108,6 +112,12 @@ async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, CommandE
     } else {
         Ok(text)
     }
+}
+
+/// Whether a command has ended as Node.js does if it may not compile code. A shell gives 128 plus the signal.
+fn is_trapped(status: ExitStatus) -> bool {
+    let signal = status.signal().or(status.code().map(|code| code - 128));
+    [Signal::TRAP, Signal::ILL].iter().any(|trap| Some(trap.as_raw()) == signal)
 }
 
 /// Reads a pipe to its end, and keeps a little more than the longest output.
