@@ -69,14 +69,24 @@ pub fn wait_for(verb: impl Future<Output = Result<(), CliError>>) -> Result<(), 
 }
 
 /// Like [`wait_for`], on a runtime of this kind.
-pub fn block_on(mut builder: Builder, verb: LocalBoxFuture<'_, Result<(), CliError>>) -> Result<(), CliError> {
-    let runtime = builder.enable_all().build()?;
-    let done = runtime.block_on(async {
+pub fn block_on(builder: Builder, verb: LocalBoxFuture<'_, Result<(), CliError>>) -> Result<(), CliError> {
+    let interruptible = async {
         tokio::select! {
             done = verb => done,
             _ = tokio::signal::ctrl_c() => Err(CliError::silent(Kind::Interrupted)),
         }
-    });
+    };
+    run(builder, Box::pin(interruptible))
+}
+
+/// Runs an async client command that handles Ctrl-C itself.
+pub(crate) fn wait_for_end(verb: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
+    run(Builder::new_current_thread(), Box::pin(verb))
+}
+
+fn run(mut builder: Builder, verb: LocalBoxFuture<'_, Result<(), CliError>>) -> Result<(), CliError> {
+    let runtime = builder.enable_all().build()?;
+    let done = runtime.block_on(verb);
     // A thread may be blocked on standard input forever.
     runtime.shutdown_background();
     done

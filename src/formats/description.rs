@@ -144,7 +144,12 @@ impl Identity {
         let host = if host == "localhost" { "127.0.0.1" } else { &host };
         let is_loopback = host.parse().is_ok_and(|addr: IpAddr| addr.is_loopback());
         let address = format!("{host}:{port}");
-        if is_loopback { Self::on_this_machine(&address) } else { Self(address) }
+        if !is_loopback {
+            return Self(address);
+        }
+        // Each network namespace has a loopback interface of its own.
+        let namespace = std::fs::read_link("/proc/self/ns/net").unwrap_or_default();
+        Self::on_this_machine(&format!("{}/{address}", digest(&namespace.to_string_lossy())))
     }
 
     /// The identity of a web page. The URL's query may contain an API key, so it is replaced by a digest.

@@ -6,9 +6,10 @@ use std::process::Output;
 use std::sync::mpsc;
 use std::thread;
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, free};
+use crate::harness::{Cluster, free, signal};
 
 const MANUAL: &str = include_str!("../../src/docs/devices.md");
 
@@ -197,6 +198,65 @@ fn a_retained_state_may_begin_an_alarm_and_ends_none() {
 fn append(c: &Cluster, settings: &str) {
     let file = c.dir("gw-1").join("node.toml");
     std::fs::write(&file, format!("{}\n{settings}\n", std::fs::read_to_string(&file).unwrap())).unwrap();
+}
+
+#[test]
+fn a_second_gateway_reads_the_same_device_and_no_other_of_that_name() {
+    let c = Cluster::of(3).started();
+    let page = json!({"temperature:100": {"id": 100, "tC": 11.5}});
+    let (shared, other) = (serve(&page), serve(&page));
+    let add =
+        |node, addr| c.run(&["--node", node, "source", "add", "http", addr, "--name", "Kühlung", "--room", "cold"]);
+    succeeds(&add("gw-1", &shared));
+    for node in ["gw-2", "gw-3"] {
+        c.until("the reading arrives", || c.json(&["get", "Kühlung/**", "--node", node])["readings"].get(0).map(drop));
+    }
+
+    succeeds(&add("gw-2", &shared));
+    expect_room(&c, "cold", &["temperature 11.5 of 1"]);
+    let refused = add("gw-3", &other);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("give this device another name"));
+    assert_eq!(refused.status.code(), Some(1));
+}
+
+#[test]
+fn a_source_is_removed_by_ctrl_c_and_by_its_name() {
+    let c = start();
+    let file = c.dir("gw-1").join("node.toml");
+    let text = || std::fs::read_to_string(&file).unwrap();
+    let runs = || c.json(&["sensors"]).to_string().contains("mqtt-listener");
+    let before = text();
+    let addr = free(1).remove(0);
+
+    let mut adding = c.command(&["source", "add", "mqtt-listener", &addr]).spawn().unwrap();
+    c.until("the source runs", || runs().then_some(()));
+    signal(adding.id(), Signal::INT);
+    assert_eq!(adding.wait().unwrap().code(), Some(130));
+    assert_eq!((text(), runs()), (before.clone(), false));
+
+    c.ok(&["source", "add", "mqtt-listener", &addr, "--name", "Küche", "--force", "--timeout", "0"]);
+    assert!(c.fails(1, &["source", "rm", "küche"]).contains("Küche"));
+    c.ok(&["source", "rm", "Küche"]);
+    assert_eq!((text().trim_end(), runs()), (before.trim_end(), false));
+}
+
+#[test]
+fn a_broker_that_refuses_the_login_leads_to_its_options() {
+    let c = start();
+    let broker = TcpListener::bind("127.0.0.1:0").unwrap();
+    let addr = broker.local_addr().unwrap().to_string();
+    thread::spawn(move || {
+        for mut link in broker.incoming().map(Result::unwrap) {
+            // CONNACK with the return code for "not authorized".
+            let _ = link.read(&mut [0; 1024]).and_then(|_| link.write_all(&[0x20, 2, 0, 5]));
+        }
+    });
+    let printed = c.fails(3, &["source", "add", "mqtt", &addr, "--timeout", "5"]);
+    assert!(printed.contains("refuses the login") && printed.contains("--password-file"), "{printed}");
+    assert!(!printed.contains("runs the source"), "{printed}");
+
+    let printed = c.fails(2, &["source", "add", "mqtt", &format!("mqtt://me:geheim@{addr}")]);
+    assert!(printed.contains("--password-file") && !printed.contains("geheim"), "{printed}");
 }
 
 fn start() -> Cluster {

@@ -139,21 +139,24 @@ impl Home {
     /// If there is none, or its file is damaged.
     pub fn cluster(&self, name: &str) -> Result<LocalCluster, CliError> {
         let path = self.cluster_dir(name).join("cluster.json");
-        read_json(&path)?.map(|cluster: LocalCluster| cluster.with_partition_file(self).with_current_apis()).ok_or_else(|| {
-            if self.contexts().is_ok_and(|contexts| contexts.remote.contains_key(name)) {
-                let why =
-                    format!("{name} runs on other machines, but this command only manages processes on this machine");
-                return CliError::usage(why)
-                    .hint("run it on the gateway's machine, or choose a local cluster with --name");
-            }
-            let known = self.clusters();
-            let hint = if known.is_empty() {
-                "start one with `sensorctl cluster start`".to_owned()
-            } else {
-                format!("local clusters: {}", known.join(", "))
-            };
-            CliError::failed(format!("there is no local cluster called {name}")).hint(hint)
-        })
+        read_json(&path)?.map(|cluster: LocalCluster| cluster.with_partition_file(self).with_current_apis()).ok_or_else(
+            || {
+                if self.contexts().is_ok_and(|contexts| contexts.remote.contains_key(name)) {
+                    let why = format!(
+                        "{name} runs on other machines, but this command only manages processes on this machine"
+                    );
+                    return CliError::usage(why)
+                        .hint("run it on the gateway's machine, or choose a local cluster with --name");
+                }
+                let known = self.clusters();
+                let hint = if known.is_empty() {
+                    "start one with `sensorctl cluster start`".to_owned()
+                } else {
+                    format!("local clusters: {}", known.join(", "))
+                };
+                CliError::failed(format!("there is no local cluster called {name}")).hint(hint)
+            },
+        )
     }
 
     /// All local clusters whose files can be read.

@@ -159,7 +159,7 @@ pub fn run(cx: Context, verb: Verb) -> Result<(), CliError> {
         Verb::Calibrate(args) => wait_for(calibrate::run(&cx, args)),
         Verb::Sensors(args) => wait_for(sensors::run(&cx, args)),
         Verb::Outputs(args) => wait_for(outputs::run(&cx, args)),
-        Verb::Source(args) => wait_for(source::run(&cx, args)),
+        Verb::Source(args) => source::run(&cx, args),
         Verb::Checkpoint(args) => wait_for(checkpoint::run(&cx, args)),
         Verb::Regions(args) => wait_for(regions::run(&cx, args)),
         Verb::Leader(args) => wait_for(leader::run(&cx, args)),

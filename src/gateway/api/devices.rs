@@ -1,4 +1,6 @@
-//! The JSON of `GET /v1/sensors/conflicts`.
+//! The JSON of `GET /v1/sensors/conflicts` and `GET /v1/sensors/devices`.
+
+use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,4 +20,13 @@ pub struct DeviceConflict {
     /// The `device` that the readings of both name.
     pub device: String,
     pub channels: [String; 2],
+}
+
+/// `GET /v1/sensors/devices`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Devices {
+    /// `sensorctl/devices/v1`.
+    pub schema: String,
+    /// The `device` of each latest reading that has one, by gateway and channel.
+    pub devices: BTreeMap<String, BTreeMap<String, String>>,
 }

@@ -12,7 +12,7 @@ use crate::api::backtest::{BacktestReport, BacktestRequest};
 use crate::api::baselines::{Baselines, SensorList};
 use crate::api::calibrations::{Calibrations, SensorRecords};
 use crate::api::corrections::{Corrected, Correction};
-use crate::api::devices::DeviceConflicts;
+use crate::api::devices::{DeviceConflicts, Devices};
 use crate::api::effective_rules::{EffectiveRules, GroupMembers};
 use crate::api::events::EventList;
 use crate::api::fleet::{AddRegion, RegionSettings, Reloaded, RosterBackup, RunningConfig};
@@ -85,6 +85,8 @@ endpoints! {
     SENSORS: GET "/v1/sensors", READER => Sources as "sensorctl/sensors/v1";
     /// the channels of this gateway that count as one sensor by their `device`, although their values contradict each other
     DEVICE_CONFLICTS: GET "/v1/sensors/conflicts", READER => DeviceConflicts as "sensorctl/device-conflicts/v1";
+    /// the devices of the readings that this gateway holds. Readings of one device count as one sensor
+    DEVICES: GET "/v1/sensors/devices", READER => Devices as "sensorctl/devices/v1";
     /// the outputs of this gateway, with lag, counts and last error
     OUTPUTS: GET "/v1/outputs", READER => OutputList as "sensorctl/outputs/v1";
     /// the calibration record of each sensor, and whether it still holds

@@ -124,7 +124,7 @@ pub(super) fn broker(
 enum AddressError {
     #[error("begins with {other:?}; write mqtt:// or, for TLS, mqtts://")]
     UnknownScheme { other: String },
-    #[error("holds a user or a password; write them into mqtt.user and a file that mqtt.password_file names")]
+    #[error("holds a user or a password; leave them out, and set user and password_file beside it")]
     HasCredentials,
     #[error("is {text:?}; write HOST or HOST:PORT, for instance \"127.0.0.1\"")]
     Malformed { text: String },

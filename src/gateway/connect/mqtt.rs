@@ -10,7 +10,8 @@ use std::io;
 use std::time::Duration;
 
 use rumqttc::{
-    AsyncClient, ClientError, Event, EventLoop, LastWill, MqttOptions, Packet, PublishOptions, QoS, Transport,
+    AsyncClient, ClientError, ConnectReturnCode, Event, EventLoop, LastWill, MqttOptions, Packet, PublishOptions, QoS,
+    Transport,
 };
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -137,6 +138,8 @@ pub(crate) enum ConnectError {
     Password(#[from] SecretError),
     #[error("no answer in {} s", CONNECT_TIMEOUT.as_secs())]
     Timeout,
+    #[error("the broker refuses the login; check user and password_file")]
+    Login,
     #[error("{}", explain(.0.as_ref()))]
     Connection(Box<rumqttc::ConnectionError>),
 }
@@ -179,6 +182,9 @@ async fn accepted(events: &mut EventLoop) -> Result<bool, ConnectError> {
         match events.poll().await {
             Ok(Event::Incoming(Packet::ConnAck(answer))) => return Ok(answer.session_present),
             Ok(_) => {}
+            Err(rumqttc::ConnectionError::ConnectionRefused(
+                ConnectReturnCode::BadUserNamePassword | ConnectReturnCode::NotAuthorized,
+            )) => return Err(ConnectError::Login),
             Err(error) => return Err(ConnectError::Connection(Box::new(error))),
         }
     }

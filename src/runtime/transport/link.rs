@@ -18,8 +18,8 @@ use crate::task;
 use crate::transport::frames::Frames;
 use crate::transport::socket::{SocketWriter, WriteProgress, halves};
 use crate::transport::{
-    DialError, FRAME_TIMEOUT, HANGUP_TIMEOUT, HELLO_BYTES_MAX, HELLO_TIMEOUT, QUEUE_BYTES_MAX, Sink, WRITE_TIMEOUT, frame,
-    partition, tls,
+    DialError, FRAME_TIMEOUT, HANGUP_TIMEOUT, HELLO_BYTES_MAX, HELLO_TIMEOUT, QUEUE_BYTES_MAX, Sink, WRITE_TIMEOUT,
+    frame, partition, tls,
 };
 use crate::waiting::IdleTimer;
 use sensorctl_core::event::Event;

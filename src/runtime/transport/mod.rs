@@ -160,7 +160,9 @@ async fn greet_by_tls<S: Sink>(stream: TcpStream, addr: Addr, keyring: Arc<Keyri
         }
         Ok(Err(error)) => match (tls::why(&error), error.kind()) {
             (Some(why), _) => DialError::Refused(why.to_owned()),
-            (None, io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => DialError::Unreachable(tls::NO_TLS.to_owned()),
+            (None, io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
+                DialError::Unreachable(tls::NO_TLS.to_owned())
+            }
             (None, _) => DialError::Unreachable(format!("the TLS handshake failed: {error}")),
         },
         Err(_) => DialError::Unreachable(format!("no TLS handshake within {} s", HELLO_TIMEOUT.as_secs())),

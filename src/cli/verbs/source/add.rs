@@ -1,6 +1,7 @@
 //! `sensorctl source add`: creates a running source, and a room, from a device's address.
 //!
-//! Invariant: the gateway's file is only appended to, and is restored if the gateway refuses the result.
+//! Invariant: the gateway's file is only appended to, and is restored if the gateway refuses the result, or the
+//! command is interrupted.
 
 use std::path::PathBuf;
 
@@ -8,13 +9,14 @@ use clap::Args;
 use toml::Table;
 
 use super::room::Room;
-use super::settings::{SettingsArgs, complete};
+use super::settings::{LOGIN, SettingsArgs, complete};
 use super::trial::{Trial, WaitArgs, port_of};
 use super::{TrialReport, config_error, show, spelling};
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::{print_note, print_notes};
+use crate::signals::terminated;
 use crate::values;
 use crate::verbs::gateway_file::{self, API_TIMEOUT, find_gateway, render, replace};
 use crate::verbs::reload;
@@ -45,7 +47,7 @@ pub(super) struct AddArgs {
 }
 
 pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
-    let timeout = args.wait.timeout()?;
+    args.wait.timeout()?;
     let table = args.settings.table()?;
     let (path, client) = find_gateway(cx, args.config.as_deref()).await?;
     if args.room.is_some() && client.is_none() {
@@ -57,7 +59,29 @@ pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
         None => Vec::new(),
     };
     let edit = Edit::new(path, table, &elsewhere)?;
-    let room = match args.room.as_ref().zip(client.as_ref()) {
+
+    tokio::select! {
+        biased;
+        () = terminated() => {}
+        added = add(cx, args, &edit, client.as_ref(), &elsewhere) => return added,
+    }
+    tokio::select! {
+        reverted = edit.revert(client.as_ref()) => reverted?,
+        () = terminated() => {}
+    }
+    print_note(&format!("interrupted; {} is as it was", edit.path.display()));
+    Err(CliError::silent(Kind::Interrupted))
+}
+
+async fn add(
+    cx: &Context,
+    args: &AddArgs,
+    edit: &Edit,
+    client: Option<&Client>,
+    elsewhere: &[ReadingRow],
+) -> Result<(), CliError> {
+    let timeout = args.wait.timeout()?;
+    let room = match args.room.as_ref().zip(client) {
         Some((name, client)) => Some(Room::new(client, name, &args.channels, &edit.raw.fusion.group).await?),
         None => None,
     };
@@ -65,7 +89,7 @@ pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
     let trial = Trial { config: &edit.source, timeout, room: room.as_ref() };
     let port = port_of(&edit.source);
     let is_mqtt = matches!(edit.source, SourceConfig::Mqtt(_));
-    let tried = match &client {
+    let tried = match client {
         // Test on the gateway: devices need an open port, and must pass the gateway's access rules. And a device that has
         // just reported may not do so again for hours, so its reading has to reach the gateway.
         Some(client) if port.is_some() || is_mqtt || !edit.is_new() => {
@@ -75,28 +99,29 @@ pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
             {
                 check_free(port)?;
             }
-            edit.apply(Some(client)).await?;
+            let added = edit.apply(Some(client)).await?;
 
             if let Some(port) = port {
-                print_note(&format!("waiting for devices on {port}; Ctrl-C ends the wait, and keeps the source"));
+                print_note(&format!("waiting for devices on {port}"));
             }
             let is_new_subscription = is_mqtt && edit.is_new();
             let tried = TrialReport::new(vec![trial.watch(client, is_new_subscription).await?]);
             show(cx, &tried)?;
 
             if is_new_subscription && !delivers(&tried) && !args.force {
-                edit.revert(client).await?;
-                return Err(not_added());
+                edit.revert(Some(client)).await?;
+                return Err(not_added(&edit.source));
             }
+            print_note(&added);
             tried
         }
         _ => {
             let tried = TrialReport::new(vec![trial.run(&load::units(&edit.path).map_err(config_error)?).await]);
             show(cx, &tried)?;
             if !delivers(&tried) && !args.force {
-                return Err(not_added());
+                return Err(not_added(&edit.source));
             }
-            edit.apply(client.as_ref()).await?;
+            print_note(&edit.apply(client).await?);
             tried
         }
     };
@@ -107,7 +132,7 @@ pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
         );
     }
     if let Some(room) = room {
-        room.add(&edit.source, &tried.sources[0], if args.force { &[] } else { &elsewhere }).await?;
+        room.add(&edit.source, &tried.sources[0], if args.force { &[] } else { elsewhere }).await?;
     }
 
     if delivers(&tried) || args.force {
@@ -117,9 +142,11 @@ pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
     }
 }
 
-fn not_added() -> CliError {
+fn not_added(source: &SourceConfig) -> CliError {
+    let login =
+        if setting(source, "password_file").is_some() { format!(" (a login is {LOGIN})") } else { String::new() };
     CliError::new(Kind::Unhealthy, "the source delivers no value, so it was not added")
-        .hint("correct its settings, or add it as it is with --force")
+        .hint(format!("correct its settings{login}, or add it as it is with --force"))
 }
 
 /// The readings of the other gateways. A group includes a channel from every gateway that has it.
@@ -192,25 +219,31 @@ impl Edit {
         self.before != self.after
     }
 
-    async fn revert(&self, client: &Client) -> Result<(), CliError> {
+    /// Takes the source out of the file and the gateway again, if this edit has put it there.
+    async fn revert(&self, client: Option<&Client>) -> Result<(), CliError> {
+        if gateway_file::read(&self.path)?.0 == self.before {
+            return Ok(());
+        }
         replace(&self.path, &self.after, &self.before)?;
-        client.command(&endpoints::RELOAD, API_TIMEOUT).await.map(drop)
+        match client {
+            Some(client) => client.command(&endpoints::RELOAD, API_TIMEOUT).await.map(drop),
+            None => Ok(()),
+        }
     }
 
-    async fn apply(&self, client: Option<&Client>) -> Result<(), CliError> {
+    /// Writes the file, and reloads it. Returns a sentence that says so.
+    async fn apply(&self, client: Option<&Client>) -> Result<String, CliError> {
         let name = self.source.name();
         let file = self.path.display();
         replace(&self.path, &self.before, &self.after)?;
 
         let Some(client) = client else {
-            print_note(&format!("{name} is in {file}; it runs once the gateway is started or reloaded"));
-            return Ok(());
+            return Ok(format!("{name} is in {file}; it runs once the gateway is started or reloaded"));
         };
         match client.try_command(&endpoints::RELOAD, API_TIMEOUT).await {
             Ok(Reloaded { node, warnings, .. }) => {
                 print_notes(warnings);
-                print_note(&format!("{node} runs the source {name}, which is in {file}"));
-                Ok(())
+                Ok(format!("{node} runs the source {name}, which is in {file}"))
             }
             Err(error) if error.is("config") => {
                 replace(&self.path, &self.after, &self.before)?;

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal as _;
 
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+
 use crate::error::CliError;
 use crate::print::output::{print_note, printable};
 use sensorctl_core::vec_map::VecSet;
@@ -63,7 +65,7 @@ pub(super) fn of(candidates: &[Candidate], is_alone: impl Fn(&str) -> bool) -> V
 ///
 /// # Errors
 /// Without a terminal, or without a valid answer.
-pub(super) fn ask(room: &str, mut choices: Vec<Choice>) -> Result<Choice, CliError> {
+pub(super) async fn ask(room: &str, mut choices: Vec<Choice>) -> Result<Choice, CliError> {
     print_note("the source has these sensors:");
     for (number, choice) in (1..=LISTED_MAX).zip(&choices) {
         print_note(&printable(&format!("{number:>3}  {}", choice.line())));
@@ -80,7 +82,7 @@ pub(super) fn ask(room: &str, mut choices: Vec<Choice>) -> Result<Choice, CliErr
 
     eprint!("which of them are in {room}? Type their numbers: ");
     let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
+    BufReader::new(tokio::io::stdin()).read_line(&mut answer).await?;
     let numbers = numbers_in(&answer, choices.len()).ok_or(unanswered)?;
     Ok(Choice::join(numbers.into_iter().rev().map(|number| choices.remove(number - 1)).collect()))
 }

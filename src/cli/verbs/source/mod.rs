@@ -2,7 +2,9 @@
 
 mod add;
 mod choices;
+mod readers;
 mod registers;
+mod remove;
 mod room;
 mod spelling;
 mod settings;
@@ -20,6 +22,7 @@ use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::{Column, NONE, number, print_note, print_notes, text};
 use crate::print::{output, skipped};
+use crate::signals::{wait_for, wait_for_end};
 use crate::values;
 use sensorctl_gateway::api::model::SkippedInput;
 use sensorctl_gateway::config::{ConfigError, load};
@@ -39,6 +42,8 @@ enum SourceVerb {
     Try(TryArgs),
     /// Test a source, add it to the configuration of this machine's gateway, and start it
     Add(Box<add::AddArgs>),
+    /// Remove a source from the configuration of this machine's gateway, and stop it
+    Rm(remove::RemoveArgs),
 }
 
 #[derive(Args)]
@@ -96,10 +101,11 @@ struct Row {
 /// The released header of `-o csv`.
 const FIELDS: &str = "source,channel,value,unit,sigma,quality,note";
 
-pub async fn run(cx: &Context, args: SourceArgs) -> Result<(), CliError> {
+pub fn run(cx: &Context, args: SourceArgs) -> Result<(), CliError> {
     match args.verb {
-        SourceVerb::Try(args) => try_file(cx, &args).await,
-        SourceVerb::Add(args) => add::run(cx, &args).await,
+        SourceVerb::Try(args) => wait_for(try_file(cx, &args)),
+        SourceVerb::Add(args) => wait_for_end(add::run(cx, &args)),
+        SourceVerb::Rm(args) => wait_for(remove::run(cx, &args)),
     }
 }
 

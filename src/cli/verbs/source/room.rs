@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Map;
 
 use super::choices::{self, Candidate, Choice, parent_of};
-use super::{Source, registers, spelling};
+use super::{Source, readers, registers, spelling};
 use crate::client::Client;
 use crate::error::{CliError, Kind};
 use crate::print::output::print_note;
@@ -86,10 +86,10 @@ impl Room {
         let Choice { patterns, members } = if self.has_patterns() {
             self.select_by_patterns(config, source, &channels)?
         } else {
-            self.select_sensor(config, source, &channels)?
+            self.select_sensor(config, source, &channels).await?
         };
         let members: Vec<String> = members.into_iter().map(|member| member.channel).collect();
-        self.refuse_shared_channels(&members, elsewhere)?;
+        self.refuse_other_devices(source, &members, elsewhere).await?;
 
         let stored = self.store(&patterns, &members).await?.join(", ");
         let summary = format!("{} takes {stored}", self.wanted.name);
@@ -147,7 +147,7 @@ impl Room {
     }
 
     /// Without `--channels`: the only sensor that can be meant, or else those that the user picks from a list.
-    fn select_sensor(
+    async fn select_sensor(
         &self,
         config: &SourceConfig,
         source: &Source,
@@ -162,7 +162,7 @@ impl Room {
         let mut sensors = choices::of(&candidates, |parent| allows_wildcard(parent, &candidates, config));
         match self.obvious_sensor(config, &sensors) {
             Some(index) => Ok(sensors.swap_remove(index)),
-            None => choices::ask(&self.wanted.name, sensors),
+            None => choices::ask(&self.wanted.name, sensors).await,
         }
     }
 
@@ -203,16 +203,27 @@ impl Room {
         candidates
     }
 
-    /// Fails if another gateway has a channel with a member's name: a group takes a channel from every gateway.
-    fn refuse_shared_channels(&self, members: &[String], elsewhere: &[ReadingRow]) -> Result<(), CliError> {
-        let Some(ReadingRow { node, channel, .. }) = elsewhere.iter().find(|row| members.contains(&row.channel)) else {
+    /// Fails if another gateway has another device under a member's name.
+    async fn refuse_other_devices(
+        &self,
+        source: &Source,
+        members: &[String],
+        elsewhere: &[ReadingRow],
+    ) -> Result<(), CliError> {
+        let shared = Vec::from_iter(elsewhere.iter().filter(|row| members.contains(&row.channel)));
+        let delivered = Vec::from_iter(source.readings.iter().map(|row| row.channel.as_str()));
+        let Some(ReadingRow { node, channel, .. }) = readers::other_device(&self.client, &shared, &delivered).await?
+        else {
             return Ok(());
         };
 
         let name = &self.wanted.name;
         let why =
             format!("the source runs, but {node} has {channel} too, which would also become part of the room {name}");
-        Err(CliError::failed(why).hint("give this device another name; if both are in the room, add --force"))
+        Err(CliError::failed(why).hint(
+            "if that is the same device, read it at the same address on both gateways, other than localhost. \
+             Otherwise give this device another name; if both are in the room, add --force",
+        ))
     }
 
     /// Explains why the patterns, which `summary` names, have brought the room no member.

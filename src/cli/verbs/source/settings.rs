@@ -7,6 +7,9 @@ use toml::{Table, Value};
 use crate::error::CliError;
 use sensorctl_gateway::config::SourceConfig;
 
+/// The options of a login, for messages.
+pub(super) const LOGIN: &str = "--user NAME --password-file FILE";
+
 #[derive(Args)]
 pub(super) struct SettingsArgs {
     /// Kind of the source
@@ -21,6 +24,12 @@ pub(super) struct SettingsArgs {
     /// MQTT topics to read; can be repeated [default: all]
     #[arg(long, value_name = "FILTER")]
     topic: Vec<String>,
+    /// User name for the broker or the device
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// File with the password of that user. The gateway must be able to read it
+    #[arg(long, value_name = "FILE", requires = "user")]
+    password_file: Option<String>,
     /// Let devices write to this port without a token, even in a closed cluster
     #[arg(long)]
     anyone: bool,
@@ -34,7 +43,9 @@ impl SettingsArgs {
     pub(super) fn table(&self) -> Result<Table, CliError> {
         let mut table = Table::from_iter([("kind".to_owned(), self.kind.as_str().into())]);
         table.extend(self.address()?.map(|(key, value)| (key.to_owned(), value)));
-        table.extend(self.name.as_deref().map(|name| ("name".to_owned(), name.into())));
+        for (key, text) in [("name", &self.name), ("user", &self.user), ("password_file", &self.password_file)] {
+            table.extend(text.as_deref().map(|text| (key.to_owned(), text.into())));
+        }
         if !self.topic.is_empty() {
             table.insert("topics".to_owned(), self.topic.clone().into());
         }
@@ -76,6 +87,10 @@ impl SettingsArgs {
             "http" | "scrape" if !address.contains("://") => ("url", format!("http://{address}").into()),
             "http" | "scrape" => ("url", address.into()),
             "modbus" if address.starts_with(['/', '.']) => ("serial", address.into()),
+            // The address is not quoted, since it may contain a password.
+            "mqtt" if address.contains('@') => {
+                return Err(CliError::usage("the address has a login").hint(format!("leave it out, and give {LOGIN}")));
+            }
             "mqtt" | "modbus" | "opcua" => ("server", address.into()),
             "mqtt-listener" | "weather" => ("listen", address.into()),
             "file" | "replay" => ("path", address.into()),

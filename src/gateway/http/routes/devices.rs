@@ -1,9 +1,11 @@
-//! `GET /v1/sensors/conflicts`: the channels of this gateway that share a `device`, and cannot be the same probe.
+//! The devices of readings, and the channels of this gateway that share one and cannot be the same probe.
+
+use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::State;
 
-use crate::api::devices::{DeviceConflict, DeviceConflicts};
+use crate::api::devices::{DeviceConflict, DeviceConflicts, Devices};
 use crate::http::error::Failure;
 use crate::http::state::Api;
 use sensorctl_core::alarm::device_conflicts;
@@ -25,4 +27,19 @@ pub(super) async fn conflicts(State(api): State<Api>) -> Result<Json<DeviceConfl
         channels: keys.map(|key| written(key.channel.as_str()).into_owned()),
     });
     Ok(Json(DeviceConflicts { schema: DeviceConflicts::SCHEMA.into(), conflicts: conflicts.collect() }))
+}
+
+pub(super) async fn list(State(api): State<Api>) -> Result<Json<Devices>, Failure> {
+    let held = api.node.inspect(|node: &Node, _| {
+        let entries = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
+        Vec::from_iter(entries.map(|(key, entry)| (key.to_key(), entry.value.clone())))
+    });
+
+    let mut devices: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();
+    for (key, value) in held.await? {
+        if let Some(device) = value.reading().and_then(|reading| reading.device) {
+            devices.entry(key.origin.to_string()).or_default().insert(key.channel.to_string(), device.to_string());
+        }
+    }
+    Ok(Json(Devices { schema: Devices::SCHEMA.into(), devices }))
 }

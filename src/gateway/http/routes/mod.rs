@@ -73,6 +73,7 @@ pub(super) fn all() -> Routes {
         .route(endpoints::TOKENS, tokens::list)
         .route(endpoints::SENSORS, status::sensors)
         .route(endpoints::DEVICE_CONFLICTS, devices::conflicts)
+        .route(endpoints::DEVICES, devices::list)
         .route(endpoints::OUTPUTS, outputs::list)
         .route(endpoints::CALIBRATIONS, calibrations::list)
         .route(endpoints::SENSOR_RECORDS, calibrations::of_sensor)
