@@ -27,7 +27,7 @@ use sensorctl_gateway::config::Span;
 #[derive(Subcommand)]
 pub enum Verb {
     /// Measure how fast gossip converges, here or in the running cluster
-    #[command(alias = "benchmark")]
+    #[command(visible_alias = "benchmark")]
     Bench(bench::BenchArgs),
     /// Measure latency under load through the API of a running cluster
     Load(Box<load::LoadArgs>),

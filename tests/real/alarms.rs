@@ -74,8 +74,8 @@ fn an_alarm_and_its_resolution_are_notified_once_despite_a_leader_crash() {
         list["alarms"][0]["told"][0]["at"].is_string().then_some(())
     });
     assert!(c.fails(3, &["alarms", "--node", other]).contains("too warm"));
-    c.ok(&["alarms", "seen", "1", "--node", other]);
-    assert!(c.fails(1, &["alarms", "seen", "9", "--node", other]).contains("no alarm rings with the number 9"));
+    c.ok(&["alarms", "acknowledge", "1", "--node", other]);
+    assert!(c.fails(1, &["alarms", "acknowledge", "9", "--node", other]).contains("no alarm rings with the number 9"));
     c.until("it was seen", || c.run(&["alarms", "--node", other]).status.success().then_some(()));
 
     c.ok(&["cluster", "kill", &leader]);
@@ -220,7 +220,7 @@ fn agreed_rules_win_over_files_outlast_a_restart_and_can_be_undone() {
 
     c.ok(&["cluster", "restart", other]);
     c.until("the group is there", || {
-        let fused = c.run(&["fuse", "--group", "store", "--node", other]);
+        let fused = c.run(&["fuse", "--room", "store", "--node", other]);
         (fused.status.success() && String::from_utf8_lossy(&fused.stdout).contains("store")).then_some(())
     });
     assert_eq!(c.json(&["alarms", "silence", "too warm", "--for", "1h", "--node", other])["number"], 2);

@@ -103,9 +103,9 @@ fn a_clock_an_hour_ahead_is_refused_by_the_others_and_visible() {
     let offset = c.until("gw-1 has compared clocks", || c.status_of("gw-1")?["nodes"][2]["clock_offset_ms"].as_i64());
     assert!((3_500_000..3_700_000).contains(&offset), "{offset} ms");
     c.until("readings of gw-3 go on, under the median's time", || {
-        let got = c.json(&["get", "gw-3:temp", "--from", "gw-1"]);
+        let got = c.json(&["get", "gw-3:temp", "--node", "gw-1"]);
         let stamp: f64 = got["readings"][0]["stamp"].as_str()?.split('.').next()?.parse().ok()?;
-        let others = c.json(&["get", "gw-2:temp", "--from", "gw-1"]);
+        let others = c.json(&["get", "gw-2:temp", "--node", "gw-1"]);
         let theirs: f64 = others["readings"][0]["stamp"].as_str()?.split('.').next()?.parse().ok()?;
         ((stamp - theirs).abs() < 10_000.0).then_some(())
     });

@@ -41,14 +41,10 @@ fn all_three_killed_in_the_middle_of_writing_come_back_with_a_whole_ledger() {
         c.ok(&["cluster", "start", "--detach", "--name", "test"]);
         assert!(extends(&c.ledger("gw-3"), &before), "round {round}");
         for node in ["gw-1", "gw-2", "gw-3"] {
-            assert_eq!(
-                c.json(&["checkpoint", "verify", "--bodies", "--node", node])["ok"],
-                true,
-                "round {round}: {node}"
-            );
+            assert_eq!(c.json(&["checkpoint", "verify", "--node", node])["ok"], true, "round {round}: {node}");
         }
         for channel in ["gw-1:kept/disk", "gw-2:kept/checkpoint"] {
-            let got = c.json(&["get", channel, "--from", "gw-3"]);
+            let got = c.json(&["get", channel, "--node", "gw-3"]);
             assert_eq!(got["readings"][0]["value"], value, "round {round}: {channel}: {got}");
         }
     }

@@ -104,9 +104,9 @@ fn alarms_are_addressed_by_name_or_number() {
     c.until("one is silenced", || (count("silenced", |value| value == true) == 1).then_some(()));
     c.ok(&["alarms", "unsilence", "too high"]);
     assert_eq!(c.json(&["alarms"])["silences"], Value::Null);
-    assert!(c.fails(2, &["alarms", "seen", "too hihg"]).contains("did you mean `too high`"));
-    assert_eq!(c.fails(2, &["alarms", "seen", "frost"]).matches("too high").count(), 1, "a name is listed once");
-    c.ok(&["alarms", "seen", "too high"]);
+    assert!(c.fails(2, &["alarms", "acknowledge", "too hihg"]).contains("did you mean `too high`"));
+    assert_eq!(c.fails(2, &["alarms", "acknowledge", "frost"]).matches("too high").count(), 1, "a name is listed once");
+    c.ok(&["alarms", "acknowledge", "too high"]);
     c.until("both are acknowledged", || (count("seen", Value::is_string) == 2).then_some(()));
     c.ok(&["alarms", "silence", "*", "--about", "Cold store", "--for", "1h"]);
     c.until("the room is silenced", || (c.json(&["alarms"])["silences"][0]["about"] == "store").then_some(()));

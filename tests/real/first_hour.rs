@@ -18,8 +18,7 @@ fn demo() -> (Cluster, String) {
 
 /// The temperature estimate of a group. Ignores the exit code, which is not 0 for an inconsistent estimate.
 fn temperature(c: &Cluster, group: &str) -> Option<Value> {
-    let answer: Value =
-        serde_json::from_slice(&c.run(&["fuse", "temp", "--group", group, "-o", "json"]).stdout).ok()?;
+    let answer: Value = serde_json::from_slice(&c.run(&["fuse", "temp", "--room", group, "-o", "json"]).stdout).ok()?;
     answer["estimates"].get(0).cloned()
 }
 

@@ -62,7 +62,7 @@ fn one_answer_from_all_gateways_stands_in_checkpoints_that_anybody_can_recompute
     );
     let interval = heat["interval"].as_array().unwrap();
     assert!(interval[0].as_f64().unwrap() < 30.0 && interval[1].as_f64().unwrap() > 30.0, "{heat}");
-    let output = c.ok(&["fuse", "--group", "rooms/hall", "--explain"]);
+    let output = c.ok(&["fuse", "--room", "rooms/hall", "--explain"]);
     assert!(
         output.contains("used 4 of 5, 1 may be faulty; 1 rejected: gw-2:hall/9/heat (47 °C above the others)")
             && output.contains("hall/0/heat"),
@@ -280,7 +280,7 @@ fn a_record_that_a_reference_contradicts_no_longer_holds() {
         c.json(&["--node", "gw-1", "sensors"])["calibrations"][0]["holds"].as_bool()
     };
     assert_eq!([holds(22.0), holds(25.0)], [Some(true), Some(false)]);
-    assert!(c.ok(&["--node", "gw-1", "fuse", "--group", "hall"]).contains("reference: gw-1:hall/lab/heat"));
+    assert!(c.ok(&["--node", "gw-1", "fuse", "--room", "hall"]).contains("reference: gw-1:hall/lab/heat"));
 }
 
 #[test]
@@ -317,7 +317,7 @@ fn a_derived_value_is_shown_has_a_history_and_fires_alarms() {
     );
     for more in [&[][..], &["--since", "1h"]] {
         c.until("the sum is there", || {
-            let report = c.json(&[&["fuse", "--group", "house"], more].concat());
+            let report = c.json(&[&["fuse", "--room", "house"], more].concat());
             estimate_of(&report, "power", "house")
                 .filter(|sum| sum["value"] == 1623.0 && sum["derived"] == "sum")
                 .map(drop)
@@ -340,7 +340,7 @@ fn agreed_derived_values_have_no_past_value_while_an_input_is_silent() {
     post(&c, &[reading("pipe/flow", 50.0, 10), reading("pipe/back", 30.0, 10), reading("pipe/flow", 55.0, 12)]);
     let period = ["--node", "gw-1", "--since", "2026-01-01T10:00Z", "--until", "2026-01-01T13:00Z", "--every", "1h"];
     for (name, value) in [("loop", 20.0), ("all", 80.0)] {
-        let past = c.json(&[&["fuse", "flow", "--group", name][..], &period].concat());
+        let past = c.json(&[&["fuse", "flow", "--room", name][..], &period].concat());
         let values: Vec<_> = past["estimates"].as_array().unwrap().iter().map(|it| it["value"].as_f64()).collect();
         assert_eq!(values, [Some(value), None], "{past}");
     }
@@ -370,7 +370,7 @@ fn a_drift_is_explained_and_ends_when_the_sensor_is_declared_moved_or_forgotten(
         c.until("it has a baseline", || diagnosis(usual)["baseline"]["limit"].as_f64());
         c.until("it is marked", || diagnosis(usual + 2.5)["mark"].as_str().map(drop));
         c.until("another gateway tells why", || {
-            let output = c.run(&["--node", "gw-2", "fuse", "--group", "hall", "--explain"]).stdout;
+            let output = c.run(&["--node", "gw-2", "fuse", "--room", "hall", "--explain"]).stdout;
             String::from_utf8_lossy(&output).contains("is usual, give or take").then_some(())
         });
         c.ok(&[&["--node", "gw-2"], command].concat());

@@ -20,18 +20,18 @@ fn a_cluster_answers_every_verb_and_goes_on_after_a_stop() {
         let value = ack.len().to_string();
         c.ok(&["put", "lobby/temp", &value, "--unit", "°C", "--sigma", "0.2", "--ack", ack, "--node", "gw-2"]);
         if ack != "memory" && ack != "disk" {
-            let got = c.json(&["get", "gw-2:lobby/*", "--from", "gw-1"]);
+            let got = c.json(&["get", "gw-2:lobby/*", "--node", "gw-1"]);
             assert_eq!(got["readings"][0]["value"], ack.len() as f64, "{ack}: {got}");
         }
     }
     let index = c.index("gw-1");
-    let then = c.json(&["get", "lobby/temp", "--as-of", &index.to_string()]);
+    let then = c.json(&["get", "lobby/temp", "--at", &index.to_string()]);
     assert_eq!((then["as_of"].as_u64(), then["readings"][0]["value"].as_f64()), (Some(index), Some(10.0)), "{then}");
 
     let export = c.ok(&["checkpoint", "export", "1"]);
     let hash: String = Sha256::digest(export.as_bytes()).iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(hash, c.ledger("gw-1")[1].1, "an exported file's SHA-256 is its id");
-    assert_eq!(c.json(&["checkpoint", "verify", "--bodies"])["ok"], true);
+    assert_eq!(c.json(&["checkpoint", "verify"])["ok"], true);
     let latest = c.json(&["checkpoint", "latest", "--linearizable"]);
     assert!(latest["checkpoint"]["index"].as_u64().unwrap() >= index, "{latest}");
     assert_eq!(latest["node"].as_str(), c.json(&["leader"])["leader"].as_str(), "the leader answers");
@@ -47,7 +47,7 @@ fn a_cluster_answers_every_verb_and_goes_on_after_a_stop() {
     assert!(c.fails(4, &["status"]).contains("nobody listens"));
     c.ok(&["cluster", "start", "--detach", "--name", "test"]);
     assert!(extends(&c.ledger("gw-1"), &before), "the ledger outlives a restart");
-    let kept = c.json(&["get", "gw-2:lobby/temp", "--from", "gw-3"]);
+    let kept = c.json(&["get", "gw-2:lobby/temp", "--node", "gw-3"]);
     assert_eq!(kept["readings"][0]["value"], 10.0, "{kept}");
 }
 
@@ -85,7 +85,7 @@ fn a_mistyped_channel_is_forgotten_everywhere_and_stays_so_after_a_restart() {
     c.ok(&["put", "lobby/humidity", "40", "--node", "gw-2", "--ack", "peers=2"]);
     c.ok(&["put", "lobby/humidty", "41", "--node", "gw-2", "--ack", "peers=2"]);
     let names = |node: &str| -> Vec<String> {
-        let got = c.json(&["get", "gw-2:lobby/*", "--from", node]);
+        let got = c.json(&["get", "gw-2:lobby/*", "--node", node]);
         let rows = got["readings"].as_array().unwrap().iter();
         rows.map(|row| row["channel"].as_str().unwrap().to_owned()).collect()
     };
@@ -144,7 +144,7 @@ fn voters_are_added_and_removed_while_it_runs() {
     });
     let leader = c.leader();
     let gone = ["gw-1", "gw-2", "gw-3"].into_iter().find(|node| *node != leader).unwrap();
-    c.ok(&["cluster", "remove-node", gone]);
+    c.ok(&["remove", gone]);
     let status = c.until("it is healthy without the one that left", || {
         let status = c.json(&["status"]);
         (status["healthy"] == true).then_some(status)

@@ -58,7 +58,7 @@ fn another_region_leads_the_top_after_the_leading_one_is_killed_and_readings_are
 
     // Readings stay in their region. A query from another region fetches them from there, and the answer names the
     // source.
-    let eu = c.json(&["get", "eu/*:temp", "--from", "gw-4"]);
+    let eu = c.json(&["get", "eu/*:temp", "--node", "gw-4"]);
     assert_eq!(eu["readings"].as_array().unwrap().len(), 3, "{eu}");
     assert_eq!(eu["forwarded"][0]["region"], "eu");
     assert!(["gw-1", "gw-2", "gw-3"].contains(&eu["forwarded"][0]["node"].as_str().unwrap()), "{eu}");
@@ -164,7 +164,7 @@ fn a_rolling_restart_moves_readings_to_everybody_and_back_to_their_regions() {
     };
     assert_eq!(stored().unwrap(), [], "readings stay in their region");
     c.until("a query covers all regions", || {
-        (c.json(&["get", "temp", "--from", "gw-4"])["readings"].as_array()?.len() == 9).then_some(())
+        (c.json(&["get", "temp", "--node", "gw-4"])["readings"].as_array()?.len() == 9).then_some(())
     });
     let roll = |scope: &str| {
         for i in 1..=9 {
@@ -181,7 +181,7 @@ fn a_rolling_restart_moves_readings_to_everybody_and_back_to_their_regions() {
         let stay = stored.iter().filter(|(_, note)| note.as_deref() == Some("stays in its region"));
         (stay.count() == 3 && stored.len() == 3).then_some(())
     });
-    let eu = c.json(&["get", "eu/*:temp", "--from", "gw-4"]);
+    let eu = c.json(&["get", "eu/*:temp", "--node", "gw-4"]);
     assert!(eu["readings"].as_array().unwrap().iter().all(|row| row["value"].is_f64()), "asked for there: {eu}");
     c.ok(&["wait", "converged"]);
     assert!(crate::harness::extends(&c.ledger("gw-1"), &before), "the ledger goes on");
@@ -207,8 +207,8 @@ fn large_rules_are_applied_at_any_gateway_and_verified_from_the_ledger_and_a_bac
     let checkpoint: serde_json::Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
     assert!(checkpoint.to_string().len() < 8000, "{checkpoint}");
     assert!(checkpoint["fused"]["estimates"][0]["value"].as_f64().unwrap() > 100.0, "{checkpoint}");
-    for arguments in [[backup.as_str(), "--bodies"], ["--group", "eu"], ["--group", "top"]] {
-        let verified = c.json(&[&["checkpoint", "verify"], &arguments[..]].concat());
+    for arguments in [&[backup.as_str()][..], &["--group", "eu"], &["--group", "top"]] {
+        let verified = c.json(&[&["checkpoint", "verify"], arguments].concat());
         assert!(verified["estimates_checked"].as_u64().unwrap() > 0, "{verified}");
     }
     std::fs::write(&backup, text.replace("100.0", "101.0")).unwrap();

@@ -110,7 +110,7 @@ fn each_shop_has_its_own_freezer_and_the_page_of_a_filtered_one_reuses_those_of_
     until("the hub shows three freezers", || ["a", "b", "c"].map(|shop| hub.shown_freezer(shop)) == expected);
 
     // Only `fuse` compares the shops.
-    let fused = hub.machine.json(&["fuse", "--group", "freezer"]);
+    let fused = hub.machine.json(&["fuse", "--room", "freezer"]);
     let of_all = fused["estimates"].as_array().unwrap().iter().find(|row| row["region"].is_null()).unwrap();
     assert_eq!((&of_all["n"], &of_all["rejected"][0]["node"]), (&json!(3), &json!("c-1")));
     assert!(hub.machine.json(&["status"])["rejected"].as_array().is_none_or(Vec::is_empty));

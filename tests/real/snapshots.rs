@@ -94,7 +94,7 @@ fn a_global_checkpoint_has_the_readings_of_all_regions_or_names_the_missing_one(
     c.ok(&["get", "gw-2:temp", "--at", &name]);
     c.ok(&["checkpoint", "show", &name]);
     c.ok(&["checkpoint", "export", &name]);
-    assert_eq!(c.json(&["fuse", "--at", &name, "--group", "everywhere"])["at"], index);
+    assert_eq!(c.json(&["fuse", "--at", &name, "--room", "everywhere"])["at"], index);
 }
 
 fn all_names_of_a_global_checkpoint_give_the_same(c: &Cluster, index: u64) {
@@ -144,7 +144,7 @@ fn an_estimate_of_all_regions_is_of_their_latest_readings_or_states_its_age() {
         }
     };
     let of_all_regions = |args: &[&str]| {
-        let answer = c.json(&[&["fuse", "--group", "cold", "--node", "gw-1"], args].concat());
+        let answer = c.json(&[&["fuse", "--room", "cold", "--node", "gw-1"], args].concat());
         answer["estimates"].as_array()?.iter().find(|row| row["region"].is_null()).cloned()
     };
     put(["4", "4", "4"], "checkpoint");
@@ -158,5 +158,5 @@ fn an_estimate_of_all_regions_is_of_their_latest_readings_or_states_its_age() {
     c.ok(&["cluster", "kill", "gw-3"]);
     let row = of_all_regions(&[]).unwrap();
     assert!(row["checkpoint"]["age_ms"].is_u64() && row["n"] == 3, "{row}");
-    assert!(c.fails(4, &["fuse", "--group", "cold", "--node", "gw-1"]).contains("old: from global checkpoint"));
+    assert!(c.fails(4, &["fuse", "--room", "cold", "--node", "gw-1"]).contains("old: from global checkpoint"));
 }

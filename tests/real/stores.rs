@@ -149,7 +149,7 @@ fn a_cluster_whose_majority_of_disks_is_gone_is_rebuilt_under_a_new_id() {
     let c = Cluster::prepare().busy().started();
     c.ok(&["put", "kept", "7", "--ack", "checkpoint", "--node", "gw-2"]);
     c.until("gw-1 knows of it", || {
-        let got = c.run(&["get", "gw-2:kept", "--as-of", &c.index("gw-1").to_string(), "--from", "gw-1", "-o", "json"]);
+        let got = c.run(&["get", "gw-2:kept", "--at", &c.index("gw-1").to_string(), "--node", "gw-1", "-o", "json"]);
         String::from_utf8_lossy(&got.stdout).contains("\"value\": 7").then_some(())
     });
     let old = c.json(&["status"])["cluster"]["id"].as_str().unwrap().to_owned();
@@ -173,6 +173,6 @@ fn a_cluster_whose_majority_of_disks_is_gone_is_rebuilt_under_a_new_id() {
     assert_ne!(status["cluster"]["id"].as_str().unwrap(), old);
     let genesis: serde_json::Value = serde_json::from_str(&c.ok(&["checkpoint", "export", "0"])).unwrap();
     assert!(genesis["parent"].is_string(), "the new genesis names the old checkpoint: {genesis}");
-    let kept = c.json(&["get", "gw-2:kept", "--from", "gw-3"]);
+    let kept = c.json(&["get", "gw-2:kept", "--node", "gw-3"]);
     assert_eq!(kept["readings"][0]["value"], 7.0, "{kept}");
 }

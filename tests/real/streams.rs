@@ -52,7 +52,7 @@ fn a_line_is_accepted_once_complete_and_only_bad_lines_are_refused() {
     assert_eq!(refused["line"], 2, "{refused}");
     assert!(refused["error"].as_str().unwrap().contains("belongs to the system"), "{refused}");
     let stored = |channel: &str| {
-        let got = c.json(&["get", &format!("gw-1:{channel}"), "--from", "gw-2"]);
+        let got = c.json(&["get", &format!("gw-1:{channel}"), "--node", "gw-2"]);
         got["readings"][0]["value"].as_f64()
     };
     c.until("another node holds the first line, the request going on", || stored("lines/a"));

@@ -238,7 +238,7 @@ class Site:
             self.away = "no path"
         elif kind == "acknowledge":  # It may fail, since the alarm may just have ended.
             for name in {m["name"] for m in {m["key"]: m for m in self.messages()}.values() if m["state"] == "ringing"}:
-                self.cli(gateway, "alarms", "seen", name)
+                self.cli(gateway, "alarms", "acknowledge", name)
         else:
             self.write_rules()
             self.ask(gateway, kind, *{"reload": [], "rules": ["apply", "rules.toml"], "backup": ["backup.ndjson"]}[kind])

@@ -75,7 +75,7 @@ def complete_answers(machine, everyone):
         same(machine, f"plot {since}", {line["node"] for line in lines}, set(values))
         estimates = ask(machine, "fuse", "door/temp", *since)["estimates"]
         same(machine, f"fuse {since}", {row["region"] for row in estimates if row.get("region")}, regions)
-    week = ask(machine, "fuse", "--group", "doors", "--since", "1h", "--every", "7d")["estimates"]
+    week = ask(machine, "fuse", "--room", "doors", "--since", "1h", "--every", "7d")["estimates"]
     same(machine, "fuse --since across regions", sum(row["n"] for row in week if not row.get("region")), len(values))
     same(machine, "sensors --all", {of["node"] for of in ask(machine, "sensors", "--all")["gateways"]}, set(values))
     ringing = [(alarm["region"], alarm["state"]) for alarm in ask(machine, "alarms", code=UNHEALTHY)["alarms"]]

@@ -76,7 +76,7 @@ pub struct PlotArgs {
     #[arg(long, requires = "since")]
     fused: bool,
     /// Draw new readings for this long (Ctrl-C ends it earlier)
-    #[arg(long = "watch", alias = "follow", value_parser = seconds, value_name = "SECONDS")]
+    #[arg(long = "watch", visible_alias = "follow", value_parser = seconds, value_name = "SECONDS")]
     follow: Option<f64>,
     /// Whether the lines are drawn, and not printed as data.
     #[arg(skip)]

@@ -106,7 +106,8 @@ pub(super) fn arranged(mut program: Command, lists_all: bool) -> Command {
             let _ = writeln!(list, "\n{style}{heading}:{style:#}");
         }
         for verb in known {
-            let about = verb.get_about().map(ToString::to_string).unwrap_or_default();
+            let mut about = verb.get_about().map(ToString::to_string).unwrap_or_default();
+            about.extend(verb.get_visible_aliases().map(|alias| format!(" [alias: {alias}]")));
             let name = format!("  {literal}{:<11}{literal:#}  ", verb.get_name());
             let _ = writeln!(list, "{}", wrap::hanging(&name, &about, width));
         }
@@ -170,11 +171,15 @@ mod tests {
     }
 
     #[test]
-    fn earlier_spellings_are_accepted() {
-        let lines =
-            ["get --as-of 3", "events --follow", "plot a --follow 5", "alarms seen 3", "alarms try a --last 1d"];
-        for line in lines.into_iter().chain(["cluster logs -f", "fuse --group a", "get --from a", "cluster status"]) {
-            assert!(command().try_get_matches_from(["sensorctl"].into_iter().chain(line.split(' '))).is_ok(), "{line}");
+    fn the_help_shows_the_names_that_people_guess() {
+        let help = |line: &str| {
+            let words = ["sensorctl"].into_iter().chain(line.split_whitespace()).chain(["--help"]);
+            command().try_get_matches_from(words).unwrap_err().to_string()
+        };
+        for verb in ["events", "plot", "cluster logs"] {
+            assert!(help(verb).contains("--follow"), "{verb}");
         }
+        assert!(help("cluster").contains("\n  status "));
+        assert!(help("").contains("benchmark") || !cfg!(feature = "lab"));
     }
 }

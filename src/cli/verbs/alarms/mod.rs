@@ -20,7 +20,7 @@ pub struct AlarmsArgs {
 #[derive(Subcommand)]
 enum AlarmsVerb {
     /// Acknowledge an alarm: no more notifications until it resolves or its cause changes
-    #[command(name = "acknowledge", visible_alias = "ack", alias = "seen")]
+    #[command(name = "acknowledge", visible_alias = "ack")]
     Seen(list::SeenArgs),
     /// Try alarms on the history: list each excursion with its duration and worst value
     Try(past::TryArgs),

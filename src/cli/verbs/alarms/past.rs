@@ -30,7 +30,7 @@ pub(super) struct TryArgs {
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
     /// Start of the period: 1h, 7d, 1mo, yesterday, noon, 14:30, 2026-11, or a date
-    #[arg(long, alias = "last", value_name = "TIME", value_parser = time::moment, default_value = "7d")]
+    #[arg(long, value_name = "TIME", value_parser = time::moment, default_value = "7d")]
     since: Timestamp,
     /// End of the period [default: now]
     #[arg(long, value_name = "TIME", value_parser = time::moment)]
@@ -51,10 +51,7 @@ pub(super) async fn run(cx: &Context, args: TryArgs) -> Result<(), CliError> {
         until: args.until.map(|until| until.to_string()),
         ..args.file.as_deref().map(read).transpose()?.unwrap_or_default()
     };
-    let report = cx.client()?.get_if_known(&endpoints::TRY_ALARMS.body(&request), TIMEOUT).await?.ok_or_else(|| {
-        CliError::failed("this gateway cannot try alarms: it runs an older version, or keeps no history")
-            .hint("upgrade it, or ask another one with --node")
-    })?;
+    let report = cx.client()?.get(&endpoints::TRY_ALARMS.body(&request), TIMEOUT).await?;
 
     show(cx, &report)?;
     if !report.silent.is_empty() {

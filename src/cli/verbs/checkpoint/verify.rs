@@ -31,9 +31,6 @@ pub(super) struct VerifyArgs {
     /// Check only the chain of checkpoints, not their readings and estimates
     #[arg(long)]
     documents_only: bool,
-    /// Has no effect: readings are checked by default
-    #[arg(long, hide = true, conflicts_with = "documents_only")]
-    bodies: bool,
     #[command(flatten)]
     group: Group,
 }

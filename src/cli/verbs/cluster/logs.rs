@@ -29,7 +29,7 @@ pub(super) struct LogsArgs {
     #[arg(short = 'n', long, default_value_t = 20)]
     lines: usize,
     /// Keep printing new lines
-    #[arg(short = 'w', long = "watch", short_alias = 'f', alias = "follow")]
+    #[arg(short = 'w', long = "watch", short_alias = 'f', visible_alias = "follow")]
     follow: bool,
     #[command(flatten)]
     named: ClusterName,

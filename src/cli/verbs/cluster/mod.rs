@@ -35,7 +35,6 @@ enum ClusterVerb {
     /// Stop all gateways of a cluster gracefully, and keep its data
     Stop(stop::StopArgs),
     /// Show a cluster's processes and health
-    #[command(hide = true)]
     Status(status::StatusArgs),
     /// Show all clusters on this machine
     List(list::ListArgs),
@@ -51,9 +50,6 @@ enum ClusterVerb {
     Restart(restart::RestartArgs),
     /// Add a gateway and start it; the leader makes it a voter when one is needed
     AddNode(nodes::AddArgs),
-    /// Remove a gateway permanently, with its vote and its readings
-    #[command(hide = true)]
-    RemoveNode(remove::RemoveArgs),
     /// Give a flat cluster a top level, so that regions can be added
     Grow(regions::GrowArgs),
     /// Add a region of new gateways
@@ -86,7 +82,6 @@ pub fn run(cx: &Context, args: ClusterArgs) -> Result<(), CliError> {
         ClusterVerb::Heal(args) => partition::heal(cx, args),
         ClusterVerb::Restart(args) => wait_for(restart::run(cx, args)),
         ClusterVerb::AddNode(args) => wait_for(nodes::add(cx, args)),
-        ClusterVerb::RemoveNode(args) => wait_for(remove::run(cx, args)),
         ClusterVerb::Grow(args) => wait_for(regions::grow(cx, args)),
         ClusterVerb::AddRegion(args) => wait_for(regions::add(cx, args)),
         ClusterVerb::RemoveRegion(args) => wait_for(regions::remove(cx, args)),

@@ -44,7 +44,7 @@ pub struct FuseArgs {
     #[arg(long)]
     region: Option<String>,
     /// Show only this room: the name or label of a [[fusion.group]], or a region for sensors without one
-    #[arg(long = "room", alias = "group", value_name = "ROOM")]
+    #[arg(long = "room", value_name = "ROOM")]
     group: Option<String>,
     /// List every sensor with its weight and baseline, and why it was rejected
     #[arg(long)]

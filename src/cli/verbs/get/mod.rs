@@ -35,12 +35,8 @@ pub struct GetArgs {
     #[arg(add = ArgValueCompleter::new(complete::channels))]
     #[arg(default_value = "**")]
     pattern: String,
-    /// Gateway to query: its name or HOST:PORT; the same as --node
-    #[arg(add = ArgValueCompleter::new(complete::gateways))]
-    #[arg(long, value_name = "NODE", hide = true)]
-    from: Option<String>,
     /// Show the readings of this checkpoint: its index in the region, `top:INDEX` for a global one, or its hash
-    #[arg(long = "at", alias = "as-of", value_name = "INDEX", conflicts_with = "since")]
+    #[arg(long = "at", value_name = "INDEX", conflicts_with = "since")]
     as_of: Option<String>,
     #[command(flatten)]
     past: PastArgs,
@@ -53,7 +49,7 @@ pub struct GetArgs {
 }
 
 pub async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
-    let client = cx.client_for(args.from.as_deref().or(cx.node.as_deref()))?;
+    let client = cx.client()?;
     if let Some(since) = args.past.begin {
         since.warn_if_empty(args.past.until);
         let selection = selection::resolve(&client, &args.pattern, Some(since.time)).await?;
