@@ -12,8 +12,6 @@ use crate::client::{Client, NoAnswer, gateway_of};
 use sensorctl_core::vec_map::VecMap;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::fleet::RosterBackup;
-use sensorctl_gateway::api::model::Status;
-use sensorctl_gateway::api::request::Request;
 use sensorctl_runtime::access::ClusterIdentity;
 
 /// How long a check holds. A command that keeps running may outlive its cluster.
@@ -24,15 +22,6 @@ pub(super) struct Expected {
     identity: ClusterIdentity,
     /// When that cluster was last found at each address.
     found_at: Mutex<VecMap<String, Instant>>,
-}
-
-/// What a gateway tells of its cluster.
-pub(crate) enum Identified {
-    Fully(ClusterIdentity),
-    /// The gateway runs a version that does not list former keys.
-    ByName(String),
-    /// The gateway wants a token, and so will refuse the command too.
-    Refused,
 }
 
 impl Client {
@@ -52,8 +41,7 @@ impl Client {
         }
 
         match self.identify(addr, timeout).await? {
-            Identified::Fully(found) if !expected.identity.matches(&found) => Err(NoAnswer::OtherCluster(found.name)),
-            Identified::ByName(name) if name != expected.identity.name => Err(NoAnswer::OtherCluster(name)),
+            Some(found) if !expected.identity.matches(&found) => Err(NoAnswer::OtherCluster(found.name)),
             _ => {
                 found_at().insert(addr.to_owned(), Instant::now());
                 Ok(())
@@ -68,46 +56,15 @@ impl Client {
         Ok(())
     }
 
-    /// Asks the gateway at `addr` for its cluster.
-    pub(crate) async fn identify(&self, addr: &str, timeout: Duration) -> reqwest::Result<Identified> {
-        let get = |request: Request| self.authenticated(move || self.request(addr, &request).timeout(timeout));
-        let mut answer = get(endpoints::ROSTER_GATEWAYS.request).await?;
-        let is_older = answer.status() == StatusCode::NOT_FOUND;
-        if is_older {
-            answer = get(endpoints::STATUS.request).await?;
-        }
-
+    /// Asks the gateway at `addr` for its cluster. `None` if it wants a token, and so will refuse the command too.
+    pub(crate) async fn identify(&self, addr: &str, timeout: Duration) -> reqwest::Result<Option<ClusterIdentity>> {
+        let request = endpoints::ROSTER_GATEWAYS.request;
+        let answer = self.authenticated(|| self.request(addr, &request).timeout(timeout)).await?;
         if matches!(answer.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS) {
-            return Ok(Identified::Refused);
+            return Ok(None);
         }
-        let answer = answer.error_for_status()?;
-        if is_older {
-            return Ok(Identified::ByName(answer.json::<Status>().await?.cluster.name));
-        }
-        let RosterBackup { cluster, lines, .. } = answer.json().await?;
-        Ok(Identified::Fully(ClusterIdentity::new(&cluster, &lines.into_iter().collect())))
-    }
-}
 
-#[cfg(test)]
-mod tests {
-    use axum::Router;
-    use axum::routing::get;
-
-    use super::*;
-    use sensorctl_core::id::Hash;
-
-    #[tokio::test]
-    async fn an_older_gateway_without_a_ledger_is_known_by_the_name_of_its_cluster() {
-        let status = r#"{"schema":"","healthy":false,"reasons":[],"cluster":{"name":"shop"},"mode":"flat","term":0,
-            "regions":[],"answered_by":"gw-1","nodes":[]}"#;
-        let routes = Router::new().route("/v1/status", get(move || async move { status }));
-        let ask = async |name: &str| {
-            let identity = ClusterIdentity { name: name.to_owned(), keys: [Hash::of(b"key")].into() };
-            let client = Client::of_mock(routes.clone()).await.expecting(Some(identity));
-            client.get(&endpoints::STATUS, Duration::from_secs(60)).await
-        };
-        ask("shop").await.unwrap();
-        assert!(ask("demo").await.unwrap_err().message.contains("another cluster, called shop"));
+        let RosterBackup { cluster, lines, .. } = answer.error_for_status()?.json().await?;
+        Ok(Some(ClusterIdentity::new(&cluster, &lines.into_iter().collect())))
     }
 }

@@ -1,6 +1,5 @@
 //! The HTTP client of all commands: selects a gateway, sends requests and describes failures.
 
-pub(crate) mod compat;
 pub mod credentials;
 pub(crate) mod event_stream;
 mod failover;
@@ -309,7 +308,7 @@ impl Client {
         read(self.send(&call.request, timeout).await?).await
     }
 
-    /// Gets JSON; `None` from a gateway of an older version, which does not know the path.
+    /// Gets JSON; `None` if the gateway answers 404, as one without a history does.
     pub async fn get_if_known<A: DeserializeOwned>(
         &self,
         call: &Call<A>,

@@ -2,7 +2,6 @@
 
 use reqwest::{Response, StatusCode};
 
-use crate::client::compat;
 use crate::error::{CliError, Kind};
 use sensorctl_gateway::api::model::{ApiError, ApiErrorBody};
 
@@ -37,7 +36,7 @@ impl From<RequestError> for CliError {
         let hint = match (kind.as_str(), api) {
             ("unauthorized", _) => Some(TOKEN_HINT.to_owned()),
             (_, Some(api)) => Some(format!("ask the leader at {api}")),
-            ("bad_request", _) if compat::lacks_field(&message) => {
+            ("bad_request", _) if lacks_field(&message) => {
                 Some("this gateway runs an older version: upgrade it first".to_owned())
             }
             (_, None) => hint,
@@ -81,6 +80,11 @@ fn not_from_api(server: &str, status: StatusCode, body: &str) -> CliError {
 
     CliError::failed(format!("{server} answered {status}, and not as a gateway does"))
         .hint("another server or a proxy has this address; name a gateway's with --node")
+}
+
+/// Whether the gateway has refused a request of this program for a field that only newer versions know.
+fn lacks_field(message: &str) -> bool {
+    message.contains("the JSON body") && message.contains("unknown field")
 }
 
 #[cfg(test)]

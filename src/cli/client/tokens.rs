@@ -17,8 +17,7 @@ pub(crate) async fn bound_to(client: &Client, name: &NodeId) -> Result<String, C
 
 /// Whether the cluster is closed to unknown gateways.
 pub async fn is_closed(client: &Client) -> Result<bool, CliError> {
-    let tokens = client.get_if_known(&endpoints::TOKENS, TIMEOUT).await?;
-    Ok(tokens.is_some_and(|tokens| tokens.closed))
+    Ok(client.get(&endpoints::TOKENS, TIMEOUT).await?.closed)
 }
 
 pub fn wanted(may: &str, name: Option<String>) -> WantedToken {
@@ -41,6 +40,6 @@ pub async fn make(client: &Client, wanted: &WantedToken) -> Result<MadeToken, Cl
 
 /// The valid tokens issued by this gateway.
 pub(crate) async fn made_by(client: &Client, gateway: &str) -> Result<Vec<TokenRow>, CliError> {
-    let listed = client.get_if_known(&endpoints::TOKENS, TIMEOUT).await?;
-    Ok(listed.into_iter().flat_map(|listed| listed.tokens).filter(|row| row.by == gateway).collect())
+    let listed = client.get(&endpoints::TOKENS, TIMEOUT).await?;
+    Ok(listed.tokens.into_iter().filter(|row| row.by == gateway).collect())
 }

@@ -5,7 +5,6 @@ use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
 use crate::client::home::SavedToken;
-use crate::client::identity::Identified;
 use crate::client::{Client, Target, credentials};
 use crate::complete;
 use crate::context::Context;
@@ -139,10 +138,8 @@ async fn identify(addrs: &[String]) -> Option<ClusterIdentity> {
     const TIMEOUT: Duration = Duration::from_secs(3);
     let client = Client::new(Target { addrs: Vec::new(), cluster: None });
     for addr in addrs {
-        match client.identify(addr, TIMEOUT).await {
-            Ok(Identified::Fully(identity)) => return Some(identity),
-            Ok(Identified::ByName(name)) => return Some(ClusterIdentity { name, keys: [].into() }),
-            Ok(Identified::Refused) | Err(_) => {}
+        if let Ok(Some(identity)) = client.identify(addr, TIMEOUT).await {
+            return Some(identity);
         }
     }
     None

@@ -94,7 +94,6 @@ async fn cluster(cx: &Context) -> Result<Vec<Finding>, CliError> {
         findings.push(sensors(&status, &estimates));
     }
 
-    // Older gateways do not report this.
     if let Ok(usage) = client.get(&endpoints::DISK, TIMEOUT).await {
         findings.push(disk(&usage));
         findings.extend(traffic(&status.regions, usage.pushed_bytes, usage.uptime_ms));

@@ -1,7 +1,5 @@
 //! `sensorctl rules`: the fusion groups, sensor settings and alarms that the cluster has agreed on.
 
-mod compat;
-
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -95,7 +93,6 @@ pub(crate) async fn set_sensor_keys(
     mut tables: impl Iterator<Item = Map<String, Value>>,
 ) -> Result<(), CliError> {
     let Some(keys) = tables.next() else { return Ok(()) };
-    agreed_briefly(client).await?;
     let edit = EditRule { table: SENSOR.to_owned(), keys, more: tables.collect(), create: false, remove: false };
     let applied = change(client, &endpoints::EDIT_RULE.body(&edit)).await?;
     wait_until_in_use(client, &applied).await
@@ -131,29 +128,19 @@ async fn change(client: &Client, call: &Call<RulesApplied>) -> Result<RulesAppli
 
 /// The agreed rules as a gateway knows them.
 async fn agreed(client: &Client) -> Result<AgreedRules, CliError> {
-    get_agreed(client, &endpoints::RULES).await
+    client.get(&endpoints::RULES, TIMEOUT).await
 }
 
-/// Like [`agreed`]. Only an older gateway sends the text.
+/// Like [`agreed`]. The text is left out.
 async fn agreed_briefly(client: &Client) -> Result<AgreedRules, CliError> {
-    get_agreed(client, &endpoints::RULES.with("brief", true)).await
-}
-
-async fn get_agreed(client: &Client, call: &Call<AgreedRules>) -> Result<AgreedRules, CliError> {
-    let agreed = client.get_if_known(call, TIMEOUT).await?;
-    agreed.ok_or_else(|| {
-        CliError::failed("this gateway runs a version without agreed rules").hint("upgrade all gateways first")
-    })
+    client.get(&endpoints::RULES.with("brief", true), TIMEOUT).await
 }
 
 async fn show(cx: &Context) -> Result<(), CliError> {
     let client = cx.client()?;
-    let mut agreed = get_agreed(&client, &endpoints::RULES.with("units", true)).await?;
+    let agreed = client.get(&endpoints::RULES.with("units", true), TIMEOUT).await?;
     if agreed.history.is_empty() {
         refuse_lost_store(&client).await?;
-    }
-    if !agreed.has_modes {
-        agreed.text = compat::text_with_header(&agreed);
     }
 
     if !cx.format.is_for_people() {
@@ -209,14 +196,10 @@ async fn replace(cx: &Context, args: &FileArgs, dry_run: bool) -> Result<(), Cli
     print_notes(&read.doubts);
 
     let client = cx.client()?;
-    let before = agreed_briefly(&client).await?;
-    let applied = if args.prune || before.has_modes {
-        let text = saved::render_file(&read.tables, read.complete_at);
-        let mode = (!args.prune).then_some(ReplaceMode::Keep);
-        change(&client, &endpoints::REPLACE_RULES.body(&ReplaceRules { text, base: None, dry_run, mode })).await?
-    } else {
-        compat::replace_keeping_saved(&client, &before, &read, dry_run).await?
-    };
+    let text = saved::render_file(&read.tables, read.complete_at);
+    let mode = (!args.prune).then_some(ReplaceMode::Keep);
+    let applied =
+        change(&client, &endpoints::REPLACE_RULES.body(&ReplaceRules { text, base: None, dry_run, mode })).await?;
 
     print_differences(cx, &applied, if dry_run { usize::MAX } else { LISTED_MAX })?;
     print_kept(&applied.kept);

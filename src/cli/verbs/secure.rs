@@ -70,9 +70,7 @@ const COLUMNS: &[Column<KeyRow>] = &[
 pub async fn run(cx: &Context, args: SecureArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     let status = status::ask(&client).await?;
-    let Some(now) = client.get_if_known(&endpoints::ACCESS, TIMEOUT).await? else {
-        return Err(too_old(&BTreeSet::from([status.answered_by])));
-    };
+    let now = client.get(&endpoints::ACCESS, TIMEOUT).await?;
 
     let wanted = match args.verb {
         SecureVerb::Admin { undo } => return admin(&client, &status, &now, !undo).await,
@@ -107,11 +105,7 @@ pub async fn run(cx: &Context, args: SecureArgs) -> Result<(), CliError> {
 
 /// Closes the links between gateways, and lists the keys that may still use them.
 async fn close_links(cx: &Context, client: &Client, status: &Status, now: &AccessState) -> Result<(), CliError> {
-    let (gateways, keyless) = gateways(client, status, now).await?;
-    if !keyless.is_empty() {
-        return Err(too_old(&keyless));
-    }
-
+    let gateways = gateways(client, status, now).await?;
     set(client, status, WantedAccess { links_closed: true, api_closed: now.api_closed }).await?;
 
     let secured = Secured {
@@ -125,32 +119,20 @@ async fn close_links(cx: &Context, client: &Client, status: &Status, now: &Acces
     Ok(())
 }
 
-/// All gateways, and those alive without a key. A gateway knows those of its own region, so each region is asked.
-async fn gateways(
-    client: &Client,
-    status: &Status,
-    own: &AccessState,
-) -> Result<(BTreeMap<String, KeyRow>, BTreeSet<String>), CliError> {
+/// All gateways. A gateway knows those of its own region, so each region is asked.
+async fn gateways(client: &Client, status: &Status, own: &AccessState) -> Result<BTreeMap<String, KeyRow>, CliError> {
     let mut rows: Vec<KeyRow> = own.gateways.clone();
     let regions: VecSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
     for region in regions.into_iter().filter(|region| status.home().is_none_or(|home| home != region)) {
         let response = client.of_region(status, region).get(&endpoints::ACCESS, TIMEOUT).await;
         let response = response.map_err(|error| {
             CliError::failed(format!("no gateway of {region} reports its members: {}", error.message))
-                .hint("upgrade the gateways there, or start one, and run this again")
+                .hint("start a gateway there, and run this again")
         })?;
         rows.extend(response.gateways.into_iter().filter(|row| row.region == region));
     }
 
-    let keyless = rows.iter().filter(|row| row.key.is_none() && row.liveness == "alive");
-    let keyless = keyless.map(|row| row.id.clone()).collect();
-    Ok((rows.into_iter().map(|row| (row.id.clone(), row)).collect(), keyless))
-}
-
-fn too_old(keyless: &BTreeSet<String>) -> CliError {
-    let names: Vec<&str> = keyless.iter().map(String::as_str).collect();
-    CliError::failed(format!("these gateways run a version without keys, and would be shut out: {}", names.join(", ")))
-        .hint("restart them with this version, one after the other, and run this again")
+    Ok(rows.into_iter().map(|row| (row.id.clone(), row)).collect())
 }
 
 /// Who has used the API of any gateway without a token: the address, and how long ago.

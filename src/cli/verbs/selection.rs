@@ -85,8 +85,8 @@ async fn interpret(client: &Client, text: &str, since: Option<Timestamp>) -> Res
 }
 
 async fn groups(client: &Client) -> Result<Vec<Map<String, Value>>, CliError> {
-    let rules = client.get_if_known(&endpoints::EFFECTIVE_RULES, TIMEOUT).await?;
-    Ok(rules.into_iter().flat_map(|rules| rules.groups).map(|group| group.keys).collect())
+    let rules = client.get(&endpoints::EFFECTIVE_RULES, TIMEOUT).await?;
+    Ok(rules.groups.into_iter().map(|group| group.keys).collect())
 }
 
 /// The name of the room that the text stands for.

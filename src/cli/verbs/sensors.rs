@@ -59,12 +59,8 @@ pub async fn run(cx: &Context, args: SensorsArgs) -> Result<(), CliError> {
 }
 
 async fn all(cx: &Context, client: &Client) -> Result<(), CliError> {
-    let Survey { answers, mut silent, .. } = client.ask_all(&endpoints::SENSORS, TIMEOUT).await?;
-    let mut gateways = Vec::new();
-    for Answer { gateway, body, .. } in answers {
-        // An older gateway is asked at its address, where another may answer.
-        if body.node == gateway { gateways.push(body) } else { silent.push(gateway) }
-    }
+    let Survey { answers, silent, .. } = client.ask_all(&endpoints::SENSORS, TIMEOUT).await?;
+    let mut gateways: Vec<_> = answers.into_iter().map(|Answer { body, .. }| body).collect();
     gateways.sort_by(|a, b| natural(&a.node, &b.node));
 
     let all = All { schema: "sensorctl/sensors-all/v1", gateways, silent };

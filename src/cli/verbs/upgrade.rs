@@ -26,13 +26,6 @@ enum Verb {
 pub async fn run(cx: &Context, args: UpgradeArgs) -> Result<(), CliError> {
     let Verb::Finish = args.verb;
     let client = cx.client()?;
-    // A gateway of 0.1.0 knows only its own layout, and reports success.
-    if let Ok(node) = client.get(&endpoints::NODE, TIMEOUT).await
-        && node.version == "0.1.0"
-    {
-        return Err(CliError::failed(format!("{} still runs version 0.1.0", node.id))
-            .hint("upgrade and restart all gateways, and try again"));
-    }
     client.command(&endpoints::FINISH_UPGRADE, TIMEOUT).await?;
     print_note(
         "the upgrade is finished: all gateways use the newest storage layout, including those that come back later",

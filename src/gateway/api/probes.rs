@@ -43,8 +43,6 @@ pub enum TargetState {
     Offline,
     /// It shut down gracefully.
     Left,
-    /// Its version does not know probes.
-    OlderVersion,
     /// It is a voter or on the roster, but has never been seen.
     Unknown,
 }

@@ -55,7 +55,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
         self.tails = tails;
         if !silent.is_empty() {
             let names = silent.join(", ");
-            self.out.missing.push(format!("readings of the last hour of {names} (no answer, or an older version)"));
+            self.out.missing.push(format!("readings of the last hour of {names} (no answer)"));
         }
 
         let listed = client.get(&endpoints::CHAINS, TIMEOUT).await?;

@@ -29,9 +29,7 @@ pub(super) async fn declare(cx: &Context, args: &CalibrateArgs) -> Result<(), Cl
     let mut rows = Vec::new();
     let mut ends = Vec::new();
     for sensor in matching(&client, &args.group).await? {
-        let Some(known) = records(&client, &sensor).await? else {
-            return Err(CliError::failed("this gateway runs an older version").hint("upgrade the gateways first"));
-        };
+        let known = records(&client, &sensor).await?;
         let from = args.from.or(known.time.parse().ok()).unwrap_or_else(Timestamp::now);
         // An earlier time backdates a replacement that was already declared.
         let is_backdated = args.from.is_some() && !known.records.is_empty();
@@ -106,12 +104,8 @@ async fn matching(client: &Client, pattern: &str) -> Result<Vec<String>, CliErro
 /// # Errors
 /// If it has records, and the rules cannot be changed.
 pub(crate) async fn follow_rename(client: &Client, old: &str, new: &str) -> Result<(), CliError> {
-    let Some((before, after)) = records(client, old).await?.zip(records(client, new).await?) else {
-        print_note(&format!(
-            "this gateway runs an older version: calibration records of {old} are not copied to the new name"
-        ));
-        return Ok(());
-    };
+    let before = records(client, old).await?;
+    let after = records(client, new).await?;
     for rule in before.rules.iter().filter(|rule| !after.rules.contains(rule)) {
         print_note(&format!("the rule {rule} names {old} and not {new}; change it if it should still apply"));
     }
@@ -137,7 +131,7 @@ pub(crate) async fn follow_rename(client: &Client, old: &str, new: &str) -> Resu
 
 /// Warns if a forgotten sensor has a calibration record, which would apply to a new sensor of the same name.
 pub(crate) async fn note_record(client: &Client, sensor: &str) {
-    if records(client, sensor).await.ok().flatten().is_some_and(|known| is_calibrated(&known)) {
+    if records(client, sensor).await.is_ok_and(|known| is_calibrated(&known)) {
         print_note(&format!(
             "its calibration record still applies. If another sensor takes its place: `sensorctl calibrate {sensor} --replaced`"
         ));
@@ -146,7 +140,7 @@ pub(crate) async fn note_record(client: &Client, sensor: &str) {
 
 /// When a sensor's records last ended because it was replaced.
 pub(super) async fn replaced_at(client: &Client, sensor: &str) -> Result<Option<Timestamp>, CliError> {
-    let all = records(client, sensor).await?.map(|known| known.records).unwrap_or_default();
+    let all = records(client, sensor).await?.records;
     let last = all.iter().rfind(|record| record.get("origin").is_some_and(|origin| origin == REPLACED));
     Ok(last.and_then(|record| record.get("date")?.as_str()?.parse().ok()))
 }
@@ -155,7 +149,6 @@ fn is_calibrated(known: &SensorRecords) -> bool {
     known.records.last().is_some_and(|record| record.get("origin").is_none_or(|origin| origin != REPLACED))
 }
 
-/// `None` from a gateway of an older version.
-async fn records(client: &Client, sensor: &str) -> Result<Option<SensorRecords>, CliError> {
-    client.get_if_known(&endpoints::SENSOR_RECORDS.at(sensor), TIMEOUT).await
+async fn records(client: &Client, sensor: &str) -> Result<SensorRecords, CliError> {
+    client.get(&endpoints::SENSOR_RECORDS.at(sensor), TIMEOUT).await
 }

@@ -44,9 +44,7 @@ pub(super) async fn run(cx: &Context, args: ExportArgs) -> Result<(), CliError> 
 
 async fn body(client: &Client, args: &ExportArgs) -> Result<Vec<u8>, CliError> {
     let call = args.group.select(endpoints::CHECKPOINT_INFO.at(&args.checkpoint));
-    let Some(checkpoint) = client.get_if_known(&call, TIMEOUT).await? else {
-        return body_at_older_gateway(client, args).await;
-    };
+    let checkpoint = client.get(&call, TIMEOUT).await?;
 
     // By index and ledger, since `latest` may be another checkpoint by now.
     let call = endpoints::CHECKPOINT_BODY.at(checkpoint.index).with("group", &checkpoint.group);
@@ -55,16 +53,4 @@ async fn body(client: &Client, args: &ExportArgs) -> Result<Vec<u8>, CliError> {
     notes::print_origin(&checkpoint);
     notes::print_exceptions(&checkpoint);
     Ok(bytes)
-}
-
-/// Up to 0.1.3, a gateway has only the readings of its own region, and answers with none for a global checkpoint.
-async fn body_at_older_gateway(client: &Client, args: &ExportArgs) -> Result<Vec<u8>, CliError> {
-    // This also reports a checkpoint that does not exist.
-    let document = document(client, &args.checkpoint, &args.group).await?;
-    if !document.header().regions.is_empty() {
-        return Err(CliError::failed("this gateway runs an older version, which cannot read a global checkpoint")
-            .hint("upgrade it, or ask another with --node"));
-    }
-
-    client.get_bytes(&endpoints::CHECKPOINT_BODY.at(document.hash()), TIMEOUT).await
 }

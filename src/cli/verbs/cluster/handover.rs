@@ -184,15 +184,9 @@ impl Unreplicated {
     /// Removes the blocks and segments that `gateway` stores from this set.
     async fn subtract(&mut self, gateway: &Client) {
         if !self.segments.is_empty() {
-            match gateway.get_if_known(&endpoints::TAILS, REQUEST_TIMEOUT).await {
-                Ok(Some(tails)) => {
-                    let held = segments_of(&tails);
-                    self.segments.retain(|segment, _| !held.contains_key(segment));
-                }
-                // An older version cannot list its copies.
-                Ok(None) => self.segments.clear(),
-                Err(_) => return,
-            }
+            let Ok(tails) = gateway.get(&endpoints::TAILS, REQUEST_TIMEOUT).await else { return };
+            let held = segments_of(&tails);
+            self.segments.retain(|segment, _| !held.contains_key(segment));
         }
 
         let mut unasked = std::mem::take(&mut self.blocks).into_iter();

@@ -171,7 +171,6 @@ impl Outcome {
             eprintln!(
                 "start each after the previous one has followed: a majority of them would continue as the old cluster"
             );
-            eprintln!("one that runs an older version needs `sensorctl join TOKEN --rejoin`");
         } else if others > 0 {
             eprintln!("then `sensorctl token gateway --uses {others} --for 7d` prints a line for the other gateways");
             eprintln!(

@@ -1,4 +1,4 @@
-//! `sensorctl cluster remove-node`: removes a gateway permanently, on this machine or on others.
+//! `sensorctl remove`: removes a gateway permanently, on this machine or on others.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -135,8 +135,8 @@ async fn client_that_knows(client: &Client, status: &Status, id: &str, force: bo
 
 /// The gateways of a closed cluster; empty for an open cluster.
 pub(super) async fn roster(client: &Client) -> Result<Vec<GatewayKey>, CliError> {
-    let roster = client.get_if_known(&endpoints::ROSTER, GONE_TIMEOUT).await?;
-    Ok(roster.filter(|roster| roster.closed).map(|roster| roster.gateways).unwrap_or_default())
+    let roster = client.get(&endpoints::ROSTER, GONE_TIMEOUT).await?;
+    Ok(if roster.closed { roster.gateways } else { Vec::new() })
 }
 
 /// How far the cluster could let go of a gateway before its key was revoked.

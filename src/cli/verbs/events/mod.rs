@@ -11,7 +11,7 @@ use jiff::Timestamp;
 
 use crate::client::Client;
 use crate::context::Context;
-use crate::error::{CliError, Kind};
+use crate::error::CliError;
 use crate::print::order::natural;
 use crate::print::output::{Column, Format, json_line, or_dash, print_notes, printable, text, wide};
 use crate::print::{fields, flat, output, time, wrap};
@@ -37,7 +37,7 @@ pub struct EventsArgs {
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = time::moment)]
     since: Timestamp,
     /// Keep printing new events
-    #[arg(short, long, alias = "follow")]
+    #[arg(short, long, visible_alias = "follow")]
     watch: bool,
 }
 
@@ -94,16 +94,8 @@ async fn watch(format: Format, client: &Client, mut list: EventList, mut from: T
 
 /// The cluster's events from this time on, oldest first.
 async fn ask(client: &Client, from: Timestamp) -> Result<EventList, CliError> {
-    let own = endpoints::EVENTS.with("from", from).with("limit", LIMIT);
-    let mut list = match client.get(&own.clone().with("cluster", true), TIMEOUT).await {
-        // Earlier versions refuse the parameter.
-        Err(error) if error.kind == Kind::Usage => {
-            let mut list = client.get(&own, TIMEOUT).await?;
-            list.notes.push(format!("{} runs an older version, and lists only what it has seen", list.answered_by));
-            list
-        }
-        merged => merged?,
-    };
+    let call = endpoints::EVENTS.with("from", from).with("limit", LIMIT).with("cluster", true);
+    let mut list = client.get(&call, TIMEOUT).await?;
 
     if list.events.len() >= LIMIT {
         list.notes.push(format!("only the newest {LIMIT} events are listed"));
@@ -156,12 +148,6 @@ fn line(format: Format, event: &Event) -> String {
 
 #[cfg(test)]
 mod tests {
-    use axum::extract::RawQuery;
-    use axum::http::StatusCode;
-    use axum::routing::get;
-    use axum::{Json, Router};
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -186,18 +172,5 @@ mod tests {
         let texts: Vec<String> = rows(Format::Table, events.clone()).into_iter().map(|row| row.text).collect();
         assert_eq!(texts, ["the cluster was founded with gw-2, gw-10", "gateway_joined gw-3"]);
         assert_eq!(rows(Format::Wide, events.clone()), events);
-    }
-
-    #[tokio::test]
-    async fn a_gateway_that_cannot_merge_gives_its_own_list_with_a_note() {
-        let released = async |RawQuery(query): RawQuery| {
-            if query.unwrap_or_default().contains("cluster") {
-                let error = json!({"kind": "bad_request", "message": "unknown field `cluster`"});
-                return (StatusCode::BAD_REQUEST, Json(json!({ "error": error })));
-            }
-            (StatusCode::OK, Json(json!({"schema": "", "answered_by": "gw-1", "events": []})))
-        };
-        let client = Client::of_mock(Router::new().route("/v1/events", get(released))).await;
-        assert!(ask(&client, Timestamp::UNIX_EPOCH).await.unwrap().notes[0].starts_with("gw-1 runs an older version"));
     }
 }

@@ -40,7 +40,7 @@ pub(super) async fn add(client: &Client, estimates: &mut Estimates) {
         part.diagnosis = found.get(&(part.node.clone(), part.channel.clone())).cloned();
     }
     if !silent.is_empty() {
-        print_note(&format!("no baselines from {}: offline, or of an older version", silent.join(", ")));
+        print_note(&format!("no baselines from {}: no answer", silent.join(", ")));
     }
 }
 

@@ -7,7 +7,6 @@ use clap::Args;
 use jiff::Timestamp;
 
 use crate::client::Client;
-use crate::client::compat::lacks_packed_history;
 use crate::error::CliError;
 use crate::print::output::print_note;
 use crate::print::time::{self, Since};
@@ -44,8 +43,6 @@ pub struct Pages<'a> {
     pub(super) notes: Vec<String>,
     /// Whether rows without readings are kept.
     has_all_rows: bool,
-    /// False once a gateway has refused `format=packed`.
-    asks_packed: bool,
 }
 
 impl<'a> Pages<'a> {
@@ -62,7 +59,6 @@ impl<'a> Pages<'a> {
             missing_since: BTreeMap::new(),
             notes: Vec::new(),
             has_all_rows: false,
-            asks_packed: true,
         }
     }
 
@@ -89,7 +85,8 @@ impl<'a> Pages<'a> {
     /// Like [`next`](Self::next), without a copy of its template for each row.
     pub(crate) async fn next_shared(&mut self) -> Result<Option<Page>, CliError> {
         let Some(since) = self.next.take() else { return Ok(None) };
-        let Page { head: page, mut rows } = Page::try_from(self.fetch(&since).await?)
+        let call = self.question.clone().with("since", since).with("format", "packed");
+        let Page { head: page, mut rows } = Page::try_from(self.client.get(&call, TIMEOUT).await?)
             .map_err(|error| CliError::because("this version of sensorctl does not understand the answer", &error))?;
         rows.retain(|row| self.has_all_rows || row.template.has_readings());
 
@@ -107,17 +104,6 @@ impl<'a> Pages<'a> {
         Ok(Some(Page { head: page, rows }))
     }
 
-    async fn fetch(&mut self, since: &str) -> Result<HistoryPage, CliError> {
-        let question = self.question.clone().with("since", since);
-        if self.asks_packed {
-            match self.client.get(&question.clone().with("format", "packed"), TIMEOUT).await {
-                Err(error) if lacks_packed_history(&error) => self.asks_packed = false,
-                answer => return answer,
-            }
-        }
-        self.client.get(&question, TIMEOUT).await
-    }
-
     /// Lists the unresponsive gateways, each with the time from which its readings may be missing.
     pub fn missing(&self) -> String {
         let names = self.silent.iter().map(|name| match self.missing_since.get(name) {
@@ -125,37 +111,5 @@ impl<'a> Pages<'a> {
             None => name.clone(),
         });
         names.collect::<Vec<_>>().join(", ")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use axum::extract::RawQuery;
-    use axum::http::StatusCode;
-    use axum::routing::get;
-    use axum::{Json, Router};
-    use serde_json::json;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_gateway_that_refuses_packed_pages_is_asked_for_plain_ones() {
-        let released = async |RawQuery(query): RawQuery| {
-            if query.unwrap_or_default().contains("format=") {
-                let error = json!({"kind": "bad_request", "message": "format \"packed\" is neither json nor csv"});
-                return (StatusCode::BAD_REQUEST, Json(json!({"error": error})));
-            }
-            let row = json!({"time": "2024-01-01T00:00:00.000Z", "node": "gw-1", "region": "main", "channel": "a",
-                "value": 1.5, "quality": "good"});
-            let page =
-                json!({"schema": "", "answered_by": "gw-1", "since": "", "until": "", "rows": [row], "silent": []});
-            (StatusCode::OK, Json(page))
-        };
-        let client = Client::of_mock(Router::new().route("/v1/history", get(released))).await;
-        let past = PastArgs { begin: None, until: None, every: None };
-
-        let page = Pages::new(&client, "a", &past, Timestamp::UNIX_EPOCH).next().await.unwrap().unwrap();
-
-        assert_eq!((&*page.rows[0].time, page.rows[0].value), ("2024-01-01T00:00:00.000Z", Some(1.5)));
     }
 }

@@ -242,10 +242,6 @@ impl Corrector<'_> {
 
             if left == 0 || bytes >= PART_BYTES {
                 bytes = 0;
-                // Released gateways refuse the field.
-                if part.declared.iter().all(|declared| *declared == Declared::default()) {
-                    part.declared.clear();
-                }
                 self.send(node, std::mem::take(&mut part)).await?;
             }
         }

@@ -203,8 +203,8 @@ impl Selection {
 pub(crate) async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
-    let roster = client.get_if_known(&endpoints::ROSTER_GATEWAYS, TIMEOUT).await?;
-    let roster: Roster = roster.into_iter().flat_map(|roster| roster.lines).collect();
+    let roster = client.get(&endpoints::ROSTER_GATEWAYS, TIMEOUT).await?;
+    let roster: Roster = roster.lines.into_iter().collect();
     let sensors = selection::resolve(&client, &args.pattern, Some(args.since.unwrap_or(Timestamp::UNIX_EPOCH))).await?;
     let mut wanted = Selection::new(sensors, &args, &status, &roster)?;
 

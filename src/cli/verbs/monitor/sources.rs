@@ -236,12 +236,6 @@ impl Source {
 
     fn refusal(&self, error: CliError) -> CliError {
         let message = format!("{} cannot be monitored: {}", self.gateway, error.message);
-        // Earlier versions refuse a parameter that they lack.
-        let needs = match error.kind {
-            Kind::Usage => "an older gateway cannot follow a sensor: upgrade it, or leave out the pattern",
-            _ => "it needs version 0.1.5 or later, and the admin role",
-        };
-        let hint = error.hint.map_or(needs.to_owned(), |hint| format!("{needs}; {hint}"));
-        CliError::new(error.kind, message).hint(hint)
+        CliError { message, ..error }
     }
 }

@@ -9,8 +9,6 @@ use std::time::Duration;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
-use crate::client::compat::is_unexplained_timeout;
-use crate::client::refusal::RequestError;
 use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
@@ -75,10 +73,7 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     let timeout = Duration::from_secs_f64(args.timeout);
     let write = endpoints::WRITE.with_encoded(&write_query(&args));
-    let PutArgs {
-        channel: Some(channel), value, unit, sigma, quality, note, device, ref ack, timeout: seconds, ..
-    } = args
-    else {
+    let PutArgs { channel: Some(channel), value, unit, sigma, quality, note, device, .. } = args else {
         return Err(CliError::usage("the channel is missing"));
     };
     let (value, own_unit) = value.map_or((None, None), |read| (Some(read.value), read.unit));
@@ -98,13 +93,6 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
     let reply = client.try_command(&write.json(&reading), answer_timeout).await;
     let again = "it is safe to write it again; `sensorctl status` shows what is wrong";
     let reply = reply.map_err(|error| match error {
-        RequestError::Refused(error) if is_unexplained_timeout(&error) => CliError::unreachable(format!(
-            "not confirmed after {} s: the gateway has the reading, but it is not yet as \
-            safe as --ack {ack} asks",
-            seconds,
-            ack = ack.as_deref().unwrap_or("memory")
-        ))
-        .hint(again),
         error if error.is("timeout") => CliError::from(error).hint(again),
         error => error.into(),
     })?;

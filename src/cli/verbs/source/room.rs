@@ -25,8 +25,6 @@ use sensorctl_gateway::config::SourceConfig;
 
 /// Quantities that a room's sensors share, unlike battery levels and loads.
 const CLIMATE: [&str; 3] = ["temperature", "humidity", "co2"];
-/// The released versions that refuse a group with `quantities`.
-const WITHOUT_QUANTITIES: [&str; 2] = ["0.1.0", "0.1.1"];
 
 /// The channels of a source, each with the quantity that the source states for it, if any.
 type Channels<'a> = BTreeMap<&'a str, Option<&'a str>>;
@@ -49,8 +47,7 @@ impl Room {
         patterns: &[String],
         in_file: &[GroupRule],
     ) -> Result<Self, CliError> {
-        let members = client.get_if_known(&endpoints::GROUP_MEMBERS, API_TIMEOUT).await?;
-        let members = members.map(|answer| answer.members).unwrap_or_default();
+        let members = client.get(&endpoints::GROUP_MEMBERS, API_TIMEOUT).await?.members;
         let mut in_other_rooms: BTreeSet<String> = members.iter().map(|member| member.channel.clone()).collect();
         for member in members.iter().filter(|member| member.group == name) {
             in_other_rooms.remove(&member.channel);
@@ -247,15 +244,13 @@ impl Room {
         let mut keys = Map::from_iter([("name".to_owned(), name.as_str().into())]);
 
         if group.quantities.is_empty() {
-            match self.why_no_quantities(&group).await? {
-                None => {
-                    group.quantities = climate_quantities_for(&group);
-                    keys.insert("quantities".to_owned(), group.quantities.clone().into());
-                }
-                Some(why) if self.wanted.channels.iter().any(|pattern| ends_in_wildcard(pattern)) => {
-                    print_note(&format!("{name} takes every channel that matches, whatever it measures: {why}"));
-                }
-                Some(_) => {}
+            if has_only_climate(&group) {
+                group.quantities = climate_quantities_for(&group);
+                keys.insert("quantities".to_owned(), group.quantities.clone().into());
+            } else if self.wanted.channels.iter().any(|pattern| ends_in_wildcard(pattern)) {
+                print_note(&format!(
+                    "{name} takes every channel that matches, whatever it measures: its rule has no `quantities`"
+                ));
             }
         }
 
@@ -268,20 +263,6 @@ impl Room {
 
         rules::set_group_keys(&self.client, keys, is_new).await?;
         Ok(added.to_vec())
-    }
-
-    /// Why `quantities` cannot be added to a group, or `None` if it can.
-    async fn why_no_quantities(&self, group: &GroupRule) -> Result<Option<String>, CliError> {
-        // Such a group may have members that the climate quantities would exclude.
-        let has_wildcard = group.channels.iter().any(|pattern| ends_in_wildcard(pattern));
-        let has_other_quantity = group.quantity.as_deref().is_some_and(|quantity| !is_climate(quantity));
-        if has_wildcard || has_other_quantity {
-            return Ok(Some("its rule has no `quantities`".to_owned()));
-        }
-
-        let status = self.client.get(&endpoints::STATUS, API_TIMEOUT).await?;
-        let older = status.nodes.iter().find(|node| refuses_quantities(&node.version));
-        Ok(older.map(|node| format!("a gateway runs version {}, which knows no `quantities`", node.version)))
     }
 }
 
@@ -316,9 +297,9 @@ fn is_climate(quantity: &str) -> bool {
     CLIMATE.iter().any(|climate| is_meant(quantity, climate))
 }
 
-fn refuses_quantities(version: &str) -> bool {
-    let release = version.split([' ', '+', '-']).next().unwrap_or_default();
-    WITHOUT_QUANTITIES.contains(&release)
+/// Whether the climate quantities would exclude no member of a group.
+fn has_only_climate(group: &GroupRule) -> bool {
+    !group.channels.iter().any(|pattern| ends_in_wildcard(pattern)) && group.quantity.as_deref().is_none_or(is_climate)
 }
 
 /// A hint on when a sensor will join. An existing MQTT source is reused, and may not read the device's topics.

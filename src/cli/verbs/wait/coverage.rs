@@ -27,8 +27,6 @@ pub(super) struct Coverage {
     awaited: BTreeMap<Audience, BTreeMap<String, Awaited>>,
     /// The gateways whose readings are among the awaited ones.
     known: BTreeSet<String>,
-    /// The gateways that cannot list their stamps.
-    older: BTreeSet<String>,
 }
 
 struct Awaited {
@@ -51,26 +49,19 @@ impl Coverage {
     /// Asks all gateways that count, through the one that has given `status`. Returns what is still missing.
     pub(super) async fn compare(&mut self, client: &Client, status: &Status) -> Option<String> {
         let requests = stream::iter(counted(status)).map(|node| async move {
-            // A gateway that knows no `/via` answers as one that knows no stamps.
             let call = if node.id == status.answered_by { endpoints::STAMPS } else { endpoints::STAMPS.via(&node.id) };
-            (node, client.get_if_known(&call, RESPONSE_TIMEOUT).await)
+            (node, client.get(&call, RESPONSE_TIMEOUT).await)
         });
 
         let mut round = Round::default();
         let mut answers = requests.buffer_unordered(AT_ONCE);
         while let Some((node, answer)) = answers.next().await {
             match answer {
-                Ok(Some(stamps)) => self.on_stamps(&mut round, node, is_behind_uplink(status, node), &stamps),
-                Ok(None) => drop(self.older.insert(node.id.clone())),
+                Ok(stamps) => self.on_stamps(&mut round, node, is_behind_uplink(status, node), &stamps),
                 Err(_) => round.silent.push(node.id.clone()),
             }
         }
         self.finish(round)
-    }
-
-    /// The gateways that could not be compared, since they run an older version.
-    pub(super) fn older(&self) -> Vec<String> {
-        self.older.iter().cloned().collect()
     }
 
     fn on_stamps(&mut self, round: &mut Round, node: &NodeStatus, is_at_site: bool, stamps: &Stamps) {

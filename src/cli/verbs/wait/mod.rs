@@ -140,7 +140,7 @@ async fn until_converged(client: &Client, limit: Duration, silent: &mut Vec<Stri
         missing = Some("not all gateways have said which readings they hold".to_owned());
     }
 
-    for (why, names) in [("silent", &*silent), ("metered", &unasked), ("of an older version", &coverage.older())] {
+    for (why, names) in [("silent", &*silent), ("metered", &unasked)] {
         if !names.is_empty() {
             output::print_note(&format!("{why}, and not compared: {}", first_few(names, LISTED_MAX)));
         }

@@ -85,11 +85,6 @@ pub async fn run(cx: &Context, args: WebArgs) -> Result<(), CliError> {
 
 /// Prints a link for a browser on another machine.
 async fn share(client: &Client, acknowledge: bool) -> Result<(), CliError> {
-    // A gateway without this route would ignore the parameter.
-    if acknowledge && client.get_if_known(&endpoints::EFFECTIVE_RULES, TIMEOUT).await?.is_none() {
-        return Err(CliError::failed("this gateway's version only makes read-only links").hint("upgrade it"));
-    }
-
     let issued = client.command(&endpoints::INVITE.with("acknowledge", acknowledge), TIMEOUT).await?;
     let api = issued.api.ok_or_else(|| {
         CliError::failed("this gateway has no API address that other machines can reach")

@@ -20,7 +20,7 @@ export async function askAlarms(patience, isFresh) {
 async function fetchAlarms(isFresh) {
   isAsked = true;
   try {
-    const answer = await (isFresh ? ask('v1/alarms') : askCached());
+    const answer = await (isFresh ? ask('v1/alarms') : ask('v1/alarms?cached=true'));
 
     // Silence ends no alarm. The gateway lists those of a region again only once that counts as lost.
     const isMissing = ({ region }) => answer.silent?.includes(region) && !answer.alarms.some(alarm => alarm.region === region);
@@ -31,9 +31,6 @@ async function fetchAlarms(isFresh) {
     isAsked = false;
   }
 }
-
-// `sensorctl web` may be asking a gateway of an older version, which lacks the parameter.
-const askCached = () => ask('v1/alarms?cached=true').catch(error => (error.status === 400 ? ask('v1/alarms') : Promise.reject(error)));
 
 export const isRinging = alarm => alarm.state === 'ringing' && !alarm.seen && !alarm.silenced;
 

@@ -30,9 +30,7 @@ export async function refusal(answer) {
 
 /** What all screens need, as of now or of another time. */
 export async function askOverview({ at, span }) {
-  const request = hasFilter => ask(`v1/overview?${new URLSearchParams({ span, ...(hasFilter && { access: false }), ...(at && { at: new Date(at).toISOString() }) })}`);
-  // `sensorctl web` may be asking a gateway of an older version, which knows no filter.
-  return request(true).catch(error => (error.status === 400 ? request(false) : Promise.reject(error)));
+  return ask(`v1/overview?${new URLSearchParams({ span, access: false, ...(at && { at: new Date(at).toISOString() }) })}`);
 }
 
 /** Whether there are readings from more than an hour ago. The lines of an overview may not be computed yet. */

@@ -12,7 +12,7 @@ use crate::api::endpoints;
 use crate::api::probes::{ProbeArrival, ProbeRequest, ProbeResult, ProbeTarget, ProbeTargets, TargetState};
 use crate::http::error::Failure;
 use crate::http::extract::{JsonBody, Query};
-use crate::http::remote::{info_of, regions};
+use crate::http::remote::regions;
 use crate::http::routes::commands::parse;
 use crate::http::state::Api;
 use sensorctl_core::id::{NodeId, RegionId};
@@ -20,7 +20,6 @@ use sensorctl_core::message::probe::Arrival;
 use sensorctl_core::node::Node;
 use sensorctl_core::probes::TIMEOUT_MAX;
 use sensorctl_core::state::entry::Scope;
-use sensorctl_core::system::Feature;
 use sensorctl_core::time::Now;
 use sensorctl_core::view::Liveness;
 
@@ -120,9 +119,6 @@ fn known_to(node: &Node, now: Now) -> BTreeMap<String, ProbeTarget> {
         let state = match member.liveness {
             Liveness::Dead => TargetState::Offline,
             Liveness::Left => TargetState::Left,
-            _ if info_of(node, &member.node).is_some_and(|info| !info.supports(Feature::Probes)) => {
-                TargetState::OlderVersion
-            }
             Liveness::Alive | Liveness::Suspect => TargetState::Online,
         };
         (&member.node, Some(&member.region), state)

@@ -62,10 +62,7 @@ impl Plan {
 /// If the gateway that is asked does not answer, or refuses. Other gateways that do not answer are part of the result.
 pub(super) async fn measure(driver: &Driver<'_>, plan: Plan) -> Result<(Run, bool), CliError> {
     let (client, _) = driver.cx.client()?.pinned().await?;
-    let targets = client.get_if_known(&endpoints::PROBE_TARGETS, ANSWER_TIMEOUT).await?.ok_or_else(|| {
-        CliError::failed("the queried gateway runs a version without test entries")
-            .hint("upgrade it, or ask another one with --node")
-    })?;
+    let targets = client.get(&endpoints::PROBE_TARGETS, ANSWER_TIMEOUT).await?;
     let online = targets.gateways.iter().filter(|target| target.state == TargetState::Online);
     let wait_for = online.map(|target| target.node.clone()).collect();
     let request = ProbeRequest { wait_for, timeout_ms: plan.timeout.as_millis() as u64 };

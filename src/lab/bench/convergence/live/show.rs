@@ -75,7 +75,6 @@ pub(crate) fn missing(run: &Run, live: &Live) -> Vec<String> {
             TargetState::Online => format!("no answer within {}", duration_ms(live.timeout_ms)),
             TargetState::Offline => "unreachable".to_owned(),
             TargetState::Left => "stopped".to_owned(),
-            TargetState::OlderVersion => "on a version without test entries".to_owned(),
             TargetState::Unknown => "in the cluster, but never seen".to_owned(),
         };
         let names = gateways
@@ -97,9 +96,7 @@ pub(crate) fn verdict(run: &Run, live: &Live) -> Result<(), CliError> {
     }
 
     let has = |state| live.missing.iter().any(|gateway| gateway.state == state);
-    let hint = if has(TargetState::OlderVersion) {
-        "upgrade them: older versions also do not forward answers from the gateways behind them"
-    } else if has(TargetState::Online) {
+    let hint = if has(TargetState::Online) {
         "a longer --timeout waits for slow links; an answer is also lost if a link on its way back breaks"
     } else {
         "`sensorctl status` shows whether they have to be started, or are only cut off"
@@ -131,7 +128,7 @@ mod tests {
             lines[0].starts_with("no answer within 5") && lines[0].ends_with(": b2 (1 of 3 test entries)"),
             "{lines:?}"
         );
-        assert_eq!(lines[1], "on a version without test entries: c<1> (3 of 3 test entries)");
+        assert_eq!(lines[1], "unreachable: c<1> (3 of 3 test entries)");
         live.missing.clear();
         assert!(verdict(&run, &live).is_ok());
         live.silent_regions.push("barn: it is offline".into());

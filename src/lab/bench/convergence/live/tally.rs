@@ -256,10 +256,10 @@ pub(in crate::bench::convergence) mod tests {
         }
     }
 
-    /// Three probes from `a1`. `b2` gets one by repair and misses the last, and `c<1>` runs an older version.
+    /// Three probes from `a1`. `b2` gets one by repair and misses the last, and `c<1>` is offline.
     pub(crate) fn example() -> Run {
         let target = |node: &str| {
-            let state = if node == "c<1>" { TargetState::OlderVersion } else { TargetState::Online };
+            let state = if node == "c<1>" { TargetState::Offline } else { TargetState::Online };
             ProbeTarget { node: node.into(), region: Some(node[..1].into()), state }
         };
         let gateways = ["a1", "a2", "b1", "b2", "c<1>"].map(target).to_vec();
