@@ -12,13 +12,12 @@ mod steady;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
-use crate::compat;
 use crate::derived::Derived;
 use crate::estimate::{Contribution, Estimate, OUTLIER, Status, estimate, explain};
 use crate::members::Members;
 use crate::params::{Edition, Rules};
 use crate::partial::{EXACT_MAX, Member, Partial, Rejected, Sensor, Share, Terms};
-use crate::places::{held, member, merges_unitless_failures, places};
+use crate::places::{held, is_of_machine, member, merges_unitless_failures, places};
 use crate::units;
 use sensorctl_values::id::{Channel, NodeId, RegionId};
 use sensorctl_values::reading::Reading;
@@ -63,7 +62,7 @@ struct Placement {
 /// A digest of all that decides on the groups of a reading, besides its sensor and the rules. Keeping the texts would
 /// cost each sensor a twentieth more memory.
 fn placement_digest(region: &RegionId, channel: &Channel, reading: &Reading) -> u64 {
-    let inputs = (region, &reading.unit, &reading.quantity, compat::is_of_machine(channel, reading));
+    let inputs = (region, &reading.unit, &reading.quantity, is_of_machine(channel, reading));
     BuildHasherDefault::<DefaultHasher>::default().hash_one(inputs)
 }
 

@@ -36,7 +36,6 @@ pub mod derived;
 pub mod params;
 mod synonyms;
 mod template;
-mod compat;
 pub mod places;
 pub mod groups;
 pub mod diagnosis;

@@ -73,19 +73,7 @@ impl FusionParams {
         self.edition >= Edition::SHARED_AGE && self.walk == DEFAULT_WALK && !self.is_default_walk_set
     }
 
-    /// These parameters as version 0.1.5 has them.
-    #[must_use]
-    pub fn in_sixth_edition(self) -> Self {
-        Self { edition: self.edition.min(Edition::SIXTH), ..self }
-    }
-
-    /// These parameters as versions 0.1.2 to 0.1.4 have them.
-    #[must_use]
-    pub fn in_fifth_edition(self) -> Self {
-        Self { edition: self.edition.min(Edition::FIFTH), ..self }
-    }
-
-    /// These parameters as version 0.1.1 has them.
+    /// These parameters without what later editions have added. The digest of a gateway's settings is made from them.
     #[must_use]
     pub fn in_fourth_edition(self) -> Self {
         Self { edition: self.edition.min(Edition::FOURTH), is_default_walk_set: false, ..self }

@@ -6,7 +6,6 @@
 use std::borrow::Cow;
 
 use crate::calibration::Record;
-use crate::compat;
 pub use crate::group_key::{GLOBAL, GroupKey, measures};
 use crate::kind::Kind;
 use crate::params::{Edition, GroupRule, Rules};
@@ -68,7 +67,7 @@ pub fn places<'a>(
     let kind =
         move |name: &str, unit: Option<&str>| if is_first { None } else { given.or_else(|| Kind::told(name, unit)) };
 
-    let own = (is_first || !compat::is_of_machine(channel, reading)).then(|| {
+    let own = (is_first || !is_of_machine(channel, reading)).then(|| {
         let quantity = if is_first { quantity(channel) } else { channel.as_str() };
         let group = GroupRef { quantity, measures: unit.map(measures), rule: None, kind: kind(quantity, unit) };
         (group, None)
@@ -230,6 +229,11 @@ impl MemberWithUnit {
         let conversion = other.and_then(|unit| Conversion::between(self.unit.as_deref(), unit).ok());
         self.member.clone().converted(conversion.unwrap_or(Conversion::IDENTITY).for_differences(self.is_difference))
     }
+}
+
+/// Whether a reading is one of the machine's own metrics. In the oldest stored checkpoints only the channel's name shows it.
+pub(crate) fn is_of_machine(channel: &Channel, reading: &Reading) -> bool {
+    reading.machine || ["hwmon/", "thermal/"].iter().any(|source| channel.as_str().starts_with(source))
 }
 
 #[cfg(test)]

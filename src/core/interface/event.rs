@@ -259,12 +259,6 @@ pub enum RefusedCommand {
         "this cluster is open: whoever reaches it belongs to it, and tokens mean nothing. `sensorctl secure links` closes it"
     )]
     IsOpen,
-    /// Some gateways have no key, and would be shut out.
-    #[error("these gateways run a version that has no keys, and would be shut out; update them first: {0}")]
-    NoKey(String),
-    /// Some gateways still run the old version, to which rollback would become impossible.
-    #[error("these gateways run the version before; upgrade them first, or remove them: {0}")]
-    NotUpgraded(String),
     /// Some voters have not been heard of since this node started, and would be shut out.
     #[error(
         "nothing has been heard yet of these gateways, which would be shut out; start them first, or remove them: {0}"

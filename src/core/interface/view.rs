@@ -46,8 +46,6 @@ pub struct View {
     pub rules: u64,
     /// What each gateway reports of its rules (`@rules`).
     pub rules_reports: BTreeMap<NodeId, Value>,
-    /// True if regions announce their checkpoints only through global ones, which are rare while nothing changes (H12).
-    pub quiet: bool,
     /// True if it holds every global document (H16).
     pub follows_top: bool,
     /// True while its region is metered.
@@ -295,9 +293,7 @@ pub struct MemberView {
     pub api: Option<Addr>,
     /// Its software version.
     pub version: String,
-    /// Whether it answers queries over peer links. Older versions do not.
-    pub queries: bool,
-    /// Whether its readings stay in its region. Older versions omit it.
+    /// Whether its readings stay in its region.
     pub regional: bool,
     /// Whether its settings ask for a metered uplink.
     pub wants_metered: bool,

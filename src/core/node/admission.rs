@@ -120,15 +120,6 @@ fn check_keys_are_known(topology: Topology<'_>) -> Result<(), RefusedCommand> {
     if !unheard.is_empty() {
         return Err(RefusedCommand::Unheard(unheard.join(", ")));
     }
-
-    let keyless = topology
-        .replication
-        .members()
-        .filter(|(node, info)| info.key.is_none() && !info.left && topology.is_alive(node));
-    let keyless: Vec<String> = keyless.map(|(node, _)| node.to_string()).collect();
-    if !keyless.is_empty() {
-        return Err(RefusedCommand::NoKey(keyless.join(", ")));
-    }
     Ok(())
 }
 

@@ -11,7 +11,6 @@ use crate::lookup::Lookup;
 use crate::node::Node;
 use crate::node::admission;
 use crate::node::clients::{RegionChange, put};
-use crate::node::compat;
 use crate::node::forgetting;
 use crate::node::upgrade;
 use crate::protocol::consensus::Group;
@@ -84,7 +83,7 @@ impl Node {
             Command::TakeTurn => self.restart_leases.on_request(cx, &self.region, &mut self.replication, request),
             Command::FinishUpgrade => {
                 let write = upgrade::announce_finish(cx, &mut self.replication);
-                self.clients.await_disk_or_refuse(cx, request, write);
+                self.clients.await_disk(request, write, Reply::Done);
             }
         }
     }
@@ -235,7 +234,6 @@ impl Node {
 
         hierarchy.regions_mut().add(region.clone(), voters);
         hierarchy.regions_mut().set_wants_metering(region.clone(), is_metered);
-        compat::mark_region_if_outdated(hierarchy, &self.replication, &region, nodes);
         self.clients.await_region(request, region, RegionChange::Add);
         self.plan_regions(cx);
     }

@@ -12,7 +12,6 @@ use crate::interface::event::RefusedCommand;
 use crate::node::Node;
 use crate::node::clients::RegionChange;
 use crate::node::commands::refuse_or_redirect_top;
-use crate::node::compat;
 use crate::protocol::consensus::Group;
 use crate::protocol::topology::Topology;
 use crate::time::Wall;
@@ -102,11 +101,6 @@ fn next_epoch(topology: Topology<'_>, cx: &Cx<'_>, region: &RegionId) -> Result<
     let voters: Vec<Voter> = hierarchy.regions().voters(region).unwrap_or(listed).iter().cloned().collect();
     if topology.has_majority(region, &voters) && !is_stalled(global, region, cx.now.wall) {
         return Err(RefusedCommand::HasMajority(region.clone()));
-    }
-
-    let outdated = compat::members_without_epochs(topology, region, global);
-    if !outdated.is_empty() {
-        return Err(RefusedCommand::NotUpgraded(outdated.join(", ")));
     }
 
     let gateways = topology.replication.members().map(|(node, info)| Voter { node: node.clone(), store: info.store });

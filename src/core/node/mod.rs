@@ -13,7 +13,7 @@
 //!
 //! They read the rest of the node through [`Topology`], and are passed any other part that they change. So are the
 //! functions without a state: [`admission`] and [`forgetting`] check commands, [`queries`] routes requests for other
-//! gateways, [`compat`] allows for older versions, and [`viewing`] builds the view.
+//! gateways, and [`viewing`] builds the view.
 //!
 //! The methods of [`Node`] connect the parts: [`agreement`] for groups and archive, [`spreading`] for gossip,
 //! [`succession`] for leaders that are gone, [`access`] for the roster, [`history`] for the history, [`alarms`] for
@@ -45,7 +45,6 @@ mod spreading;
 mod succession;
 mod top;
 mod upgrade;
-mod compat;
 mod commands;
 mod forgetting;
 mod delivery;
@@ -511,10 +510,7 @@ impl Node {
                 }
                 self.on_hello(cx, link, hello);
             }
-            Message::Session(SessionMessage::Error(error)) => {
-                self.sessions.on_error(cx, link, &error);
-                self.on_hub_error(cx, link, error.code);
-            }
+            Message::Session(SessionMessage::Error(error)) => self.sessions.on_error(cx, link, &error),
             Message::Session(SessionMessage::Keepalive(keepalive)) => {
                 if self.accept_message(cx, link, is_in_use, kind) && keepalive.receiving {
                     self.on_congested(cx, link, Direction::Outbound);
@@ -630,7 +626,7 @@ impl Node {
         self.replication.replica()
     }
 
-    /// The newest summary of each region. In a quiet cluster only the top-level leader has them (H13).
+    /// The newest summary of each region. Only the top-level leader has them (H13).
     pub fn summaries(&self) -> Vec<Summary> {
         self.replication.summaries(self.reports.inbox.summaries().cloned())
     }

@@ -14,7 +14,6 @@ use crate::id::RegionId;
 use crate::interface::cx::Cx;
 use crate::interface::message::uplink::BATCH_INTERVAL;
 use crate::interface::params::Params;
-use crate::node::compat;
 use crate::protocol::region::{Region, TopLevel};
 use crate::protocol::replication::Replication;
 use crate::protocol::topology::Topology;
@@ -89,11 +88,9 @@ impl Pace {
     /// For the leader, after a commit: the shortest time to the next checkpoint that any gateway or region needs.
     pub(super) fn next_interval(&self, topology: Topology<'_>, rules: &Rules) -> Option<Duration> {
         let members = topology.replication.local_members().filter(|(_, info)| !info.left);
-        let for_members = members.map(|(_, info)| compat::checkpoint_interval(info)).min();
+        let for_members = members.filter_map(|(_, info)| info.checkpoint_ms).min().map(Duration::from_millis);
 
-        // An older version considers a long-silent region stale.
-        let must_report = !self.awaits_change || !(topology.is_quiet() || topology.replication.is_metered());
-        let for_top = (topology.hierarchy.is_some() && must_report).then_some(self.interval_min);
+        let for_top = (topology.hierarchy.is_some() && !self.awaits_change).then_some(self.interval_min);
 
         // The next summary must have reached the top before a sensor of this one expires there.
         let transit = self.interval_min + if topology.params.uplink.metered { BATCH_INTERVAL } else { Duration::ZERO };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::data::hlc::Hlc;
 use crate::data::state::entry::{Key, Value};
 use crate::data::system;
-use crate::data::system::{Feature, Probe};
+use crate::data::system::Probe;
 use crate::id::{LinkId, NodeId, RequestId};
 use crate::interface::cx::Cx;
 use crate::interface::event::RefusedCommand;
@@ -51,11 +51,7 @@ pub(super) fn on_probe(
     // The entry stays until it expires, so a gateway may receive it long after the origin has stopped waiting for
     // answers (E5).
     let is_current = cx.now.wall <= stamp.wall() + timeout + topology.params.clock_skew_max * 2;
-    let takes_answers = topology.replication.info_of(from).is_none_or(|info| info.supports(Feature::Probes));
-    if is_current
-        && takes_answers
-        && let Some(link) = topology.sessions.link_of(from)
-    {
+    if is_current && let Some(link) = topology.sessions.link_of(from) {
         probes.on_received(cx.now.mono, link, origin, stamp, timeout);
     }
 }

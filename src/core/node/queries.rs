@@ -4,7 +4,6 @@
 //! that breaks behind it.
 
 use crate::data::roster::Role;
-use crate::data::system::Feature;
 use crate::id::{LinkId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
@@ -161,6 +160,5 @@ pub(super) fn next_hop(topology: Topology<'_>, to: &NodeId, route: &[NodeId], av
 
 /// True if `peer` can answer or pass on a query for the gateway `to`. An outpost passes none on.
 fn takes_queries_for(topology: Topology<'_>, peer: &NodeId, to: &NodeId) -> bool {
-    (peer == to || !topology.is_outpost(peer))
-        && topology.replication.info_of(peer).is_some_and(|info| info.supports(Feature::Queries))
+    (peer == to || !topology.is_outpost(peer)) && topology.replication.info_of(peer).is_some()
 }

@@ -1,12 +1,12 @@
 //! Reduces idle traffic between regions: heartbeat timing, links between leaders, and which nodes fetch global
-//! documents from where (H12, H14 to H16).
+//! documents from where (H14 to H16).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::data::state::entry::Value;
 use crate::data::system;
-use crate::data::system::{Feature, LeaderClaim, Outline, TopClaim};
+use crate::data::system::{LeaderClaim, Outline, TopClaim};
 use crate::id::{NodeId, Term};
 use crate::interface::cx::Cx;
 use crate::interface::hard_state::Position;
@@ -15,7 +15,6 @@ use crate::interface::message::relay::Carried;
 use crate::interface::message::{AgreementMessage, Message, RelayMessage};
 use crate::interface::view::Liveness;
 use crate::node::Node;
-use crate::node::compat;
 use crate::protocol::archive::Archive;
 use crate::protocol::consensus::Group;
 use crate::protocol::topology::{Topology, topology};
@@ -47,11 +46,9 @@ impl Quiet {
             return None;
         }
 
-        let members = topology.replication.local_members().map(|(_, info)| info).filter(|info| !info.left);
-        let (quiet, metered) = members.fold((true, topology.params.uplink.metered), |(quiet, metered), info| {
-            (quiet && info.supports(Feature::Uplinks), metered && info.metered.is_some())
-        });
-        let claim = LeaderClaim { region: topology.params.region.clone(), term: lead.term, quiet, metered };
+        let mut members = topology.replication.local_members().map(|(_, info)| info).filter(|info| !info.left);
+        let metered = topology.params.uplink.metered && members.all(|info| info.metered.is_some());
+        let claim = LeaderClaim { region: topology.params.region.clone(), term: lead.term, quiet: true, metered };
 
         if self.claim.as_ref() == Some(&claim) {
             return None;
@@ -106,7 +103,7 @@ impl Node {
         let topology = self.topology();
         let own = own_heartbeat_interval(topology);
         let of_leader = leader_heartbeat_interval(topology);
-        self.replication.has_many_regions = topology.is_quiet() && topology.has_many_regions();
+        self.replication.has_many_regions = topology.has_top() && topology.has_many_regions();
 
         let Some(hierarchy) = &mut self.hierarchy else { return };
         let top = hierarchy.group_mut(cx, self.region.lead());
@@ -127,13 +124,9 @@ impl Node {
     pub(super) fn on_leader_claim(&mut self, cx: &mut Cx<'_>, origin: &NodeId, claim: &LeaderClaim) {
         self.succeed_at_top(cx, origin, claim);
 
-        let was_quiet = self.topology().is_quiet();
         let Some(hierarchy) = &mut self.hierarchy else { return };
         hierarchy.on_region_leader(&claim.region, claim.term, origin);
         hierarchy.regions_mut().describe(claim);
-        if was_quiet && !self.topology().is_quiet() {
-            compat::checkpoint_for_outdated_region(cx, &mut self.region);
-        }
         self.tick_top(cx);
     }
 }
@@ -150,7 +143,7 @@ pub(super) fn checkpoint_to_fetch(topology: Topology<'_>, claim: &TopClaim) -> O
 
 /// Our region's rank among the candidates for the top, if it is to campaign after the preferred regions.
 pub(super) fn campaign_rank(topology: Topology<'_>) -> Option<usize> {
-    let waits = topology.is_quiet()
+    let waits = topology.has_top()
         && topology.has_many_regions()
         && !topology.preferred_regions().contains(&topology.params.region);
     if waits { topology.rank() } else { None }
@@ -162,7 +155,7 @@ pub(super) fn leaders_to_pin(topology: Topology<'_>) -> BTreeSet<NodeId> {
     if !topology.is_leader() {
         return BTreeSet::new();
     }
-    if !topology.is_quiet() || hierarchy.group().is_leader() {
+    if hierarchy.group().is_leader() {
         return hierarchy.regions().leaders().cloned().collect();
     }
     let preferred = topology.preferred_regions();
@@ -218,14 +211,14 @@ pub(super) fn fetch_proposed(
     archive.fetch_forwarded(cx, propose.hash, &base, source, propose.leader.clone());
 }
 
-/// The time between this node's heartbeats while it leads an idle top. Zero unless the cluster is quiet.
+/// The time between this node's heartbeats while it leads an idle top.
 fn own_heartbeat_interval(topology: Topology<'_>) -> Duration {
-    if topology.is_quiet() { topology.params.uplink.keepalive_interval * IDLE_KEEPALIVES } else { Duration::ZERO }
+    topology.params.uplink.keepalive_interval * IDLE_KEEPALIVES
 }
 
 /// The time between the heartbeats of an idle top-level leader. Zero if it may be dead, or is gone.
 fn leader_heartbeat_interval(topology: Topology<'_>) -> Duration {
-    if !topology.is_quiet() || topology.top().is_some_and(Group::is_leader_gone) {
+    if topology.top().is_some_and(Group::is_leader_gone) {
         return Duration::ZERO;
     }
     let leader = topology.top().and_then(Group::leader);
@@ -235,7 +228,7 @@ fn leader_heartbeat_interval(topology: Topology<'_>) -> Duration {
 }
 
 fn forwards_documents(topology: Topology<'_>) -> bool {
-    topology.is_quiet() && topology.top().is_some_and(|top| top.voters().regions().len() > MANY_REGIONS)
+    topology.top().is_some_and(|top| top.voters().regions().len() > MANY_REGIONS)
 }
 
 /// The leader of the region from which ours gets global documents, unless that is the top-level leader (H15).

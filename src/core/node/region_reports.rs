@@ -63,7 +63,7 @@ impl RegionReports {
     /// The region's report for the top-level leader, if due.
     pub(crate) fn take_due(&mut self, topology: Topology<'_>, now: Mono) -> Option<RegionNews> {
         let is_metered = topology.replication.is_metered();
-        let sends = topology.is_leader() && (is_metered || topology.is_quiet());
+        let sends = topology.is_leader() && (is_metered || topology.has_top());
         if !sends {
             return None;
         }
@@ -155,7 +155,7 @@ impl RegionReports {
         regions: &BTreeMap<RegionId, RegionCheckpoint>,
         rules: u64,
     ) -> Timing {
-        let Some(top) = topology.top().filter(|top| topology.is_quiet() && !top.is_changing_regions()) else {
+        let Some(top) = topology.top().filter(|top| !top.is_changing_regions()) else {
             return Timing::Now;
         };
 

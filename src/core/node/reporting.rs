@@ -26,8 +26,7 @@ impl Node {
     pub(super) fn announce(&mut self, cx: &mut Cx<'_>, checkpoint: CheckpointRef, document: &Document) {
         let summary = self.region.take_summary(checkpoint.index, checkpoint.taken_at.wall());
         let entry = (system::channel(system::CHECKPOINT), Value::of(&checkpoint));
-        if !self.topology().is_quiet() && !self.replication.is_metered() {
-            self.note_checkpoint(&checkpoint);
+        if !self.topology().has_top() && !self.replication.is_metered() {
             return self.replication.publish_together(cx, [entry].into_iter().chain(summary).collect());
         }
 

@@ -25,7 +25,6 @@ use crate::interface::cx::Cx;
 use crate::interface::event::{RefusedCommand, Reply};
 use crate::interface::params::Params;
 use crate::node::Node;
-use crate::node::compat;
 use crate::protocol::alerting::{Alerting, ByteBudget};
 use crate::protocol::archive::Archive;
 use crate::protocol::consensus::Group;
@@ -158,7 +157,6 @@ impl RuleState {
         let set = known.into_iter().flatten().max_by_key(|set| set.number).unwrap_or_default();
 
         let accepted = accepted.and_then(|document| document.header().rules.clone());
-        let readable = |fusion| compat::in_common_edition(topology.replication, fusion);
         let members = if set.number == self.set.number { self.members.clone() } else { members_for(topology, &set) };
         let fusion = if accepted.as_ref().is_some_and(|accepted| accepted.number > set.number) {
             None
@@ -172,14 +170,13 @@ impl RuleState {
         // A leader that cannot use the newest set repeats the accepted one.
         let Some(fusion) = fusion else {
             let recorded = if self.set.body.is_some() { Recorded::Nothing } else { Recorded::All };
-            return DocumentRules { set: accepted, fusion: readable(self.fusion().clone()), recorded };
+            return DocumentRules { set: accepted, fusion: self.fusion().clone(), recorded };
         };
 
-        let mut rules = DocumentRules { set: None, fusion: readable(fusion), recorded: Recorded::All };
+        let mut rules = DocumentRules { set: None, fusion, recorded: Recorded::All };
         if set.body.is_some() {
             let local = members.into_iter().filter(|(_, region)| !is_top && *region == topology.params.region);
-            let file = readable(Arc::new(topology.params.fusion.clone()));
-            rules.fusion = Arc::new(rules.fusion.recorded_as(file.to_params()));
+            rules.fusion = Arc::new(rules.fusion.recorded_as(topology.params.fusion.to_params()));
             rules.recorded = Recorded::File(local.map(|(node, _)| node).collect());
         }
         DocumentRules { set: (set.number > 0).then_some(set), ..rules }
@@ -230,11 +227,6 @@ impl RuleState {
         }
 
         let params = topology.params;
-        let outdated = compat::members_without_rules_by_hash(topology.replication);
-        if set.body.is_some() && !outdated.is_empty() {
-            return Err(RefusedCommand::NotUpgraded(outdated.join(", ")));
-        }
-
         let compiled = self.try_compile(params, &set, &members_for(topology, &set));
         self.proposed = Some(compiled.map_err(|why| RefusedCommand::Rules(why.to_string()))?);
         self.pending = Some((request, set));

@@ -14,7 +14,6 @@ use crate::interface::message::{AgreementMessage, RelayMessage};
 use crate::interface::view::Liveness;
 use crate::node::Node;
 use crate::node::agreement::deliver_to_group;
-use crate::node::compat;
 use crate::node::quiet;
 use crate::protocol::consensus;
 use crate::protocol::consensus::Group;
@@ -37,11 +36,6 @@ impl Node {
         let is_of_leader = match &message {
             AgreementMessage::Heartbeat(heartbeat) => heartbeat.term >= term,
             AgreementMessage::CheckpointPropose(propose) => propose.term >= term,
-            AgreementMessage::ElectionRequest(request)
-                if compat::would_drop_metered(self.topology(), &request.candidate.node) =>
-            {
-                return;
-            }
             _ => false,
         };
 
@@ -104,8 +98,8 @@ impl Node {
         any
     }
 
-    /// Gossip tells all gateways of a checkpoint.
-    pub(super) fn note_checkpoint(&mut self, checkpoint: &CheckpointRef) {
+    /// Records the checkpoint of a region that has not joined the top level yet, and so announces it to all gateways.
+    fn note_checkpoint(&mut self, checkpoint: &CheckpointRef) {
         if let Some(hierarchy) = &mut self.hierarchy {
             hierarchy.regions_mut().committed(checkpoint.clone());
             self.archive.hear_checkpoint(checkpoint);
@@ -199,12 +193,11 @@ impl Node {
             return;
         }
 
-        let is_quiet = self.topology().is_quiet();
         let Some(hierarchy) = &mut self.hierarchy else { return };
         match system_value {
             SystemValue::Leader(claim) => self.on_leader_claim(cx, origin, claim),
-            // In a quiet cluster, this checkpoint is announced only within its own region.
-            SystemValue::Checkpoint(checkpoint) if checkpoint.region == self.params.region && is_quiet => {}
+            // This checkpoint is announced only within its own region (H13).
+            SystemValue::Checkpoint(checkpoint) if checkpoint.region == self.params.region => {}
             SystemValue::Checkpoint(checkpoint) => self.note_checkpoint(checkpoint),
             SystemValue::Voters(voters) => hierarchy.regions_mut().voting(voters.clone()),
             SystemValue::Top(claim) => {

@@ -5,23 +5,17 @@ use crate::data::system;
 use crate::data::system::Upgrade;
 use crate::id::PersistSeq;
 use crate::interface::cx::Cx;
-use crate::interface::event::RefusedCommand;
 use crate::interface::hard_state::{LAYOUT, Record};
-use crate::node::compat;
 use crate::protocol::replication::Replication;
 
-/// Announces to all gateways that there will be no rollback. Refuses while any gateway has not been upgraded.
+/// Announces to all gateways that there will be no rollback.
 ///
 /// Returns the disk write for which the reply waits.
-pub(super) fn announce_finish(cx: &mut Cx<'_>, replication: &mut Replication) -> Result<PersistSeq, RefusedCommand> {
-    let outdated = compat::members_without_newest_layout(replication);
-    if !outdated.is_empty() {
-        return Err(RefusedCommand::NotUpgraded(outdated.join(", ")));
-    }
+pub(super) fn announce_finish(cx: &mut Cx<'_>, replication: &mut Replication) -> PersistSeq {
     let upgrade = Upgrade { finished: LAYOUT };
     replication.publish(cx, system::channel(system::UPGRADE), Value::of(&upgrade));
     finish_upgrade(cx, &upgrade);
-    Ok(replication.write_own(cx))
+    replication.write_own(cx)
 }
 
 /// An upgrade was finished. A store with the newest layout is unchanged.

@@ -2,16 +2,16 @@
 
 use crate::data::state::entry::{Scope, Value};
 use crate::data::system;
-use crate::data::system::{Chains, Feature, UplinkReport};
+use crate::data::system::{Chains, UplinkReport};
 use crate::id::{LinkId, NodeId, RegionId, Voter};
 use crate::interface::cx::Cx;
-use crate::interface::message::session::ErrorCode;
 use crate::interface::message::uplink::{UplinkBatch, UplinkDigest};
 use crate::interface::message::{GossipMessage, Message, UplinkMessage};
 use crate::interface::notice::Notice;
 use crate::node::Node;
 use crate::protocol::gossip::Gossip;
 use crate::protocol::history::History;
+use crate::protocol::metering::Metering;
 use crate::protocol::session::Sessions;
 use crate::protocol::topology::topology;
 use crate::time::Mono;
@@ -19,20 +19,11 @@ use crate::time::Mono;
 impl Node {
     /// Decides whether our region is metered now (M1).
     pub(super) fn tick_metering(&mut self, cx: &mut Cx<'_>) {
-        let is_metered = self.metering.is_metered(self.topology());
+        let is_metered = Metering::is_metered(self.topology());
         self.replication.set_metered(cx, is_metered, self.region.part());
         // A site keeps no global ledger (H16), and none of its neighbours could fill a gap in it.
         if is_metered {
             self.ledgers.drop_global_gaps(&mut self.archive);
-        }
-    }
-
-    /// A peer has refused a message. A gateway whose version does not support uplinks cannot serve as the hub.
-    pub(super) fn on_hub_error(&mut self, cx: &mut Cx<'_>, link: LinkId, code: ErrorCode) {
-        if code == ErrorCode::UnknownType && self.topology().own_uplink() == Some(link) {
-            self.metering.on_hub_outdated();
-            self.replication.gossip_mut().want_uplink(cx, false, Vec::new());
-            self.tick_metering(cx);
         }
     }
 
@@ -134,7 +125,7 @@ impl Node {
         candidates.find(|hub| {
             self.sessions.link_of(hub).is_some()
                 && self.replica().system::<Chains>(hub).is_some()
-                && self.replication.info_of(hub).is_some_and(|info| info.supports(Feature::HostsAnySite))
+                && self.replication.info_of(hub).is_some()
         })
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::data::ledger::document::Document;
-use crate::data::system::{Feature, NodeInfo};
+use crate::data::system::NodeInfo;
 use crate::data::voters::Voters;
 use crate::id::{GroupId, NodeId, RegionId, Term, Voter};
 use crate::interface::hard_state::Position;
@@ -39,7 +39,6 @@ impl Node {
             condition: self.condition(now),
             rules: self.newest_rules().number,
             rules_reports: rules::reports(self.replica()),
-            quiet: self.topology().is_quiet() || self.replication.is_metered(),
             follows_top: self.follows_top(),
             metered: self.replication.is_metered(),
             border_links: self.replication.gossip().border_peers(),
@@ -271,7 +270,6 @@ fn member_views(topology: Topology<'_>, now: Now) -> Vec<MemberView> {
             let state = topology.replication.liveness_of(node).unwrap_or(Liveness::Dead);
             MemberView {
                 voter: is_voter(topology, own_voters.as_ref(), node, info),
-                queries: info.supports(Feature::Queries),
                 node: node.clone(),
                 store: info.store,
                 region: info.region.clone(),

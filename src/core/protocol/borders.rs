@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::data::state::entry::{Key, Scope, Value};
-use crate::data::system::{self, BorderClaim, Feature, Metering};
+use crate::data::system::{self, BorderClaim};
 use crate::id::{NodeId, RegionId};
 use crate::interface::cx::Cx;
 use crate::protocol::borders::direct_links::{DirectLinks, single_uplinks};
@@ -25,9 +25,10 @@ use crate::vec_map::VecMap;
 /// With more regions than this, no further one gets a border gateway. Each of those may keep a link to all others, which
 /// costs its uplink about 5 MB a day for each. Filtered and metered sites do not count.
 const REGIONS_MAX: usize = 128;
-/// The limit while a gateway of level 5 or below runs. Those take a time for each `@border` entry that is cubic in the
-/// number of regions.
-const REGIONS_MAX_WITH_OLDER_VERSIONS: usize = 16;
+/// From this many partners on, border links wait for [`UPTIME_MIN`].
+const MANY_PARTNERS: usize = 16;
+/// The first regions have border gateways if they are at most this many, however many sites have joined.
+const FIRST_REGIONS_MAX: usize = 16;
 /// A link becomes a border link at this age. Each change makes two regions learn their trees anew, which a link that
 /// keeps breaking must not cause.
 const LINK_AGE_MIN: Duration = Duration::from_secs(3);
@@ -188,7 +189,7 @@ impl Borders {
         let is_ready = |node: &NodeId| {
             // A start in the future is from a wrong clock, and must not delay anything.
             let uptime_ms = topology.replication.info_of(node).map(|info| now.millis_after(info.start.wall()));
-            partners.len() < REGIONS_MAX_WITH_OLDER_VERSIONS
+            partners.len() < MANY_PARTNERS
                 || uptime_ms.is_some_and(|ms| Duration::from_millis(ms.unsigned_abs()) >= UPTIME_MIN)
         };
 
@@ -208,11 +209,7 @@ impl Borders {
         let own = &topology.params.region;
         let is_joined = has_joined(topology);
         let choices = self.direct_links.choices(topology);
-        let accepts_joined = if is_joined {
-            choices.wants_links(own) && cluster_has_more_borders(topology)
-        } else {
-            region_supports(topology, Feature::JoinedBorders)
-        };
+        let accepts_joined = !is_joined || choices.wants_links(own);
 
         let mut partners = Vec::new();
         for (region, (node, claim)) in claimants {
@@ -269,11 +266,7 @@ impl Borders {
     fn claimants<'a>(&'a self, topology: Topology<'a>) -> Claimants<'a> {
         let mut claimants = Claimants::new();
         for (node, claim) in &self.claims {
-            // The entry outlasts a return to an older version.
             let Some(info) = topology.replication.info_of(node) else { continue };
-            if !info.supports(Feature::Borders) {
-                continue;
-            }
 
             // Of equal terms, the first name wins.
             let highest = claimants.entry(&info.region).or_insert((node, claim));
@@ -289,7 +282,7 @@ fn key_of(node: &NodeId) -> Key {
     Key::new(node.clone(), system::channel(system::BORDER))
 }
 
-/// Sorts the links of a claim by name, so that one is found by a binary search. Older versions sort them by region.
+/// Sorts the links of a claim by name, so that one is found by a binary search.
 fn sorted(mut claim: BorderClaim) -> BorderClaim {
     Arc::make_mut(&mut claim.links).sort_unstable();
     claim
@@ -331,13 +324,10 @@ fn may_have_border(topology: Topology<'_>, claimants: &Claimants<'_>) -> bool {
         return false;
     }
 
-    if has_joined(topology) {
-        return has_room(topology, claimants) && region_supports(topology, Feature::JoinedBorders);
-    }
-
     // A hub whose sites are all filtered or metered has nobody to link to.
-    let has_partner = params.initial_voters.len() > 1 || claimants.values().any(|(_, claim)| claim.joined);
-    has_partner && has_room(topology, claimants) && region_supports(topology, Feature::Borders)
+    let has_partner =
+        has_joined(topology) || params.initial_voters.len() > 1 || claimants.values().any(|(_, claim)| claim.joined);
+    has_partner && has_room(topology, claimants)
 }
 
 /// True if the cluster is not too large for a border gateway in this node's region.
@@ -347,28 +337,10 @@ fn has_room(topology: Topology<'_>, claimants: &Claimants<'_>) -> bool {
         return true;
     }
 
-    // However many sites have joined, the first regions serve those that got a border gateway in time.
-    let regions = if has_joined(topology) { topology.count_regions() } else { topology.params.initial_voters.len() };
-    if regions <= REGIONS_MAX_WITH_OLDER_VERSIONS {
+    if !has_joined(topology) && topology.params.initial_voters.len() <= FIRST_REGIONS_MAX {
         return true;
     }
 
     let without_border = single_uplinks(topology).values().filter(|is_single| **is_single).count();
-    topology.count_regions().saturating_sub(without_border) <= REGIONS_MAX && cluster_has_more_borders(topology)
-}
-
-/// True if no living gateway is of an older version, except behind a single uplink, where no routes are computed.
-///
-/// One older gateway anywhere is too many: it would take a joined region that is linked to two others for their transit
-/// region. If it is the hub's border gateway, each of the two would leave those entries to the other.
-fn cluster_has_more_borders(topology: Topology<'_>) -> bool {
-    topology.replication.members().all(|(node, info)| {
-        info.supports(Feature::MoreBorders) || info.metered == Some(Metering::On) || topology.is_down(node)
-    })
-}
-
-/// True if all living gateways of this node's region have a feature. An older version would go on using spares, and its
-/// neighbours would learn no tree from that.
-fn region_supports(topology: Topology<'_>, feature: Feature) -> bool {
-    topology.replication.local_members().all(|(node, info)| info.supports(feature) || topology.is_down(node))
+    topology.count_regions().saturating_sub(without_border) <= REGIONS_MAX
 }

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::data::state::entry::Scope;
-use crate::data::system::{Feature, NodeInfo};
+use crate::data::system::NodeInfo;
 use crate::id::NodeId;
 use crate::interface::cx::Cx;
 use crate::interface::params::Params;
@@ -198,7 +198,7 @@ impl SharedTree {
         let first = voters.iter().flat_map(|voters| voters.iter()).map(|voter| &voter.node).find(|node| is_alive(node));
         // With the root at the border, a reading waits for one batch in each region, and not for two.
         let is_next = border.or(first) == Some(&self.me);
-        let takes_over = is_next && !tree.root.is_some_and(is_alive) && can_share_a_tree(replication, MEMBERS_MIN);
+        let takes_over = is_next && !tree.root.is_some_and(is_alive) && count_living(replication) >= MEMBERS_MIN;
 
         let is_used = tree.is_used;
         self.overload.measure(now, tree);
@@ -251,18 +251,16 @@ impl SharedTree {
         }
 
         // A root that has started again does not know all members at first.
-        let is_used = is_needed && can_share_a_tree(replication, if tree.is_used { 0 } else { MEMBERS_MIN });
+        let is_used = is_needed && (tree.is_used || count_living(replication) >= MEMBERS_MIN);
         if is_used || tree.is_used {
             replication.publish_shared_tree(cx, is_used);
         }
     }
 }
 
-/// True if the region has at least `members_min` live gateways, and all support the shared tree.
-fn can_share_a_tree(replication: &Replication, members_min: usize) -> bool {
-    let alive = replication.local_members().filter(|(node, info)| is_alive(replication, node, info));
-    let supporting: Option<usize> = alive.map(|(_, info)| info.supports(Feature::SharedTree).then_some(1)).sum();
-    supporting.is_some_and(|count| count >= members_min)
+/// The number of living gateways in the region.
+fn count_living(replication: &Replication) -> usize {
+    replication.local_members().filter(|(node, info)| is_alive(replication, node, info)).count()
 }
 
 fn is_local_and_alive(replication: &Replication, node: &NodeId) -> bool {

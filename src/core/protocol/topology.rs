@@ -83,9 +83,9 @@ impl<'a> Topology<'a> {
         self.group()?.accepted().header().alarms.as_deref()
     }
 
-    /// True if the cluster has a top level, and no gateway of an older version as far as is known (H12).
-    pub(crate) fn is_quiet(&self) -> bool {
-        self.hierarchy.is_some_and(|top| top.regions().is_quiet(top.group().newest().header()))
+    /// False in a flat cluster, and until this gateway has joined the top level.
+    pub(crate) fn has_top(&self) -> bool {
+        self.hierarchy.is_some()
     }
 
     /// True while this gateway has no committed document, as after the loss of its store.
@@ -112,7 +112,7 @@ impl<'a> Topology<'a> {
             return false;
         }
 
-        !self.has_many_regions() || self.group().into_iter().chain(self.top()).any(Group::is_voter) || !self.is_quiet()
+        !self.has_many_regions() || self.group().into_iter().chain(self.top()).any(Group::is_voter) || !self.has_top()
     }
 
     /// The top-level leader, and its term.

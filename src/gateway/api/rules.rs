@@ -21,7 +21,7 @@ pub struct AgreedRules {
     pub behind: Vec<String>,
     /// The gateways that do not answer. They keep the rules that they have until they are back.
     pub offline: Vec<String>,
-    /// Whether this gateway takes `mode` in `PUT /v1/rules`. An older version does not.
+    /// Always true: the gateway takes `mode` in `PUT /v1/rules`.
     #[serde(default)]
     pub has_modes: bool,
     /// The units that alarms without `unit` have adopted in this gateway's region. With `units=true`, in all regions

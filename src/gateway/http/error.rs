@@ -73,11 +73,6 @@ impl Failure {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, BUSY, message)
     }
 
-    /// Whether the request was not understood.
-    pub(crate) fn is_bad_request(&self) -> bool {
-        self.status == StatusCode::BAD_REQUEST
-    }
-
     pub(super) fn into_message(self) -> String {
         self.error.message
     }
@@ -177,8 +172,6 @@ impl From<RefusedCommand> for Failure {
             | RefusedCommand::Unreached(..)
             | RefusedCommand::IsFlat
             | RefusedCommand::IsOpen
-            | RefusedCommand::NoKey(_)
-            | RefusedCommand::NotUpgraded(_)
             | RefusedCommand::Unheard(_)
             | RefusedCommand::OutpostAsked
             | RefusedCommand::IsOutpost(_)
@@ -231,9 +224,6 @@ fn remedy(why: &RefusedCommand) -> Option<String> {
             Some(format!("start one, or add one: `sensorctl token gateway --region {region}`"))
         }
         RefusedCommand::IsFlat => Some("`sensorctl cluster grow` adds a top level".to_owned()),
-        RefusedCommand::NoKey(_) => {
-            Some("restart them with this version, one after the other, and try again".to_owned())
-        }
         RefusedCommand::NotAdmitted(NotAdmitted::Removed) => {
             Some("write to another gateway; `sensorctl token gateway` there lets this machine join again".to_owned())
         }

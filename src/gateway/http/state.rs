@@ -32,7 +32,6 @@ use crate::membership::removal_turn::RemovalTurn;
 use crate::offload::offload;
 use crate::reload::Tasks;
 use crate::status::health::{Health, SourcesStatus};
-use crate::tls::by_key;
 use crate::tls::certificate::CertificateFile;
 use sensorctl_core::roster::Role;
 use sensorctl_runtime::access::Keyring;
@@ -82,8 +81,6 @@ pub struct Parts {
     pub(super) events: Events,
     pub(super) door: Shutdown,
     tasks: OnceLock<Weak<Tasks>>,
-    /// Asks gateways of older versions.
-    pub(super) http: reqwest::Client,
 }
 
 /// The API's access control settings and its shutdown handle.
@@ -110,11 +107,6 @@ impl Api {
         events: Events,
     ) -> Self {
         let AuthConfig { gate, keyring, access, door } = auth_config;
-
-        let known = keyring.clone();
-        let http = by_key::client(move |key| known.roster().gateway(key).is_some(), Some(&keyring));
-        let http = http.connect_timeout(Duration::from_secs(2)).read_timeout(Duration::from_secs(30)).build();
-        let http = http.expect("TLS is set up already");
 
         let name = node.params().node.clone();
         let certificate = access.certificate.clone().map(CertificateFile::new);
@@ -150,7 +142,6 @@ impl Api {
             events,
             door,
             tasks: OnceLock::new(),
-            http,
         }))
     }
 
@@ -212,13 +203,6 @@ impl Api {
             })
             .await;
         }
-    }
-
-    /// A request to another gateway; `what` is its address, path and query. In a closed cluster gateways authenticate
-    /// each other by key.
-    pub(super) fn get(&self, what: &str) -> reqwest::RequestBuilder {
-        let scheme = if self.keyring.roster().closed().api { "https" } else { "http" };
-        self.http.get(format!("{scheme}://{what}"))
     }
 }
 

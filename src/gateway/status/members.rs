@@ -68,7 +68,6 @@ fn silent_member(node: &Node, view: &View, name: &NodeId) -> Option<MemberView> 
         addr: "".into(),
         api: None,
         version: String::new(),
-        queries: false,
         regional: false,
         wants_metered: false,
         wants_filtered: false,

@@ -13,7 +13,7 @@ use crate::status::rules::Reports;
 use crate::text::{duration, first_few};
 use sensorctl_core::id::{NodeId, RegionId, Voter};
 use sensorctl_core::roster::{Closed, Roster};
-use sensorctl_core::system::{Addr, is_loopback};
+use sensorctl_core::system::{Addr, is_loopback, upgrade_advice};
 use sensorctl_core::time::Now;
 use sensorctl_core::view::{CheckpointView, Liveness, MemberView, RegionView, View};
 use sensorctl_runtime::runner::NodeHandle;
@@ -76,6 +76,7 @@ pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &Vi
             .extend(member.ails.iter().map(|text| of_member(member, warning::of_gateway(member.node.as_str(), text))));
     }
 
+    problems.extend(of_old_versions(view));
     problems.extend(Reports::of(view).findings().reasons);
     problems.extend(roster.duplicate_names().into_iter().map(|name| {
         let text = format!(
@@ -85,6 +86,12 @@ pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &Vi
         Problem::of_gateway(name, text)
     }));
     problems
+}
+
+/// The running gateways that are too old. This one refuses their links, but others may pass their entries on.
+fn of_old_versions(view: &View) -> impl Iterator<Item = Problem> {
+    let running = view.members.iter().filter(|member| matches!(member.liveness, Liveness::Alive | Liveness::Suspect));
+    running.filter_map(|member| Some(of_member(member, upgrade_advice(member.node.as_str(), &member.version)?)))
 }
 
 fn of_member(member: &MemberView, text: String) -> Problem {
@@ -286,7 +293,7 @@ fn of_regions(node: &NodeHandle, roster: &Roster, view: &View, now: Now) -> Vec<
     }
 
     let params = node.params();
-    let idle = params.top.checkpoint_interval * if view.quiet { params.uplink.idle_factor } else { 1 };
+    let idle = params.top.checkpoint_interval * params.uplink.idle_factor;
     let interval = idle + if view.metered { METERED_DELAY } else { Duration::ZERO };
     match &top.checkpoint {
         None => problems.push("no global checkpoint has been committed yet".to_owned().into()),
@@ -308,7 +315,7 @@ fn of_regions(node: &NodeHandle, roster: &Roster, view: &View, now: Now) -> Vec<
         match &region.checkpoint {
             // Only the top-level leader receives the region reports, so rely on its verdict of whether a region is
             // stale.
-            _ if view.quiet && !region.stale => {}
+            _ if !region.stale => {}
             None => problems.push(Problem::of_region(id, format!("nothing recent has been heard from region {id}"))),
             Some(checkpoint) => {
                 if let Some(age) = stale_age(checkpoint, params.consensus.checkpoint_interval_min(), now) {
@@ -471,8 +478,6 @@ fn not_metered(view: &View, region: &RegionView) -> Option<String> {
     let why = if !without.is_empty() {
         let names: Vec<&str> = without.iter().map(|member| member.node.as_str()).collect();
         format!("set node.uplink = \"metered\" on {} as well", first_few(names, 8))
-    } else if !view.quiet {
-        "upgrade the gateways that run an older version".to_owned()
     } else {
         "a metered region cannot vote at the top level, and at least one region must".to_owned()
     };
@@ -497,7 +502,7 @@ fn not_filtered(view: &View, region: &RegionView) -> Option<String> {
     } else if !region.top_voters.is_empty() {
         format!("it has a vote; a site needs none: `sensorctl regions vote {id} off`")
     } else {
-        "upgrade the gateways of the hub that run an older version".to_owned()
+        "its gateways have not switched to the filter yet".to_owned()
     };
     Some(format!(
         "the traffic of region {id} is unfiltered, although node.uplink of {} asks for the filter: {why}",
@@ -583,6 +588,24 @@ mod tests {
         let subjects: Vec<_> =
             of_members(node, &view).into_iter().map(|it| (it.gateways.join(" "), it.offline)).collect();
         assert_eq!(subjects, [("gw-2".to_owned(), true), ("gw-3".to_owned(), false)]);
+    }
+
+    #[tokio::test]
+    async fn a_running_gateway_that_is_too_old_is_named() {
+        let mut view = crate::testing::closed("").await.view_as_member().await;
+        for (name, version, liveness) in [
+            ("gw-2", "0.1.5+4837962", Liveness::Alive),
+            ("gw-3", "0.1.6", Liveness::Alive),
+            ("gw-4", "0.1.10", Liveness::Alive),
+            ("gw-5", "0.1.5", Liveness::Left),
+        ] {
+            let (node, version) = (name.parse().unwrap(), version.to_owned());
+            view.members.push(MemberView { node, version, liveness, ..view.members[0].clone() });
+        }
+
+        let problems: Vec<Problem> = of_old_versions(&view).collect();
+        assert_eq!(problems.iter().map(|problem| problem.gateways.join(" ")).collect::<Vec<_>>(), ["gw-2"]);
+        assert!(problems[0].text.starts_with("gw-2 runs 0.1.5; upgrade it to 0.1.7 first"), "{problems:?}");
     }
 
     #[tokio::test]

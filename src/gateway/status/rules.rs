@@ -25,8 +25,7 @@ pub(crate) struct Reports {
 struct Gateway {
     node: NodeId,
     region: RegionId,
-    /// `None` if it runs a version that reports nothing.
-    report: Option<RulesReport>,
+    report: RulesReport,
 }
 
 /// Sentences for `status`.
@@ -40,28 +39,24 @@ pub(crate) struct Findings {
 impl Reports {
     pub(crate) fn of(view: &View) -> Self {
         let read = |node: &NodeId| view.rules_reports.get(node).and_then(|value| value.read().ok()).unwrap_or_default();
-        // Rule reports and queries were introduced in the same release, so support for queries implies reports.
         let alive = view.members.iter().filter(|member| member.liveness == Liveness::Alive);
         let gateways = alive.map(|member| Gateway {
             node: member.node.clone(),
             region: member.region.clone(),
-            report: member.queries.then(|| read(&member.node)),
+            report: read(&member.node),
         });
         let gateways: Vec<Gateway> = gateways.collect();
 
-        let report_of = |leader: &NodeId| gateways.iter().find(|gateway| gateway.node == *leader)?.report.clone();
+        let report_of = |leader: &NodeId| Some(gateways.iter().find(|gateway| gateway.node == *leader)?.report.clone());
         let leaders =
             view.regions.iter().map(|region| (region.id.clone(), region.leader.as_ref().and_then(report_of))).collect();
-        let numbers = gateways.iter().filter_map(|gateway| Some(gateway.report.as_ref()?.number));
+        let numbers = gateways.iter().map(|gateway| gateway.report.number);
         Self { newest: numbers.fold(view.rules, u64::max), gateways, leaders }
     }
 
     /// The running gateways that do not use the newest agreed rules.
     pub(crate) fn behind(&self) -> Vec<&NodeId> {
-        let behind = self
-            .gateways
-            .iter()
-            .filter(|gateway| gateway.report.as_ref().map_or(0, |report| report.number) < self.newest);
+        let behind = self.gateways.iter().filter(|gateway| gateway.report.number < self.newest);
         behind.map(|gateway| &gateway.node).collect()
     }
 
@@ -113,7 +108,7 @@ impl Reports {
     }
 
     fn reporting(&self) -> impl Iterator<Item = (&Gateway, &RulesReport)> {
-        self.gateways.iter().filter_map(|gateway| Some((gateway, gateway.report.as_ref()?)))
+        self.gateways.iter().map(|gateway| (gateway, &gateway.report))
     }
 
     fn add_warnings(&self, found: &mut Findings) {
@@ -235,14 +230,15 @@ mod tests {
             report: serde_json::from_value(report.clone()).unwrap(),
         };
         let gateways: Vec<Gateway> = all.iter().enumerate().map(gateway).collect();
-        let leaders: BTreeMap<_, _> = gateways.iter().rev().map(|it| (it.region.clone(), it.report.clone())).collect();
+        let leaders: BTreeMap<_, _> =
+            gateways.iter().rev().map(|it| (it.region.clone(), Some(it.report.clone()))).collect();
         let newest = all.iter().filter_map(|(_, report)| report["number"].as_u64()).max().unwrap_or_default();
         Reports { gateways, newest, leaders: leaders.into_iter().collect() }.findings()
     }
 
     #[test]
-    fn gateways_that_lag_or_run_an_older_version_are_named() {
-        let all = [("a", json!({ "number": 2 })), ("a", json!({ "number": 1 })), ("a", Value::Null)];
+    fn gateways_that_lag_are_named() {
+        let all = [("a", json!({ "number": 2 })), ("a", json!({ "number": 1 })), ("a", json!({}))];
         let text = "version 2 of the rules is in use on 1 of 3 gateways; behind: gw-2, gw-3".to_owned();
         assert_eq!(found(&all).reasons, [Problem { gateways: vec!["gw-2".into(), "gw-3".into()], ..text.into() }]);
     }
@@ -250,7 +246,7 @@ mod tests {
     #[test]
     fn an_alarm_of_a_region_without_a_leader_is_counted_once() {
         let region = RegionId::new("a").unwrap();
-        let report = Some(serde_json::from_value(json!({ "ringing": { "warm": 1 } })).unwrap());
+        let report: RulesReport = serde_json::from_value(json!({ "ringing": { "warm": 1 } })).unwrap();
         let gateway =
             |name| Gateway { node: NodeId::new(name).unwrap(), region: region.clone(), report: report.clone() };
         let reports = Reports { gateways: ["x", "y"].map(gateway).into(), newest: 0, leaders: vec![(region, None)] };
@@ -263,7 +259,7 @@ mod tests {
         let (group, alarm) = (|digest| file("fusion.group cold", digest), |digest| file("alarm warm", digest));
         let reasons = found(&[("a", group("x")), ("a", json!({})), ("a", group("x"))]).reasons;
         assert!(reasons[0].text.contains("`fusion.group cold` (not on gw-2 | gw-1, gw-3)"), "{reasons:?}");
-        assert_eq!(found(&[("a", group("x")), ("b", group("y")), ("a", Value::Null)]), Findings::default());
+        assert_eq!(found(&[("a", group("x")), ("b", group("y"))]), Findings::default());
         assert_eq!(found(&[("a", alarm("x")), ("a", json!({}))]), Findings::default());
         assert_eq!(found(&[("a", alarm("x")), ("b", alarm("y"))]).reasons.len(), 1);
     }

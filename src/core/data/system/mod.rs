@@ -1,9 +1,9 @@
 //! The values of the system's own channels, which begin with `@`. They spread like readings (S3).
 
-mod compat;
 mod output;
 mod policy;
 mod typed;
+mod version;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,12 +21,12 @@ use crate::id::{Channel, Hash, Index, NodeId, RegionId, StoreId, Term, Voter};
 use crate::reading::Reading;
 use crate::time::Wall;
 
-pub use compat::Feature;
-pub(crate) use compat::{LEVEL, text_hash};
 pub use output::{ChainProgress, OutputProgress};
 pub use output::{OutputSettings, ProgressStep, SenderState};
 pub(crate) use policy::policy;
 pub use typed::SystemChannel;
+pub(crate) use version::LEVEL;
+pub use version::upgrade_advice;
 
 /// An address, `host:port`. Cheap to clone.
 pub type Addr = Arc<str>;
@@ -45,12 +45,12 @@ pub struct NodeInfo {
     pub store: StoreId,
     /// Stamp of its start. After a new start, the trees of push are learned anew (P10).
     pub start: Hlc,
-    /// Software version, for people.
+    /// Software version.
     pub version: String,
-    /// The longest checkpoint interval that it accepts for its region, in milliseconds. Older versions omit it.
+    /// The longest checkpoint interval that it accepts for its region, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint_ms: Option<u64>,
-    /// The key by which others know it on the roster of a closed cluster. An older version has none.
+    /// The key by which others know it on the roster of a closed cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<Hash>,
     /// Its region's display label, if configured. Behind a pointer, since most have none.
@@ -62,23 +62,22 @@ pub struct NodeInfo {
     /// True if it answers probes, and passes `PROBE_ANSWER` on. An older version does not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub probes: bool,
-    /// True if it signs its entries while the cluster has an outpost. Older versions do not sign.
+    /// True if it signs its entries while the cluster has an outpost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub signs: bool,
     /// True if it passes entries on along the shared tree (P17). An older version does not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shares_tree: bool,
-    /// True if it keeps a history, and confirms the segments of others. An older version does not.
+    /// True if it keeps a history, and confirms the segments of others.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub confirms: bool,
     /// True while its history is filling. It is here, so that nobody learns of a new store without it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filling: bool,
-    /// True if its readings stay in its region. Older versions omit it.
+    /// True if its readings stay in its region.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub regional: bool,
-    /// Its keepalive interval and tolerated silence on cross-region links, in milliseconds. An older version has one
-    /// pair of timers for all links.
+    /// Its keepalive interval and tolerated silence on cross-region links, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cross_ms: Option<(u32, u32)>,
     /// Whether its uplink is metered.
@@ -87,16 +86,12 @@ pub struct NodeInfo {
     /// True if its uplink is configured as filtered. `metered` is `On` while the filter is in use (M8).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filtered: bool,
-    /// Its [`LEVEL`]; 0 for a version that does not say.
-    #[serde(default, skip_serializing_if = "is_level_zero")]
+    /// Its [`LEVEL`].
+    #[serde(default)]
     pub level: u32,
     /// True once it has left on purpose.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub left: bool,
-}
-
-fn is_level_zero(level: &u32) -> bool {
-    *level == 0
 }
 
 /// A gateway's progress in switching to a metered uplink (M1).
@@ -140,7 +135,7 @@ pub struct LeaderClaim {
     pub region: RegionId,
     /// The term in which it leads.
     pub term: Term,
-    /// True if all gateways of the region know the rules of a quiet cluster (H12).
+    /// Always true. Without it, versions 0.1.6 and 0.1.7 link all leaders, and give sites their votes back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub quiet: bool,
     /// True if all of them have a metered uplink (M1).
@@ -357,6 +352,14 @@ pub struct Turn {
     /// As region leader, the writer grants the lease to this gateway's request with this number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub given: Option<(NodeId, u32)>,
+}
+
+/// A hash of a problem's words before the first number or explanation. Alarms store it beside the problem's key, and
+/// stored alarms may have only the hash.
+pub(crate) fn text_hash(problem: &str) -> u32 {
+    let words = problem.split([':', '(']).next().unwrap_or_default().split(' ');
+    let stable: String = words.take_while(|word| !word.starts_with(|c: char| c.is_ascii_digit())).collect();
+    xxhash_rust::xxh3::xxh3_64(stable.as_bytes()) as u32
 }
 
 /// `@upgrade`: an upgrade is finished, and no gateway will roll back to an older version.

@@ -33,7 +33,7 @@ pub struct Hello {
     pub life: u32,
     /// Where it listens for peers.
     pub addr: Addr,
-    /// Software version, for people. Parameters may follow it, since released programs build this struct field by field.
+    /// Software version. Parameters may follow it, each behind a `;`.
     pub software: String,
     /// Its wall clock, for checking ours.
     pub wall: Wall,
@@ -105,7 +105,7 @@ impl ErrorMessage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ErrorCode {
-    /// No protocol version in common.
+    /// No protocol version in common, or a release that is too old.
     Version,
     /// Another cluster.
     Cluster,

@@ -2,7 +2,6 @@
 
 use super::quiet::regions_with;
 use super::*;
-use crate::data::system::NodeInfo;
 use crate::interface::message::GossipMessage;
 
 pub(super) fn border_links(world: &World) -> usize {
@@ -44,27 +43,6 @@ fn join(world: &mut World, number: u8) {
     world.start_in(&node, &home, &first, 1 + u128::from(number));
     world.pass(SECONDS(5));
     world.insist("r0-1", &Command::AddRegion { region: RegionId::new(&home).unwrap(), voters: vec![name(&node)] });
-}
-
-/// Starts a further gateway, which the others take for one of an older version.
-fn start_with_level(world: &mut World, node: &'static str, level: u32) {
-    world.tamper = Box::new(move |_, _, mut message| {
-        let entries = match &mut message {
-            Message::Gossip(GossipMessage::SensorUpdate(update)) => &mut update.entries,
-            Message::Gossip(GossipMessage::StateUpdate(update)) => &mut update.entries,
-            _ => return Some(message),
-        };
-        for entry in entries.iter_mut().filter(|entry| entry.origin == name(node)) {
-            if let Ok(info) = entry.value.read::<NodeInfo>() {
-                entry.value = Value::of(&NodeInfo { level, ..info });
-            }
-        }
-        Some(message)
-    });
-
-    let first = world.nodes["r0-1"].params().initial_voters.clone();
-    world.start_in(node, &node[..3], &first, 9);
-    world.pass(SECONDS(5));
 }
 
 #[test]
@@ -167,27 +145,11 @@ fn a_site_behind_nat_is_dialed_less_and_less_but_found_when_its_port_opens() {
 }
 
 #[test]
-fn joined_regions_are_not_linked_while_a_gateway_of_level_5_runs() {
-    let mut world = two_sites(&[]);
-    start_with_level(&mut world, "r0-2", 5);
-    assert_eq!(border_links(&world), 5);
-    put_and_assert_pushed(&mut world, "r2-1", Ack::Memory);
-
-    world.kill("r0-2");
-    world.run_until(SECONDS(20), |w| border_links(w) == 6);
-}
-
-#[test]
-fn a_seventeenth_region_gets_border_links_once_no_gateway_of_level_5_runs() {
+fn a_seventeenth_region_gets_border_links() {
     let mut world = regions_with(16, 1, 0, |_| {});
-    start_with_level(&mut world, "r0-2", 5);
     join(&mut world, 16);
-    world.pass(SECONDS(10));
-    assert_eq!(border_links(&world), 120, "the others keep theirs");
-    put_and_assert_pushed(&mut world, "r16-1", Ack::Memory);
-
-    world.kill("r0-2");
     world.run_until(SECONDS(30), |w| border_links(w) == 136);
+    put_and_assert_pushed(&mut world, "r16-1", Ack::Memory);
 }
 
 #[test]
@@ -212,33 +174,6 @@ fn a_joined_region_that_is_filtered_or_keeps_its_readings_has_no_border_link() {
 
         assert_eq!(border_links(&world), 1);
     }
-}
-
-#[test]
-fn a_first_region_with_a_released_gateway_keeps_its_links_and_takes_none_of_a_joined_region() {
-    let mut world = regions_with(2, 1, 0, |_| {});
-    start_with_level(&mut world, "r1-2", 4);
-    join(&mut world, 2);
-    world.pass(SECONDS(20));
-
-    assert_eq!(world.nodes["r1-1"].view(world.now).border_links, [name("r0-1")]);
-    assert_eq!(world.nodes["r2-1"].view(world.now).border_links, [name("r0-1")]);
-    for node in ["r1-2", "r2-1"] {
-        put_and_assert_pushed(&mut world, node, Ack::Memory);
-    }
-}
-
-#[test]
-fn a_region_has_no_border_link_while_it_has_a_gateway_of_an_older_version() {
-    let mut world = regions_with(3, 1, 0, |_| {});
-    start_with_level(&mut world, "r2-2", 3);
-
-    assert_eq!(border_links(&world), 1);
-    put_and_assert_pushed(&mut world, "r2-2", Ack::Memory);
-    put_and_assert_pushed(&mut world, "r0-1", Ack::Memory);
-
-    world.kill("r2-2");
-    world.run_until(SECONDS(15), |w| border_links(w) == 3);
 }
 
 #[test]

@@ -183,17 +183,6 @@ fn an_open_cluster_is_closed_and_opened_while_it_runs() {
 }
 
 #[test]
-fn a_cluster_is_not_closed_while_a_gateway_has_no_key() {
-    let mut world = World::new(&["gw-1"]);
-    let old = Params { key: None, bootstrap: vec!["gw-1".into()], ..params_of("gw-2", "main") };
-    world.start_with("gw-2", old, 2);
-    world.run_until(SECONDS(20), |w| linked(w, "gw-1", "gw-2"));
-    let why = RefusedCommand::NoKey("gw-2".to_owned());
-    assert_eq!(close(&mut world, "gw-1", true), Some(Reply::Refused { why }));
-    assert!(!are_closed(&world, &["gw-1"]) && linked(&world, "gw-1", "gw-2"));
-}
-
-#[test]
 fn an_outpost_never_votes_and_nobody_listens_to_it_about_the_roster() {
     let mut world = World::closed(&THREE);
     world.run_until(SECONDS(20), |w| THREE.iter().all(|node| w.committed(node) >= Some(Index(1))));

@@ -1,9 +1,8 @@
-//! Traffic between regions while the cluster is idle, and how quickly changes propagate (H12 to H16).
+//! Traffic between regions while the cluster is idle, and how quickly changes propagate (H13 to H16).
 
 use super::top::{names, region};
 use super::*;
 use crate::data::ledger::rules::RuleSet;
-use crate::data::system::LeaderClaim;
 use crate::interface::message::RelayMessage;
 use crate::interface::message::relay::Carried;
 
@@ -80,28 +79,6 @@ fn a_region_that_falls_silent_is_stale_before_its_next_news_are_due() {
     let silent = ["r0-1", "r1-1"].into_iter().find(|node| world.top_leader().unwrap() != *node).unwrap();
     world.tamper = Box::new(move |from, to, message| (from != silent && to != silent).then_some(message));
     world.run_until(SECONDS(30), |w| global(w).header().regions[&region(&silent[..3])].stale_ms.is_some());
-}
-
-#[test]
-fn all_regions_tell_everybody_again_while_one_has_a_gateway_of_an_older_version() {
-    let mut world = regions(3, 1, 0);
-    let claim = LeaderClaim { region: region("r2-"), term: crate::id::Term(9), quiet: false, metered: false };
-    let entry = Entry { value: Value::of(&claim), stamp: Hlc::new(world.now.wall, 0), scope: Scope::Global };
-    let entries = vec![KeyedEntry::new(&Key::new(name("old"), system::channel(system::LEADER)), &entry)];
-    let link = world.nodes["r2-1"].sessions.link_of(&name("r0-1")).unwrap();
-    let message = GossipMessage::SensorUpdate(crate::interface::message::gossip::SensorUpdate { entries }).into();
-    world.perform("r2-1", Effect::Send { link, message, notify: false });
-    world.pass(SECONDS(5));
-    let before = global(&world).header().index.get();
-    world.pass(SECONDS(60));
-    assert_eq!(global(&world).header().index.get() - before, 6);
-    for node in world.nodes.values() {
-        let view = node.view(world.now);
-        let age = |at: &crate::interface::view::RegionView| {
-            world.now.wall.millis_after(at.checkpoint.as_ref().unwrap().taken_at)
-        };
-        assert!(!view.quiet && view.regions.iter().all(|at| age(at) <= 5_100), "{:?}", view.regions);
-    }
 }
 
 #[test]

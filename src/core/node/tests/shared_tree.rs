@@ -22,26 +22,6 @@ pub(super) fn without_repairs(message: Message) -> Option<Message> {
     (!matches!(message, Message::Gossip(GossipMessage::StateDigest(_)))).then_some(message)
 }
 
-/// The message as it would be if `node` ran the first release.
-pub(super) fn as_released(node: &str, message: Message) -> Message {
-    at_level(0, node, message)
-}
-
-/// The message as if `node` had this protocol level, and announced no shared tree by its field.
-pub(super) fn at_level(level: u32, node: &str, mut message: Message) -> Message {
-    let entries = match &mut message {
-        Message::Gossip(GossipMessage::SensorUpdate(update)) => &mut update.entries,
-        Message::Gossip(GossipMessage::StateUpdate(update)) => &mut update.entries,
-        _ => return message,
-    };
-    for entry in entries.iter_mut().filter(|entry| entry.origin.as_str() == node) {
-        if let Ok(info) = entry.value.read() {
-            entry.value = Value::of(&system::NodeInfo { shares_tree: false, level, ..info });
-        }
-    }
-    message
-}
-
 impl Region {
     /// Every node has written a few times, so that all trees are learned.
     fn new() -> Self {
@@ -210,22 +190,6 @@ fn the_tree_is_not_used_after_one_stall_nor_for_few_readings() {
     region.world.queue.push_back((region.root(), Event::Behind { by: LATE }));
     region.pass(SECONDS(3));
     assert_eq!(region.users(), 0);
-}
-
-#[test]
-#[ignore = "long"]
-fn the_tree_is_not_used_while_an_older_release_lives_in_the_region() {
-    let mut region = Region::new();
-    region.strain(SECONDS(5));
-    region.world.tamper = Box::new(|_, _, message| Some(as_released("older", message)));
-    region.world.start("older", &THREE, 99);
-    region.pass(SECONDS(1));
-    region.strain(SECONDS(2));
-    assert_eq!(region.users(), 0);
-    region.assert_all_arrive();
-    region.kill("older");
-    region.strain(SECONDS(6));
-    assert_eq!(region.users(), NODES);
 }
 
 #[test]

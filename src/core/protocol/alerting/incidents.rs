@@ -35,7 +35,6 @@ use crate::data::alarm::state::{Alarm, Ending, State};
 use crate::data::ledger::epoch::ALARM_SPAN;
 use crate::data::state::entry::{VALUE_BYTES_MAX, Value};
 use crate::data::system;
-use crate::data::system::Feature;
 use crate::id::{NodeId, RegionId};
 use crate::protocol::alerting::branch::{UNCONFIRMED_AFTER, has_evidence, restart_of_subject};
 use crate::protocol::alerting::episode_log::ByteBudget;
@@ -332,12 +331,6 @@ impl Incidents {
     pub(super) fn unmerged_acknowledgements(&self, inputs: &Inputs<'_>) -> Vec<Incident> {
         let mut listed = self.of_all_gateways(inputs);
         listed.retain(|(_, incident)| incident.receiver.is_empty() && incident.alarm.seen.is_some());
-
-        // The first versions merge nothing, so a notification that waits for them would hold up its end for good.
-        listed.retain(|(_, incident)| {
-            let mut members = inputs.replica.members().filter(|(_, info)| info.region == incident.region);
-            members.all(|(_, info)| info.supports(Feature::Episodes))
-        });
 
         // A dead gateway goes on listing what has been merged.
         let mut merged = BTreeMap::new();

@@ -14,7 +14,6 @@ use crate::data::alarm::episode::{COPY_WITHIN, Episode};
 use crate::data::alarm::evaluation::{Finding, Verdict};
 use crate::data::alarm::rule::{Checked, position_of};
 use crate::data::alarm::state::{Alarm, Alarms};
-use crate::data::system::Feature;
 use crate::id::NodeId;
 use crate::interface::work::Looked;
 use crate::protocol::alerting::Inputs;
@@ -44,13 +43,12 @@ pub(super) struct Intake<'a> {
 impl<'a> Intake<'a> {
     /// Reads the entries, and marks the findings that a sensor's own gateway is to confirm.
     pub(super) fn new(inputs: &'a Inputs<'a>, finder: &'a Finder, evaluation: &mut Looked) -> Self {
-        let mut supports_episodes: BTreeMap<String, bool> = BTreeMap::new();
+        let mut is_member: BTreeMap<String, bool> = BTreeMap::new();
         let mut has_finder = |about: &About| {
             let Some((node, _)) = about.sensor.as_deref().and_then(|key| key.split_once(':')) else { return false };
-            *supports_episodes.entry(node.to_owned()).or_insert_with(|| {
-                let info = NodeId::new(node).ok().and_then(|node| inputs.info(&node));
-                info.is_some_and(|info| info.supports(Feature::Episodes))
-            })
+            *is_member
+                .entry(node.to_owned())
+                .or_insert_with(|| NodeId::new(node).is_ok_and(|node| inputs.info(&node).is_some()))
         };
         evaluation.excursions.retain(|(_, about), _| !has_finder(about));
 

@@ -1,7 +1,7 @@
 //! Delta encoding of a document or body against a similar one that the receiver has.
 //!
 //! A global document references a new checkpoint of nearly every region. If gossip announces those checkpoints to every
-//! node anyway (H12), the difference only has the number of checkpoints by which each region has advanced. The receiver
+//! node anyway (H13), the difference only has the number of checkpoints by which each region has advanced. The receiver
 //! fills in the details from gossip.
 //!
 //! Invariant: a document made from a difference has the hash that was asked for, or is not returned.

@@ -34,8 +34,6 @@ pub struct Regions {
     /// Regions that an operator wants to remove.
     removed: BTreeSet<RegionId>,
     top: Option<Claim>,
-    /// Regions that have a gateway of an older version (H12).
-    outdated: BTreeSet<RegionId>,
     /// Whether a region wants to be metered, as far as that is known (M1).
     metering_wanted: VecMap<RegionId, bool>,
 }
@@ -62,21 +60,11 @@ impl Regions {
             return;
         }
         self.set_wants_metering(claim.region.clone(), claim.metered);
-        if claim.quiet {
-            self.outdated.remove(&claim.region)
-        } else {
-            self.outdated.insert(claim.region.clone())
-        };
     }
 
     /// Sets whether a region wants to be metered.
     pub(crate) fn set_wants_metering(&mut self, region: RegionId, metered: bool) {
         self.metering_wanted.insert(region, metered);
-    }
-
-    /// True unless a region of this global document is known to have a gateway of an older version (H12).
-    pub(crate) fn is_quiet(&self, header: &Header) -> bool {
-        !self.outdated.iter().any(|region| header.has_region(region))
     }
 
     /// The claim to lead the top with the highest term.
@@ -192,15 +180,13 @@ impl Regions {
     /// `may_vote` tells what the roster says.
     pub(crate) fn planned(&self, header: &Header, may_vote: impl Fn(&RegionId) -> bool) -> (Listed, Listed) {
         let mut voting = self.wanted(&header.voters);
-        // An older version knows no regions without a vote, so none loses its vote while one runs or is being added.
-        let is_quiet = self.is_quiet(header) && !self.added.keys().any(|region| self.outdated.contains(region));
 
         let losing_vote = voting.extract_if(.., |region, voters| {
             // The top level replaces a region's voters one at a time, which is impossible if none of the old ones is
             // left. Such a region loses its vote, and is then added again like a new one (H17).
             let is_replaced = header.epochs.contains_key(region)
                 && header.voters.regions().get(region).is_some_and(|at_top| at_top.is_disjoint(voters));
-            let is_excused = is_quiet && (self.wants_metering(region) || !may_vote(region));
+            let is_excused = self.wants_metering(region) || !may_vote(region);
             is_replaced || is_excused
         });
         let mut listed: Listed = losing_vote.collect();
@@ -213,7 +199,7 @@ impl Regions {
             // and a vote would send the top's heartbeats over its costly link. It also stays in `listed`, so that
             // the documents keep naming it until it votes.
             let is_unmetered = self.metering_wanted.get(region) == Some(&false);
-            if is_unmetered && (may_vote(region) || !is_quiet) {
+            if is_unmetered && may_vote(region) {
                 voting.insert(region.clone(), voters.clone());
             } else {
                 voting.remove(region);
@@ -225,11 +211,6 @@ impl Regions {
     /// True if the region's leader has said that all its gateways are metered.
     pub(crate) fn wants_metering(&self, region: &RegionId) -> bool {
         self.metering_wanted.get(region) == Some(&true)
-    }
-
-    /// A region that has no leader yet has a gateway of an older version (H12).
-    pub(crate) fn set_outdated(&mut self, region: RegionId) {
-        self.outdated.insert(region);
     }
 
     /// The regions of the global document after `parent` (H4): the newest known checkpoint of each, and never an older

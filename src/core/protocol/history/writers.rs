@@ -36,7 +36,7 @@ pub struct Safety {
 pub(super) struct Writers {
     waiting: BTreeMap<RequestId, Writer>,
     pub due: Mono,
-    /// The gateways of the region that confirm segments. Released versions do not.
+    /// The gateways of the region that confirm segments.
     pub confirming: BTreeSet<NodeId>,
     /// Gateways that may soon be replicas: they have just died, or have not been seen yet.
     pub absent: usize,

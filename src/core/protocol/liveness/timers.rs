@@ -26,8 +26,7 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    /// `bears` is the silence that the peer tolerates between regions: zero for an older version, `None` if not yet
-    /// known.
+    /// `bears` is the silence that the peer tolerates between regions: `None` if not yet known.
     ///
     /// The two ends learn of each other at different times. So an end that knows nothing sends often and waits long.
     pub(super) fn of(params: &Params, kind: LinkKind, bears: Option<Duration>) -> Self {
@@ -35,7 +34,7 @@ impl Timers {
         let silence = params.uplink.silence_max.max(near.silence);
         match (kind, bears) {
             (LinkKind::Metered, _) => Self { silence: silence.max(METERED.silence), ..METERED },
-            (LinkKind::Near, _) | (LinkKind::Cross, Some(Duration::ZERO)) => near,
+            (LinkKind::Near, _) => near,
             (LinkKind::Cross, None) => Self { silence, ..near },
             (LinkKind::Cross, Some(bears)) => {
                 Self { keepalive: params.uplink.keepalive_interval.min(bears / 2).max(near.keepalive), silence }
@@ -56,7 +55,6 @@ mod tests {
             let timers = Timers::of(&params, LinkKind::Cross, bears.map(Duration::from_secs));
             (timers.keepalive.as_millis(), timers.silence.as_millis())
         };
-        assert_eq!(ms(Some(0)), (500, 2_000), "an older version");
         assert_eq!(ms(None), (500, 12_000));
         assert_eq!(ms(Some(12)), (5_000, 12_000));
         assert_eq!(ms(Some(4)), (2_000, 12_000), "a less patient one");

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::data::state::entry::Key;
 use crate::data::system;
-use crate::data::system::{Feature, UplinkReport};
+use crate::data::system::UplinkReport;
 use crate::id::{LinkId, NodeId, RegionId};
 use crate::interface::message::Message;
 use crate::protocol::consensus::Group;
@@ -29,8 +29,6 @@ const REPORT_INTERVALS: [Duration; 2] = [Duration::from_secs(60), Duration::from
 /// This node's metering state.
 #[derive(Debug, Default)]
 pub(crate) struct Metering {
-    /// True if the hub runs a version without uplinks.
-    is_hub_outdated: bool,
     /// When another gateway of the region was last seen to have the uplink.
     other_uplink_seen: Mono,
     traffic: Traffic,
@@ -41,7 +39,7 @@ pub(crate) struct Metering {
 
 impl Metering {
     /// Whether our region has a single uplink now, as a metered or a filtered one (M1, M8).
-    pub(crate) fn is_metered(&self, topology: Topology<'_>) -> bool {
+    pub(crate) fn is_metered(topology: Topology<'_>) -> bool {
         if !topology.params.uplink.metered && !may_filter(topology) {
             return false;
         }
@@ -53,15 +51,10 @@ impl Metering {
             return true;
         }
 
-        let is_new = match header {
-            Some(header) => !header.has_region(region) && topology.is_quiet(),
+        match header {
+            Some(header) => !header.has_region(region),
             None => topology.group().is_none() && !topology.params.initial_voters.contains_key(region),
-        };
-        is_new && !self.is_hub_outdated
-    }
-
-    pub(crate) fn on_hub_outdated(&mut self) {
-        self.is_hub_outdated = true;
+        }
     }
 
     /// The report to publish: when the peer of our uplink has changed, and periodically for its traffic.
@@ -146,7 +139,7 @@ impl Metering {
     }
 }
 
-/// Whether the region's gateways want a filtered uplink, and the hub can serve one. A gateway that is not known yet counts
+/// Whether the region's gateways want a filtered uplink. A gateway that is not known yet counts
 /// as agreeing: otherwise each start would fetch all readings of the fleet.
 fn may_filter(topology: Topology<'_>) -> bool {
     let replication = topology.replication;
@@ -155,8 +148,4 @@ fn may_filter(topology: Topology<'_>) -> bool {
     topology.params.uplink.filtered
         && !topology.access.roster().may_vote(region, topology.params.initial_voters.contains_key(region))
         && replication.local_members().all(|(node, info)| info.filtered || info.left || *node == topology.me.node)
-        && topology
-            .hubs()
-            .iter()
-            .all(|hub| replication.info_of(hub).is_none_or(|info| info.supports(Feature::FilteredUplinks)))
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::data::hlc::Hlc;
 use crate::data::roster::Restore;
-use crate::data::system::Addr;
+use crate::data::system::{Addr, upgrade_advice};
 use crate::id::{ClusterId, LinkId, NodeId, RegionId, StoreId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::effect::{Effect, StopReason};
@@ -552,7 +552,7 @@ impl Sessions {
                     self.params.cluster, hello.name
                 ),
             )),
-            _ => None,
+            _ => upgrade_advice(other.as_str(), &hello.software).map(|advice| (ErrorCode::Version, advice)),
         }
     }
 

@@ -58,9 +58,6 @@ struct Queues {
 pub(super) struct Progress {
     /// By the identity of the message.
     pub partial: BTreeMap<String, Partial>,
-    /// Always empty. Version 0.1.1 cannot read the file without it.
-    #[serde(skip_deserializing)]
-    refused: BTreeMap<String, String>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]

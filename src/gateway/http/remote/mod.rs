@@ -1,10 +1,8 @@
 //! Asks the API of another gateway. An answer counts only if it comes from the gateway that was asked.
 //!
-//! Requests travel over the gateway links, so they need no other open port, and reach sites behind NAT. Gateways of versions
-//! that do not know `QUERY` are asked over HTTP.
+//! Requests travel over the gateway links, so they need no other open port, and reach sites behind NAT.
 
 mod links;
-mod compat;
 mod departure;
 pub(super) mod regions;
 pub(super) mod polling;
@@ -22,8 +20,7 @@ use crate::http::error::{Failure, NoLeader};
 use crate::http::state::Api;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::node::Node;
-use sensorctl_core::queries::PART_BYTES_MAX;
-use sensorctl_core::system::{Feature, NodeInfo};
+use sensorctl_core::system::NodeInfo;
 use sensorctl_runtime::runner::QueryError;
 
 pub(super) use links::{UPLOAD, compress, decompress};
@@ -130,55 +127,24 @@ pub(super) async fn send_repeating(
     timeout: Duration,
     is_repeatable: bool,
 ) -> Result<Response, SendError> {
-    let refused = |why: &str| SendError::NotDelivered(RemoteError::new(node, why));
+    let not_delivered = |why: &str| SendError::NotDelivered(RemoteError::new(node, why));
     let wanted = node.clone();
-    let known = api.node.inspect(move |own, _| Some((info_of(own, &wanted)?, departure::is_gone(own, &wanted)))).await;
-    let (info, is_gone) = known.ok().flatten().ok_or_else(|| refused("no gateway of this name is known here"))?;
-
-    if is_gone {
+    let is_gone =
+        api.node.inspect(move |own, _| own.replica().member(&wanted).map(|_| departure::is_gone(own, &wanted))).await;
+    if is_gone.ok().flatten().ok_or_else(|| not_delivered("no gateway of this name is known here"))? {
         return Err(SendError::offline(node));
     }
-    if request.body.len() > PART_BYTES_MAX && !info.supports(Feature::RulesByHash) {
-        return Err(refused("it runs an older version, which takes no request this long; upgrade it"));
-    }
 
-    let exchange = send_over_links_or_http(api, node, &info, request, timeout, is_repeatable);
-    let outcome = departure::unless_gone(&api.node, node, exchange).await;
-    outcome.unwrap_or_else(|gone| Err(SendError::unanswered(node, request, gone)))
-}
-
-async fn send_over_links_or_http(
-    api: &Api,
-    node: &NodeId,
-    info: &NodeInfo,
-    request: &Request,
-    timeout: Duration,
-    is_repeatable: bool,
-) -> Result<Response, SendError> {
-    let why = if info.supports(Feature::Queries) {
-        match links::send(api, node, request, timeout, is_repeatable).await {
-            Ok(response) => return Ok(response),
-            Err(error @ (QueryError::TimedOut(_) | QueryError::Interrupted)) => {
-                return Err(SendError::unanswered(node, request, error));
-            }
-            // Fall back to HTTP: all routes over the links may pass through older gateways, which do not forward
-            // queries.
-            Err(QueryError::Failed(why)) => why,
+    match departure::unless_gone(&api.node, node, links::send(api, node, request, timeout, is_repeatable)).await {
+        Ok(Ok(response)) => Ok(response),
+        Ok(Err(QueryError::Failed(why))) => {
+            Err(if departure::has_gone(&api.node, node).await { SendError::offline(node) } else { not_delivered(&why) })
         }
-    } else {
-        "it runs an older version, which accepts only read requests, and only over HTTP".to_owned()
-    };
-
-    let not_delivered = |why: String| SendError::NotDelivered(RemoteError::new(node, why));
-    let (&Method::GET, Some(addr)) = (&request.method, &info.api) else {
-        return Err(not_delivered(why));
-    };
-    if departure::has_gone(&api.node, node).await {
-        return Err(SendError::offline(node));
+        Ok(Err(error @ (QueryError::TimedOut(_) | QueryError::Interrupted))) => {
+            Err(SendError::unanswered(node, request, error))
+        }
+        Err(gone) => Err(SendError::unanswered(node, request, gone)),
     }
-
-    let response = compat::get_over_http(api, node, addr, &request.path, timeout).await;
-    response.map_err(|more| not_delivered(format!("{why}; {addr}: {more}")))
 }
 
 /// The body of a successful response, as a stream.

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::api::request::{Call, Raw};
 use crate::http::error::Failure;
-use crate::http::remote::{self, AT_ONCE, RemoteError, compat};
+use crate::http::remote::{self, AT_ONCE, RemoteError};
 use crate::http::state::Api;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::node::Node;
@@ -74,8 +74,7 @@ impl Region {
     fn of(api: &Api, view: &View, region: &RegionView) -> Self {
         let params = api.node.params();
         let mut in_region: Vec<&MemberView> = view.members.iter().filter(|member| member.region == region.id).collect();
-        let is_regional =
-            in_region.is_empty() || in_region.iter().any(|member| compat::is_regional(member, params.scope));
+        let is_regional = in_region.is_empty() || in_region.iter().any(|member| member.regional);
 
         let staying: Vec<_> = in_region.iter().filter(|member| member.liveness != Liveness::Left).collect();
         let only = if staying.len() == 1 {

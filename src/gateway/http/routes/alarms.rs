@@ -134,8 +134,6 @@ async fn of_other_regions(api: &Api, view: &View, cached: bool) -> Result<OtherR
         let poll = Poll { call, timeout: HUB_TIMEOUT, cache: &api.site_alarms, lifetime };
         match poll.ask_hub(api, view, &hub).await {
             Ok(list) => return Ok(without_region(list, &api.node.params().region)),
-            // An older version lacks the parameter.
-            Err(error) if error.status.is_some() => {}
             Err(_) => {
                 let open = others.iter().filter(|region| !regions::was_closed(api, &region.id, regions::PRESENT));
                 let silent = open.map(|region| region.id.to_string()).collect();

@@ -14,7 +14,6 @@ use crate::api::endpoints;
 use crate::http::error::Failure;
 use crate::http::extract::{JsonBody, Query};
 use crate::http::remote;
-use crate::http::routes::compat;
 use crate::http::state::Api;
 use sensorctl_core::fusion::diagnosis::Baseline;
 use sensorctl_core::id::{Channel, NodeId};
@@ -74,7 +73,7 @@ pub(super) async fn reset(State(api): State<Api>, Path(sensor): Path<String>) ->
 
 /// Clears a forgotten channel's fault marks, since it may be written again before its gateway notices the removal.
 pub(super) async fn forget(api: &Api, key: &Key) {
-    // Channels of gateways that are offline, or of an older version, can be forgotten too.
+    // Channels of gateways that are offline can be forgotten too.
     let _ = reset_on_its_gateway(api, key).await;
 }
 
@@ -118,7 +117,6 @@ async fn reset_on_its_gateway(api: &Api, key: &Key) -> Result<(), Failure> {
     let request = endpoints::RESET_BASELINE.at(format!("{node}:{}", key.channel)).request;
     match remote::send(api, node, &request, TIMEOUT).await?.status() {
         StatusCode::OK => Ok(()),
-        StatusCode::NOT_FOUND => Err(compat::cannot_reset_baseline(node)),
         status => Err(Failure::new(status, "refused", format!("{node} has not reset the baseline: {status}"))),
     }
 }

@@ -8,7 +8,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use axum::http::StatusCode;
 use futures_util::{StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -274,24 +273,16 @@ async fn ask(api: &Api, source: &Source, filter: &Filter, sites: &Sites) -> Opti
     // The peers of the own region have seen what this gateway would have, had it been running.
     let is_whole_list = source.part == Part::Witness && source.region == api.node.params().region;
 
-    let period = endpoints::EVENTS
+    let call = endpoints::EVENTS
         .with_some("from", filter.from.map(rfc3339))
         .with_some("to", filter.to.map(rfc3339))
-        .with("limit", filter.limit);
-    let filtered = period
-        .clone()
+        .with("limit", filter.limit)
         .with_some("room", filter.room.as_ref())
         .with_some("channel", filter.channel.as_ref())
         .with_some("access", (!filter.has_access).then_some(false))
         .with_some("part", (!is_whole_list).then(|| source.part.as_str()));
 
-    let mut answer = remote::bytes(api, &source.gateway, &filtered, TIMEOUT).await;
-    // Earlier versions refuse the filters that they lack.
-    if answer.as_ref().is_err_and(|error| error.status == Some(StatusCode::BAD_REQUEST)) {
-        answer = remote::bytes(api, &source.gateway, &period, TIMEOUT).await;
-    }
-
-    let bytes = answer.ok()?;
+    let bytes = remote::bytes(api, &source.gateway, &call, TIMEOUT).await.ok()?;
     let mut events = offload(async move { serde_json::from_slice::<EventList>(&bytes) }).await.ok()?.events;
     events.retain(|event| filter.selects(event) && (is_whole_list || source.has(event, sites)));
     Some(events)

@@ -19,7 +19,6 @@ use sensorctl_core::consensus::Group;
 use sensorctl_core::event::{Command, RefusedCommand, Reply};
 use sensorctl_core::id::{GroupId, NodeId};
 use sensorctl_core::node::Node;
-use sensorctl_core::system::Feature;
 use sensorctl_core::time::Now;
 
 /// How long the gateway may take to dial the others, and then again to be elected.
@@ -52,10 +51,8 @@ pub(super) async fn move_to(
 
 async fn forward(api: &Api, target: NodeId, group: Option<String>) -> Result<Json<Value>, Failure> {
     let wanted = target.clone();
-    let info = api.node.inspect(move |node, _| remote::info_of(node, &wanted)).await?;
-    let info = info.ok_or_else(|| RefusedCommand::UnknownNode(target.clone()))?;
-    if !info.supports(Feature::Succession) {
-        return Err(RefusedCommand::CannotLead(target, "it runs an older version; upgrade it first".to_owned()).into());
+    if api.node.inspect(move |node, _| node.replica().member(&wanted).is_none()).await? {
+        return Err(RefusedCommand::UnknownNode(target).into());
     }
 
     let call = endpoints::MOVE_LEADER.at(&target).with_some("group", group);

@@ -12,7 +12,6 @@ mod checkpoint_names;
 mod checkpoints;
 mod cluster_events;
 mod commands;
-mod compat;
 mod config;
 mod corrections;
 mod devices;

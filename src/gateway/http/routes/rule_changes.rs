@@ -13,7 +13,6 @@ use crate::config::rules;
 use crate::http::auth::access::Caller;
 use crate::http::error::{Failure, NO_LEADER, NOT_BEGUN};
 use crate::http::remote::{self, SendError};
-use crate::http::routes::compat;
 use crate::http::routes::rule_trial;
 use crate::http::state::Api;
 use sensorctl_core::event::{Command, RefusedCommand, Reply};
@@ -100,7 +99,6 @@ impl<'a> Change<'a> {
 
     /// Commits `next` by consensus. If another gateway decides on rules, sends it `forward` instead.
     pub(super) async fn commit(&self, next: RuleSet, forward: Call<RulesApplied>) -> Result<RulesApplied, Failure> {
-        compat::require_agreed_rules(self.api).await?;
         rule_trial::evaluate(self.api, &next).await?;
 
         let set = Arc::new(if rules::are_large(&next.tables) { next.with_body() } else { next });

@@ -18,7 +18,6 @@ use crate::http::error::Failure;
 use crate::http::extract::{JsonBody, Query};
 use crate::http::remote::regions;
 use crate::http::routes::alarm_subjects::Subjects;
-use crate::http::routes::compat;
 use crate::http::routes::rule_changes::{ActorQuery, Change};
 use crate::http::routes::sensor_edits;
 use crate::http::state::Api;
@@ -117,12 +116,7 @@ async fn apply(api: &Api, change: &Change<'_>, mut wanted: ReplaceRules) -> Resu
     warnings.extend(saved::superseded(&file.tables, &retained));
     check_regions(api, &file.tables).await?;
 
-    let applied = match agree(change, &tables, &same).await {
-        Err(failure) if compat::may_lack_modes(&failure, &same) => {
-            agree(change, &tables, &compat::without_mode(same, &tables, change.base.number)).await?
-        }
-        outcome => outcome?,
-    };
+    let applied = agree(change, &tables, &same).await?;
     Ok(RulesApplied { warnings, kept: saved::names(&retained), ..applied })
 }
 

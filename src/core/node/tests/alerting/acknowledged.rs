@@ -1,10 +1,6 @@
 //! An acknowledgement stops the repetitions and the escalation that are due, and nothing else.
 
 use super::*;
-use crate::data::ledger::rules_report::RulesReport;
-use crate::data::state::entry::Value;
-use crate::data::system::{NodeInfo, SystemChannel as _};
-use crate::interface::message::GossipMessage;
 use crate::reading::Quality;
 
 const NOTHING: [&str; 0] = [];
@@ -230,31 +226,6 @@ fn an_escalation_that_is_under_way_at_the_acknowledgement_gets_its_all_clear() {
         fleet.put(node, 1.0);
         assert_eq!(fleet.received(10), ["boss Over", "duty Over"], "{node}");
     }
-}
-
-#[test]
-fn a_site_whose_version_merges_no_acknowledgement_gets_its_all_clear_sent() {
-    let mut fleet = cut_off_site(&["gw-1"], warm());
-    fleet.acknowledge_at_hub("gw-1");
-    assert_eq!(fleet.received(60), NOTHING);
-    fleet.put("shop-1", 1.0);
-    assert_eq!(fleet.received(5), NOTHING);
-
-    // The site announces an old version, and never sees the hub's report.
-    fleet.world.tamper = Box::new(|from, _, mut message| {
-        let entries = match &mut message {
-            Message::Gossip(GossipMessage::SensorUpdate(update)) => &mut update.entries,
-            Message::Gossip(GossipMessage::StateUpdate(update)) => &mut update.entries,
-            _ => return Some(message),
-        };
-        entries.retain(|entry| from == "shop-1" || entry.channel.as_str() != RulesReport::NAME);
-        for entry in entries.iter_mut().filter(|entry| from == "shop-1" && entry.channel.as_str() == system::NODE) {
-            entry.value = Value::of(&NodeInfo { level: 1, ..entry.value.read().unwrap() });
-        }
-        Some(message)
-    });
-    fleet.restart("shop-1");
-    assert!(fleet.received(40).contains(&"duty Over".to_owned()));
 }
 
 #[test]
