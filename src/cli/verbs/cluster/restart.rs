@@ -16,6 +16,7 @@ use crate::print::output::duration_ms;
 use crate::print::progress::Progress;
 use crate::verbs::cluster::ClusterName;
 use crate::verbs::node::overrides;
+use crate::verbs::restart::check_versions;
 use crate::verbs::status;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::Status;
@@ -118,6 +119,17 @@ async fn all(cluster: &LocalCluster, set: &[String]) -> Result<(), CliError> {
     let running: Vec<&str> = process::running(cluster).iter().map(|(node, _)| node.id.as_str()).collect();
     let (up, down): (Vec<&LocalNode>, Vec<&LocalNode>) =
         cluster.nodes.iter().partition(|node| running.contains(&node.id.as_str()));
+    for node in &up {
+        // A gateway that hangs may be the reason for the restart.
+        if let Err(error) = check_versions(&cluster.client([*node])).await
+            && error.kind == Kind::Unhealthy
+        {
+            return Err(
+                error.hint("to upgrade them together: `sensorctl cluster stop`, then `sensorctl cluster start`")
+            );
+        }
+    }
+
     for node in down {
         restart(cluster, node, set).await?;
     }

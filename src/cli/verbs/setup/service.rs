@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::client::{Client, Target};
 use crate::error::{CliError, Kind};
-use crate::verbs::restart::TURN_TIMEOUT;
+use crate::verbs::restart::{TURN_TIMEOUT, check_versions};
 use crate::verbs::setup::machine::Machine;
 use sensorctl_gateway::api::endpoints;
 
@@ -65,11 +65,16 @@ impl Service {
         }
 
         let runs_another = runs_other_binary(&self.property("MainPID").await?);
-        if runs_another
-            && !changed
-            && let Some(api) = api
-        {
-            await_turn(api).await?;
+        if runs_another && let Some(api) = api {
+            let client = Client::new(Target { addrs: vec![api.to_owned()], cluster: None });
+            unless_refused(check_versions(&client).await, "then")?;
+            // Other gateways may be upgraded at the same time.
+            if !changed {
+                unless_refused(
+                    client.command(&endpoints::TAKE_TURN, TURN_TIMEOUT).await,
+                    "when the cluster is healthy,",
+                )?;
+            }
         }
 
         let verb = if changed || runs_another { "restart" } else { "start" };
@@ -98,14 +103,11 @@ impl Service {
     }
 }
 
-/// Waits for the restart lease, since other gateways may be upgraded at the same time. Versions without restart leases
-/// do not wait.
-async fn await_turn(api: &str) -> Result<(), CliError> {
-    let client = Client::new(Target { addrs: vec![api.to_owned()], cluster: None });
-    match client.command(&endpoints::TAKE_TURN, TURN_TIMEOUT).await {
-        Err(error) if matches!(error.kind, Kind::Unhealthy) => {
-            Err(error
-                .hint("the previous version keeps running; when the cluster is healthy, run `sudo sensorctl setup`"))
+/// Fails if the cluster forbids the restart. A gateway that does not answer is restarted.
+fn unless_refused<T>(answer: Result<T, CliError>, when: &str) -> Result<(), CliError> {
+    match answer {
+        Err(error) if error.kind == Kind::Unhealthy => {
+            Err(error.hint(format!("the previous version keeps running; {when} run `sudo sensorctl setup`")))
         }
         _ => Ok(()),
     }
