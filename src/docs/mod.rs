@@ -82,4 +82,5 @@ pages! {
     scale "developers/scale.md"
     verification "developers/verification.md"
     wire "developers/wire.md"
+    wire_fields "developers/wire-fields.md"
 }

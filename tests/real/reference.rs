@@ -77,7 +77,7 @@ fn the_page_of_exit_codes_is_current() {
 
 #[test]
 fn the_page_of_messages_is_current() {
-    let mut page = "# Fields of messages\n\n## Notifications\n\n\
+    let mut page = "# Fields of messages\n\n\
         A plain webhook or a command gets these fields as one JSON object, and a `body` can use them: see [Receivers][receivers].\n\n\
         | field | holds |\n|---|---|\n"
         .to_owned();
@@ -86,10 +86,15 @@ fn the_page_of_messages_is_current() {
         let name = if member.is_flattened { "several".to_owned() } else { format!("`{name}`") };
         writeln!(page, "| {name} | {} |", member.comment).unwrap();
     }
+    check("messages.md", &(page + "\n[receivers]: receivers.md\n"));
+}
 
-    page += "\n## Messages between gateways\n\n\
+#[test]
+fn the_page_of_wire_fields_is_current() {
+    let mut page = "# Fields on the wire\n\n\
         These are the fields of the examples in `tests/wire.jsonl`. [Wire format][wire] explains them, and names further optional ones.\n\n\
-        | `type` | fields |\n|---|---|\n";
+        | `type` | fields |\n|---|---|\n"
+        .to_owned();
     let mut types: BTreeMap<String, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
     for line in include_str!("../wire.jsonl").lines() {
         let mut fields: serde_json::Map<String, Value> = serde_json::from_str(line).unwrap();
@@ -105,7 +110,7 @@ fn the_page_of_messages_is_current() {
             fields.into_iter().map(|(field, types)| format!("`{field}: {}`", Vec::from_iter(types).join(" or ")));
         writeln!(page, "| `{name}` | {} |", Vec::from_iter(fields).join(", ")).unwrap();
     }
-    check("messages.md", &(page + "\n[receivers]: receivers.md\n[wire]: ../developers/wire.md\n"));
+    check("../developers/wire-fields.md", &(page + "\n[wire]: wire.md\n"));
 }
 
 /// The type of an example: `[…]` is an array, and `{…}` an object with these fields.
