@@ -51,22 +51,18 @@ impl<T> Survey<T> {
 }
 
 impl Client {
-    /// A client for one gateway of `status`, which this client fetched. It has no address if there is no route.
-    pub fn of_gateway(&self, status: &Status, node: &NodeStatus) -> Self {
+    /// A client for one gateway of a status that this client fetched.
+    pub fn of_gateway(&self, node: &NodeStatus) -> Self {
         // All gateways of a cluster that runs on this machine alone can be asked directly.
         let is_here = self.target.cluster.is_some() && is_loopback(&node.addr) && node.api.is_some();
-        if status.forwards && !is_here {
-            self.via(&node.id)
-        } else {
-            self.with_addrs(node.api.iter().cloned().collect())
-        }
+        if is_here { self.with_addrs(node.api.iter().cloned().collect()) } else { self.via(&node.id) }
     }
 
     /// A client that tries a region's gateways in order: the one that returned `status`, then the live ones.
     pub fn of_region(&self, status: &Status, region: &str) -> Self {
         let mut in_region: Vec<_> = status.nodes.iter().filter(|node| node.region == region).collect();
         in_region.sort_by_key(|node| (!node.is_alive(), node.id != status.answered_by));
-        self.with_addrs(in_region.into_iter().flat_map(|node| self.of_gateway(status, node).target.addrs).collect())
+        self.with_addrs(in_region.into_iter().flat_map(|node| self.of_gateway(node).target.addrs).collect())
     }
 
     /// Asks the `wanted` gateways of `status` concurrently, and keeps their order.
@@ -83,7 +79,7 @@ impl Client {
             if node.has_left() {
                 survey.left.push(node.id.clone());
             } else {
-                asked.push((node.id.clone(), self.of_gateway(status, node)));
+                asked.push((node.id.clone(), self.of_gateway(node)));
             }
         }
 
@@ -136,7 +132,6 @@ impl Client {
         let regional = self.of_region(status, region);
         if status.home().is_none_or(|home| home != region)
             && let Ok(theirs) = regional.get(&endpoints::STATUS, timeout).await
-            && theirs.forwards
         {
             regional.ask_each(&theirs, is_member, call, timeout).await
         } else {
@@ -170,11 +165,8 @@ impl Client {
                     continue;
                 }
             };
-            return match self.direct_addr(&status, by_name(&status, name)?).await {
-                Some(direct) => Ok(direct),
-                None if status.forwards => Ok(format!("{addr}/via/{name}")),
-                None => Err(CliError::unreachable(format!("the API of {name} cannot be reached from here"))),
-            };
+            let direct = self.direct_addr(&status, by_name(&status, name)?).await;
+            return Ok(direct.unwrap_or_else(|| format!("{addr}/via/{name}")));
         }
         Err(failure.hint(format!("the address of {name} is not known here: use --node HOST:PORT")))
     }

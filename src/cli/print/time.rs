@@ -170,7 +170,6 @@ impl Since {
         let name = zone().iana_name().map_or_else(|| zone().to_offset(self.time).to_string(), str::to_owned);
         let local = Spans::parse(every, Some(&name)).ok()?;
         let utc = Spans::parse(every, None).ok()?;
-        // Released gateways do not support time zones, so the zone is sent only if it changes the spans.
         let times =
             [0, 183].map(|days| Wall::from_millis(self.time.as_millisecond().unsigned_abs() + days * 86_400_000));
         let differs = times.into_iter().any(|time| local.around(time) != utc.around(time));

@@ -50,9 +50,8 @@ impl From<Refusal> for CliError {
 
 /// Refuses a change that would take a majority, or cannot be made now. `client` has fetched `status`.
 pub(super) async fn check(client: &Client, status: &Status, change: Change<'_>) -> Result<(), Refusal> {
-    // Without forwarding, a gateway that runs may have no route from here.
     let is_asked = |node: &NodeStatus| {
-        status.forwards && node.is_alive() && node.id != status.answered_by && depends_on(status, change, node)
+        node.is_alive() && node.id != status.answered_by && depends_on(status, change, node)
     };
     let silent = client.ask_each(status, is_asked, &endpoints::NODE, ANSWER_TIMEOUT).await.silent;
     Count { status, silent: &silent }.decide(change)

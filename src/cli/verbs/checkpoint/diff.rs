@@ -24,7 +24,7 @@ pub(super) struct DiffArgs {
 #[derive(Serialize)]
 struct Diff {
     schema: &'static str,
-    /// The ledger of both: `region:NAME` or `top`. An older gateway does not say it.
+    /// The ledger of both: `region:NAME` or `top`.
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
     from: u64,

@@ -50,10 +50,10 @@ async fn is_handed_over(client: &Client, id: &str) -> Result<bool, CliError> {
     let (client, status) = with_all_of_region(client, id).await?;
     let Some(node) = status.nodes.iter().find(|node| node.id == id && node.is_alive()) else { return Ok(true) };
 
-    let mut unreplicated = match Unreplicated::stored_on(&client.of_gateway(&status, node), &status, id).await {
+    let mut unreplicated = match Unreplicated::stored_on(&client.of_gateway(node), &status, id).await {
         Ok(unreplicated) => unreplicated,
         // It answers again, or soon counts as dead.
-        Err(error) if is_transient(&error) && status.forwards => return Ok(false),
+        Err(error) if is_transient(&error) => return Ok(false),
         Err(error) => {
             let why = format!("cannot list the history on {id}: {}; nothing was changed", error.message);
             return Err(CliError::failed(why).hint("--force removes it, and loses what no other gateway holds"));
@@ -62,7 +62,7 @@ async fn is_handed_over(client: &Client, id: &str) -> Result<bool, CliError> {
 
     let takers = takers(&status, node);
     for taker in takers.iter().filter(|taker| taker.is_alive()) {
-        unreplicated.subtract(&client.of_gateway(&status, taker)).await;
+        unreplicated.subtract(&client.of_gateway(taker)).await;
     }
 
     // The rest may be copies for other regions, which have the originals.
@@ -71,7 +71,7 @@ async fn is_handed_over(client: &Client, id: &str) -> Result<bool, CliError> {
     let regions: BTreeSet<&String> = status.nodes.iter().filter(is_owner).map(|owner| &owner.region).collect();
     let is_elsewhere = |other: &&NodeStatus| other.region != node.region && regions.contains(&other.region);
     for other in status.nodes.iter().filter(is_elsewhere).filter(|other| other.is_alive()) {
-        unreplicated.subtract(&client.of_gateway(&status, other)).await;
+        unreplicated.subtract(&client.of_gateway(other)).await;
     }
 
     if unreplicated.is_empty() {
@@ -90,7 +90,7 @@ async fn with_all_of_region(client: &Client, id: &str) -> Result<(Client, Status
         && let Some(region) = region_named(&status, &node.region)
         && region.alive > status.nodes.iter().filter(|it| it.region == region.id && it.is_alive()).count() as u64
     {
-        let regional = client.of_gateway(&status, node);
+        let regional = client.of_gateway(node);
         if let Ok(theirs) = regional.get(&endpoints::STATUS, REQUEST_TIMEOUT).await {
             return Ok((regional, theirs));
         }
@@ -261,7 +261,7 @@ mod tests {
     async fn wait_with(liveness: &'static [&'static str]) -> Result<(), CliError> {
         let asked = Arc::new(AtomicUsize::new(0));
         let status = move || {
-            let mut status = Status { forwards: true, ..fleet(&[("main*", "VVV")]) };
+            let mut status = fleet(&[("main*", "VVV")]);
             status.nodes[1].liveness = liveness[asked.fetch_add(1, Ordering::Relaxed).min(liveness.len() - 1)].into();
             std::future::ready(axum::Json(status))
         };

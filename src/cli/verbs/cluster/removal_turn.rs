@@ -51,7 +51,7 @@ impl Turn {
         let mut has_waited = false;
         loop {
             let status = settled_status(client, gateway).await?;
-            turn.granters = granters(&status, gateway).map(|node| client.of_gateway(&status, node)).collect();
+            turn.granters = granters(&status, gateway).map(|node| client.of_gateway(node)).collect();
             let Err(obstacle) = turn.acquire().await else { return Ok(turn) };
             turn.end().await;
 

@@ -88,7 +88,7 @@ async fn remove_remote(client: &Client, args: &RemoveArgs) -> Result<(), CliErro
     if let Some(node) = status.nodes.iter().find(|node| node.id == id)
         && !tokens::is_closed(client).await?
         && client
-            .of_gateway(&status, node)
+            .of_gateway(node)
             .get(&endpoints::NODE, ANSWER_TIMEOUT)
             .await
             .is_ok_and(|response| response.id == id)

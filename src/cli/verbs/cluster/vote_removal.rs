@@ -141,7 +141,7 @@ pub(super) async fn drop_in_region(client: &Client, status: &Status, node: &Node
     // commands.
     let mut asked: Vec<&NodeStatus> = status.nodes.iter().filter(|other| other.region == node.region).collect();
     asked.sort_by_key(|other| (!other.is_alive(), !other.voter, other.id == node.id, other.id != status.answered_by));
-    let addrs = asked.into_iter().flat_map(|other| client.of_gateway(status, other).target.addrs).collect();
+    let addrs = asked.into_iter().flat_map(|other| client.of_gateway(other).target.addrs).collect();
     let region = client.with_addrs(addrs);
 
     loop {

@@ -36,7 +36,7 @@ pub(super) async fn run(cx: &Context, AcceptArgs { gateway }: AcceptArgs) -> Res
     let mut has_asked = false;
     let mut older = Vec::new();
     for node in status.nodes.iter().filter(|node| node.region == region && node.is_alive()) {
-        match client.of_gateway(&status, node).try_command(&endpoints::ACCEPT_LOSS.at(&gateway), TIMEOUT).await {
+        match client.of_gateway(node).try_command(&endpoints::ACCEPT_LOSS.at(&gateway), TIMEOUT).await {
             Ok(answer) => has_accepted |= answer.accepted,
             Err(error) if error.is("not_found") => older.push(node.id.as_str()),
             Err(error) => return Err(error.into()),

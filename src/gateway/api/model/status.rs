@@ -46,7 +46,7 @@ pub struct Status {
     pub converged: Option<f64>,
     /// The node that answered.
     pub answered_by: String,
-    /// Whether that gateway passes on requests to `/via/NAME/…`. An older version does not.
+    /// Always true: that gateway passes on requests to `/via/NAME/…`.
     #[serde(default)]
     pub forwards: bool,
     /// That gateway's history storage, if it stores history.
