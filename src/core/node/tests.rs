@@ -376,9 +376,8 @@ fn nodes_of_two_releases_work_together_while_they_have_a_version_in_common_and_e
 
 const MALFORMED: &str = "?";
 
-/// Makes these nodes read proposals as an older release does: without delta support, a delta-encoded proposal is
-/// malformed.
-fn older(names: &'static [&str]) -> Box<Tamper> {
+/// Makes these nodes refuse a proposal that is sent as a difference.
+fn refusing_differences(names: &'static [&str]) -> Box<Tamper> {
     Box::new(|_, to, message| match message {
         Message::Agreement(AgreementMessage::CheckpointPropose(propose))
             if names.contains(&to) && propose.document.is_empty() =>
@@ -405,7 +404,7 @@ fn messages_of_one_checkpoint(world: &mut World) -> Vec<Message> {
 }
 
 #[test]
-fn voters_get_a_diff_and_older_releases_the_full_document() {
+fn voters_get_a_difference_and_the_full_document_if_they_refuse_it() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| THREE.iter().all(|node| w.committed(node) >= Some(Index(2))));
     let proposals = |said: Vec<Message>| {
@@ -418,7 +417,7 @@ fn voters_get_a_diff_and_older_releases_the_full_document() {
         whole.collect::<Vec<bool>>()
     };
     assert_eq!(proposals(messages_of_one_checkpoint(&mut world)), [false, false]);
-    world.tamper = older(&THREE);
+    world.tamper = refusing_differences(&THREE);
     let told = proposals(messages_of_one_checkpoint(&mut world));
     assert_eq!(told.iter().filter(|whole| **whole).count(), 2, "{told:?}");
     world.tamper = Box::new(|_, _, message| Some(message));

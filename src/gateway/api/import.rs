@@ -25,7 +25,7 @@ const TEMPLATES_MAX: usize = 2000;
 pub struct ImportBatch {
     /// Readings without a time. Entries of `readings` inherit all their fields except time and value.
     templates: Vec<PushReading>,
-    /// For each template, its sensor's `interval_s` and `kind`. Released versions refuse a batch with this field.
+    /// For each template, its sensor's `interval_s` and `kind`.
     #[serde(default)]
     #[schemars(with = "Vec<Map<String, Value>>")]
     declared: Vec<Declared>,
@@ -179,7 +179,7 @@ mod tests {
     const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 
     #[test]
-    fn the_listed_readings_of_released_clients_mean_the_same_as_packed_ones() {
+    fn listed_readings_mean_the_same_as_packed_ones() {
         let listed = br#"{"templates": [{"channel": "a", "value": 1.5}], "readings": [[0, 7, 1.5], [0, 8, -2]]}"#;
         let mut batch = ImportBatch::default();
         for (ms, value) in [(7, 1.5), (8, -2.0)] {

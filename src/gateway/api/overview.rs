@@ -133,7 +133,7 @@ pub struct GatewayRow {
 /// An estimate and its sensors. Numbers are rounded to the precision that their uncertainty supports.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RoomRow {
-    /// The region whose sensors these are. Only an older gateway has rooms of several regions, with null here.
+    /// The region whose sensors these are.
     pub region: Option<String>,
     /// A region, or the name that a rule gives the group.
     pub group: String,

@@ -85,7 +85,6 @@ fn keep_best<T: Ord>(rows: &mut Rows, class: impl Fn(&HistoryRow) -> T) {
         let coverage = row.coverage.map(f64::to_bits);
         let summed_up =
             row.count.map(|count| (count.saturating_add(struck), struck, row.excluded, &row.valid_until, coverage));
-        // Released gateways answer without the quantity.
         (summed_up, row.quantity.is_some())
     }
 

@@ -1,4 +1,4 @@
-//! Forgetting one channel on all nodes, across restarts and with older versions.
+//! Forgetting one channel on all nodes, and across restarts.
 
 use super::retention::{at, wake};
 use super::*;
@@ -109,12 +109,12 @@ fn a_newcomer_that_hears_of_the_reading_first_hides_it_when_it_hears_the_rest() 
 }
 
 #[test]
-fn a_gateway_that_hides_a_reading_holds_what_a_released_one_holds_so_that_repair_is_quiet() {
+fn a_gateway_that_hides_a_reading_still_holds_it_so_that_repair_is_quiet() {
     let mut world = with_a_mistake();
     let count = |w: &World| THREE.map(|node| w.nodes[node].replica().summary().0);
     let before = count(&world);
     assert_eq!(forget(&mut world, "gw-1"), Some(Reply::Done));
-    // A released gateway keeps the reading and the tombstone, which it does not understand.
+    // Each keeps the reading and the tombstone.
     assert_eq!(count(&world), before.map(|count| count + 1));
     world.said.clear();
     watch(&mut world, SECONDS(20), nobody_shows);

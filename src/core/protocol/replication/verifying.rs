@@ -88,7 +88,7 @@ impl Replication {
         (link, from): (LinkId, &NodeId),
         entries: Vec<KeyedEntry>,
     ) -> Vec<KeyedEntry> {
-        // Without a key a node is on no roster, except in tests of older versions.
+        // Without a key a node is on no roster.
         if self.signing.signer.is_none() {
             return entries;
         }
@@ -113,7 +113,7 @@ impl Replication {
                 self.unverified.take(&origin, &signed, &mut verified);
             }
 
-            // Older versions do not sign, so their entries are accepted as they are. Once a gateway has signed, only a
+            // The entries of a gateway that does not sign are accepted as they are. Once a gateway has signed, only a
             // signed `@node` entry can declare that it no longer does.
             if origin != self.me.node && self.info_of(&origin).is_some_and(|info| !info.signs) {
                 verified.extend(entries);

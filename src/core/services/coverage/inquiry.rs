@@ -85,7 +85,7 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
         stored.entry(chain.node.clone()).or_default().push((holder, chain));
     }
 
-    // A released gateway lets its `@history` expire while it seals nothing.
+    // A member may have no `@history`.
     let known = node.replica().members().map(|(origin, _)| origin);
     let mut origins: BTreeSet<NodeId> = members.iter().chain(known).chain(stored.keys()).cloned().collect();
     let removed = node.roster().removed_names();

@@ -166,7 +166,7 @@ pub struct EstimateRow {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreachable: Vec<String>,
     /// Only among the latest estimates: the global checkpoint that this estimate of several regions is taken from,
-    /// because a region is silent, metered or of an older release.
+    /// because a region is silent or metered.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointAge>,

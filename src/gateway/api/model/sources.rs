@@ -33,7 +33,7 @@ pub struct FaultRow {
     pub score: f64,
     /// When the fault began.
     pub since: String,
-    /// Why, in words; empty from gateways of earlier versions.
+    /// Why, in words.
     #[serde(default)]
     pub why: String,
 }

@@ -27,7 +27,7 @@ use sensorctl_runtime::runner::QueryError;
 pub(crate) const UPLOAD: &str = "UPLOAD";
 /// How long a later part may take. A gateway that has nothing to send yet sends an empty part before that.
 const PART_TIMEOUT: Duration = Duration::from_secs(20);
-/// When an unanswered `GET` is sent a second time. A released gateway on the way does not report a link that breaks.
+/// When an unanswered `GET` is sent a second time. The report of a link that has broken on the way can be lost.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
 /// How often a harmless request is sent again after a link on its way has broken.
 const REPEATS_MAX: usize = 3;

@@ -36,8 +36,6 @@ pub(super) async fn end_removal_turn(State(api): State<Api>, Path(id): Path<Stri
 }
 
 /// Forgets a gateway, `NODE`, or one of its channels, `NODE:CHANNEL`.
-///
-/// Both forms are a single path segment, so an older gateway rejects the second instead of mistaking it for the first.
 pub(super) async fn forget(State(api): State<Api>, Path(what): Path<String>) -> Result<Json<Value>, Failure> {
     let Some((node, channel)) = what.split_once(':') else {
         return run(&api, Command::Forget { node: parse(&what)? }, FORGET_TIMEOUT).await;
