@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 
 use crate::names::composed;
 use crate::value::ParsedValue;
-use crate::{Readings, arrival, parse_quality, value};
+use crate::{Readings, parse_quality, value};
 use sensorctl_values::id::{Channel, NameError};
 use sensorctl_values::reading::plain::read_plain;
 use sensorctl_values::reading::{NOTE_BYTES_MAX, Quality, Reading, ReadingError};
@@ -260,16 +260,6 @@ pub fn with_time(line: &[u8], time: Wall) -> Cow<'_, [u8]> {
     }
 }
 
-/// The readings of a request: one, or an array of them. They are taken whole or not at all.
-///
-/// # Errors
-/// What is wrong with the first invalid reading.
-pub fn read_batch(body: &[u8], now: Wall) -> Result<Readings, String> {
-    let mut readings = parse_batch(body, now).map_err(|error| error.to_string())?;
-    arrival::Arrivals::default().assign(arrival::untimed(&mut readings, now));
-    Ok(readings)
-}
-
 /// Why a request body is not a batch of readings.
 #[derive(Debug, thiserror::Error)]
 pub enum BatchError {
@@ -287,7 +277,7 @@ pub enum BatchError {
     Reading { number: usize, error: PushError },
 }
 
-/// Like [`read_batch`], but all readings without a time get `now`.
+/// The readings of a request: one, or an array of them. They are taken whole or not at all. Those without a time get `now`.
 pub fn parse_batch(body: &[u8], now: Wall) -> Result<Readings, BatchError> {
     read_plain(body, now, BATCH_MAX).map_or_else(|| read_any_batch(body, now), Ok)
 }
@@ -434,6 +424,12 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    fn read_batch(body: &[u8], now: Wall) -> Result<Readings, String> {
+        let mut readings = parse_batch(body, now).map_err(|error| error.to_string())?;
+        crate::arrival::Arrivals::default().assign(crate::arrival::untimed(&mut readings, now));
+        Ok(readings)
+    }
 
     const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 

@@ -47,7 +47,6 @@ use sensorctl_values::reading::{Quality, Reading};
 pub type Readings = Vec<(Channel, Reading)>;
 
 /// The inverse of [`Quality::as_str`].
-#[doc(hidden)]
 pub fn parse_quality(word: &str) -> Option<Quality> {
     [Quality::Good, Quality::Uncertain, Quality::Bad].into_iter().find(|quality| quality.as_str() == word)
 }

@@ -55,7 +55,6 @@ impl Precision {
     ///
     /// # Errors
     /// If the text names no precision.
-    #[doc(hidden)]
     pub fn read_v3(text: &str) -> Result<Self, String> {
         let short = match text {
             "" | "auto" => return Ok(Self::AUTO),

@@ -4,7 +4,6 @@
 
 mod entries;
 mod senml;
-#[doc(hidden)]
 pub mod telegraf;
 mod walk;
 

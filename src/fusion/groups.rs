@@ -24,11 +24,8 @@ use sensorctl_values::reading::Reading;
 use sensorctl_values::time::Wall;
 use sensorctl_values::vec_map::{VecMap, VecSet};
 
-#[doc(hidden)]
 pub use crate::groups::left_out::LeftOut;
-#[doc(hidden)]
 pub use crate::groups::pair::contradict;
-#[doc(hidden)]
 pub use crate::groups::steady::{Steady, SteadyCache};
 pub use crate::places::{GLOBAL, GroupKey, is_meant, quantity};
 
@@ -81,7 +78,6 @@ impl Groups {
     }
 
     /// Like [`Groups::new`], but only rules make groups, which takes half the memory. Derived values may lack inputs.
-    #[doc(hidden)]
     pub fn without_automatic(rules: Rules) -> Self {
         Self { has_automatic: false, ..Self::new(rules) }
     }
@@ -92,7 +88,6 @@ impl Groups {
     }
 
     /// A number that grows with every change.
-    #[doc(hidden)]
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -168,7 +163,6 @@ impl Groups {
     }
 
     /// Whether a sensor is an input of all values of a derived rule with placeholders. [`Groups::of`] lists none of them.
-    #[doc(hidden)]
     pub fn is_shared_input(&self, sensor: &Sensor) -> bool {
         self.of(sensor).iter().any(|(key, _)| self.shared_inputs.contains(key))
     }
@@ -209,7 +203,6 @@ impl Groups {
     }
 
     /// All sensors that were put and not removed, also those that are in no group.
-    #[doc(hidden)]
     pub fn known(&self) -> impl ExactSizeIterator<Item = &Sensor> {
         self.placements.keys()
     }
@@ -220,7 +213,6 @@ impl Groups {
     }
 
     /// The time of the newest reading in a group of one region.
-    #[doc(hidden)]
     pub fn newest_of(&self, key: &GroupKey, region: &RegionId) -> Option<Wall> {
         self.groups.get(key)?.get(region)?.iter().map(|held| held.member.time).max()
     }
@@ -433,7 +425,6 @@ impl Groups {
 }
 
 /// Whether a group is also estimated across regions: if a rule makes it. In edition 1 all were.
-#[doc(hidden)]
 pub fn spans_regions(rules: &Rules, rule: Option<&str>) -> bool {
     rule.is_some_and(|name| !rules.is_derived(name)) || rules.params().edition == Edition::FIRST
 }

@@ -41,7 +41,6 @@ pub enum Work {
     /// Make the payloads of new blocks from these segments of a tail.
     Seal { pieces: Vec<Arc<Segment>> },
     /// Like `Seal`, with separate blocks for the channels that these rules retain in this region.
-    #[doc(hidden)]
     SealRetained { pieces: Vec<Arc<Segment>>, rules: Arc<Rules>, region: RegionId },
     /// Evaluate the alarm rules.
     Look(Box<Sights>),

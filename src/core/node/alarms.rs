@@ -45,13 +45,11 @@ impl Node {
     }
 
     /// The alarm rules that count in this region: the agreed ones, and those of files.
-    #[doc(hidden)]
     pub fn alarm_rules(&self) -> Vec<Checked> {
         self.with_rules_of_files(self.rule_state.applied.alarms.clone())
     }
 
     /// The alarm rules that count in another region. `None` if they are those of this one, as most often.
-    #[doc(hidden)]
     pub fn differing_alarm_rules(&self, region: &RegionId) -> Option<Vec<Checked>> {
         let set = self.rules_in_use();
         if set.tables.iter().all(|table| table.applies_in(region) == table.applies_in(&self.params.region)) {
@@ -68,7 +66,6 @@ impl Node {
 
     /// Whether the heartbeat is sent: the region has a leader and a recent checkpoint, and every firing alarm reaches
     /// somebody (W14).
-    #[doc(hidden)]
     pub fn keeps_guarantees(&self, now: Wall) -> bool {
         let Some(group) = self.group() else { return false };
         let oldest = now - (self.params.consensus.checkpoint_interval + CHECKPOINT_LATE_MAX);
@@ -83,7 +80,6 @@ impl Node {
 
     /// The alarms that this gateway has sent to a receiver, unless they are known to have ended. For receivers that
     /// forget them.
-    #[doc(hidden)]
     pub fn open_notifications(&self, receiver: &str) -> Vec<Notification> {
         let open = self.alerting.open_incidents(receiver).filter(|incident| self.still_fires(incident));
         open.map(|Incident { region, alarm, .. }| {
@@ -110,7 +106,6 @@ impl Node {
     }
 
     /// The firing alarms of the regions in which no gateway runs, as their senders know them (W15).
-    #[doc(hidden)]
     pub fn alarms_of_lost_regions(&self, now: Wall) -> BTreeMap<RegionId, Alarms> {
         with_inputs(self.topology(), &self.rule_state, self.quiet.outline(), |inputs| {
             self.alerting.lost_regions(inputs, now)
@@ -119,7 +114,6 @@ impl Node {
     }
 
     /// Whether [`Node::alarms`] are unconfirmed, since nobody leads the region.
-    #[doc(hidden)]
     pub fn are_alarms_unconfirmed(&self) -> bool {
         leadership(self.topology()) == Leadership::None
     }

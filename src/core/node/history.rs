@@ -170,7 +170,6 @@ impl Node {
 
     /// The history is full, and its oldest data needs a rollup before it can be deleted. The rollup starts at the next
     /// `Event::Kept`.
-    #[doc(hidden)]
     pub fn request_rollup(&mut self) {
         if let Some(history) = &mut self.history {
             history.request_rollup();

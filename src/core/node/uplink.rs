@@ -54,13 +54,11 @@ impl Node {
     }
 
     /// False for a gateway of another region while ours has an uplink: its readings here are from before that.
-    #[doc(hidden)]
     pub fn gets_readings_of(&self, origin: &NodeId) -> bool {
         !self.replication.is_metered() || !self.replication.is_remote(origin)
     }
 
     /// The gateways that may keep the history of a site's only gateway: its uplink's first (M6).
-    #[doc(hidden)]
     pub fn hosts_of(&self, node: &NodeId) -> Vec<NodeId> {
         let hub = self.replica().system(node).and_then(|report: UplinkReport| report.hub).map(|(hub, _)| hub);
         let others = self.topology().hubs().into_iter().filter(|other| Some(other) != hub.as_ref());

@@ -34,9 +34,7 @@ use rows::{Device, Field, RawCells, Spelling, UnreadableCause, has_digit, time_t
 use series::Series;
 use zone::{ClockChanges, Seasonal, Stated};
 
-#[doc(hidden)]
 pub use labels::MixedLabels;
-#[doc(hidden)]
 pub use rows::{RowError, UnreadableRow};
 pub use zone::LocalAbbreviation;
 
@@ -44,7 +42,6 @@ pub use zone::LocalAbbreviation;
 const LEARNED_ROWS: u64 = 1000;
 
 /// Why a logger's table cannot be imported.
-#[doc(hidden)]
 #[derive(Debug, thiserror::Error)]
 pub enum LoggerError {
     #[error(transparent)]
@@ -89,7 +86,6 @@ pub struct Settings {
 }
 
 /// All options of `import` for a table.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     pub settings: Settings,
@@ -108,7 +104,6 @@ pub struct Options {
 }
 
 /// One reading of a table with its quality, sigma and note. It may have no value.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq)]
 pub struct Row {
     /// Its line in the file.
@@ -145,7 +140,6 @@ pub struct LeftOut {
 }
 
 /// The numbers of rows that yield no reading, by the reason.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SkippedRows {
     /// Rows above the header that have a time and a value.
@@ -213,7 +207,6 @@ impl Logger {
     }
 
     /// Scans a table, which may also be a recording or the output of `get -o csv`.
-    #[doc(hidden)]
     pub fn open_with(path: &Path, options: Options) -> Result<Self, LoggerError> {
         Self::new(path, options, true)
     }
@@ -225,7 +218,6 @@ impl Logger {
     }
 
     /// The zone that the table states and that of this machine, if the first is used and gives other times.
-    #[doc(hidden)]
     pub fn differing_zones(&self) -> Option<[String; 2]> {
         // The times of a recording are in UTC by definition.
         let is_stated = matches!((&self.stated_zone, self.header.kind), (Stated::Zone(_), Kind::Logger));
@@ -238,19 +230,16 @@ impl Logger {
     }
 
     /// The rows that yield no reading, other than empty and unreadable ones.
-    #[doc(hidden)]
     pub fn skipped_rows(&self) -> SkippedRows {
         self.skipped
     }
 
     /// Whether the table is an export that has the mark and the interval of each reading, so that neither is to be inferred.
-    #[doc(hidden)]
     pub fn is_full_export(&self) -> bool {
         matches!(self.header.kind, Kind::Export(export) if export.interval.is_some())
     }
 
     /// Why a channel may have the values of several sensors, if so.
-    #[doc(hidden)]
     pub fn mixed_labels(&self) -> Option<&MixedLabels> {
         self.mixed_labels.as_ref()
     }
@@ -270,7 +259,6 @@ impl Logger {
     }
 
     /// A sentence for each channel with integers that a reading cannot hold exactly.
-    #[doc(hidden)]
     pub fn roundings(&self) -> Vec<String> {
         self.series().filter_map(Series::rounding).collect()
     }
@@ -282,7 +270,6 @@ impl Logger {
     }
 
     /// A sentence, if commas at the end of the rows may come from decimal commas.
-    #[doc(hidden)]
     pub fn decimal_doubt(&self) -> Option<&str> {
         self.decimal_doubt.as_deref()
     }
@@ -305,7 +292,6 @@ impl Logger {
     }
 
     /// As [`Logger::read`], with the quality, sigma and note of each reading.
-    #[doc(hidden)]
     pub fn read_rows(&mut self, mut take: impl FnMut(Result<&Row, UnreadableRow>) -> bool) -> Result<(), LoggerError> {
         self.each_row(&mut take)
     }
@@ -340,7 +326,6 @@ impl Logger {
     }
 
     /// The columns that may tell apart the sensors of two lines with the same time, the likeliest first.
-    #[doc(hidden)]
     pub fn distinguishing_columns(&self, lines: [u64; 2]) -> Result<Vec<String>, LoggerError> {
         let mut rows: Vec<Vec<String>> = Vec::new();
         self.table.rows(|line, cells| {

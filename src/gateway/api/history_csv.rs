@@ -12,7 +12,6 @@ use crate::api::model::PastEstimate;
 pub const HEADER: &str = "time,node,region,channel,value,unit,sigma,quality,note,min,max,last,count\n";
 
 /// The first line, with the further columns of readings or of summaries.
-#[doc(hidden)]
 pub fn header(has_summaries: bool) -> Vec<u8> {
     let more = if has_summaries { ",summary,excluded,marked,coverage,local_time" } else { ",interval_s,kind" };
     format!("{}{more}\n", HEADER.trim_end()).into_bytes()

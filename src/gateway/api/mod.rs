@@ -1,51 +1,30 @@
 //! The JSON of the HTTP API and of `-o json`.
 
 pub mod alarms;
-#[doc(hidden)]
 pub mod backtest;
-#[doc(hidden)]
 pub mod calibrations;
-#[doc(hidden)]
 pub mod baselines;
-#[doc(hidden)]
 pub mod corrections;
-#[doc(hidden)]
 pub mod devices;
-#[doc(hidden)]
 pub mod effective_rules;
-#[doc(hidden)]
 pub mod endpoints;
 pub mod estimate_parts;
 pub mod events;
-#[doc(hidden)]
 pub mod fleet;
-#[doc(hidden)]
 pub mod gap;
-#[doc(hidden)]
 pub mod history_csv;
-#[doc(hidden)]
 pub mod history_page;
-#[doc(hidden)]
 pub mod import;
 pub mod model;
-#[doc(hidden)]
 pub mod monitor;
-#[doc(hidden)]
 pub mod outputs;
 pub mod overview;
-#[doc(hidden)]
 pub mod packed;
-#[doc(hidden)]
 pub mod probes;
-#[doc(hidden)]
 pub mod request;
-#[doc(hidden)]
 pub mod rules;
-#[doc(hidden)]
 pub mod stamps;
-#[doc(hidden)]
 pub mod uplink;
-#[doc(hidden)]
 pub mod warning;
 
 use axum::http::HeaderName;
@@ -72,8 +51,6 @@ pub fn hash_or_index(text: &str) -> Result<Result<Hash, Index>, String> {
 }
 
 /// In a refusal for a program on the gateway's machine: the data directory, where the owner's secret is.
-#[doc(hidden)]
 pub const OWNER_DIR: HeaderName = HeaderName::from_static("sensorctl-owner-dir");
 /// In a request: the proof that its sender can read that secret.
-#[doc(hidden)]
 pub const OWNER_PROOF: HeaderName = HeaderName::from_static("sensorctl-owner-proof");

@@ -29,7 +29,6 @@ pub(crate) use alarms::ringing;
 pub(crate) use audit::{Audit, token_name, token_role};
 pub use conditions::standing;
 pub(crate) use downtime::LastRun;
-#[doc(hidden)]
 pub use merge::Occurrences;
 pub(crate) use merge::merge;
 pub(crate) use outages::{Witness, attribute};

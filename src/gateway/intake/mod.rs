@@ -237,7 +237,6 @@ async fn reply(node: NodeHandle, question: SourceQuery) {
 }
 
 /// Sleeps if `time` is later than `now`.
-#[doc(hidden)]
 pub async fn wait_until(time: Wall, now: Wall) {
     if now < time {
         tokio::time::sleep(Duration::from_millis(time.millis_after(now).unsigned_abs())).await;

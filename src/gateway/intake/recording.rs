@@ -23,8 +23,6 @@ const COLUMNS: [&str; 4] = ["timestamp", "node", "sensor", "value"];
 const SECONDS_MAX: f64 = 1e11;
 /// Larger numbers are not Unix times, but dates without separators.
 const MILLIS_MAX: f64 = 1e13;
-/// Maximum rows searched for the first timestamp.
-const SCANNED_MAX: usize = 20;
 /// Maximum nodes listed in an error.
 const LISTED_MAX: usize = 5;
 
@@ -77,18 +75,6 @@ pub fn read_rows(
         configured.join(", "),
         recorded.join(", ")
     ))
-}
-
-/// Whether a table has the columns of a recording, and times as [`read_rows`] knows them.
-pub fn is_recording(path: &Path) -> bool {
-    let mut rows = 0;
-    let mut is_known = false;
-    let read = table::read(path, COLUMNS, |_, row| {
-        rows += 1;
-        is_known |= millis(&row.cells()[0]).is_some();
-        !is_known && rows < SCANNED_MAX
-    });
-    read.is_ok() && (is_known || rows == 0)
 }
 
 /// Looks a name up in a setting, ignoring differences in Unicode normalization.

@@ -30,7 +30,6 @@ mod gaps;
 mod guests;
 mod headers;
 mod index;
-#[doc(hidden)]
 pub mod lost;
 mod open;
 mod overlap;
@@ -61,19 +60,14 @@ use sensorctl_core::keeping::{Block, Keep};
 use sensorctl_core::series::{Due, Kind};
 use sensorctl_core::time::Wall;
 
-#[doc(hidden)]
 pub use damage::Damage;
 use folder::Folder;
-#[doc(hidden)]
 pub use index::HEADERS_DIVISOR;
 use index::Index;
-#[doc(hidden)]
 pub use search::ChannelSearch;
-#[doc(hidden)]
 pub use simulated::{BlockPart, SimulatedFolder};
 pub use sums::SummaryQuery;
 use tail::Tail;
-#[doc(hidden)]
 pub use unsealed::Unsealed;
 
 /// Default size limit of a history.
@@ -231,7 +225,6 @@ impl History {
     }
 
     /// Bytes of the headers, which are never deleted.
-    #[doc(hidden)]
     pub fn header_bytes(&self) -> u64 {
         self.index().headers
     }

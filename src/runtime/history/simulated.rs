@@ -63,7 +63,6 @@ impl History {
     }
 
     /// The blocks of all chains, each chain's in order.
-    #[doc(hidden)]
     pub fn all_blocks(&self) -> impl Iterator<Item = Block> {
         let first = self.index().next_after(None);
         let entries = std::iter::successors(first, |entry| self.index().next_after(Some(entry.key)));
@@ -71,14 +70,12 @@ impl History {
     }
 
     /// The stored payloads of all blocks of samples.
-    #[doc(hidden)]
     pub fn sample_payloads(&self) -> impl Iterator<Item = Vec<u8>> {
         let entries = self.index().raw_by_file().into_values().flatten();
         entries.filter_map(|entry| self.load(entry)?.payload)
     }
 
     /// The segments that are stored in the own tail, and those in the copies.
-    #[doc(hidden)]
     pub fn stored_segments(&self) -> [Vec<Arc<Segment>>; 2] {
         let tails = self.0.tails.lock().expect("the lock is not poisoned");
         let own = tails.own.segments().map(|(_, segment)| Arc::clone(segment)).collect();

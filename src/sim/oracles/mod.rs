@@ -18,7 +18,6 @@ pub mod acks;
 pub(crate) mod answers;
 pub mod arrivals;
 pub mod spread;
-#[doc(hidden)]
 pub mod traffic;
 pub mod hierarchy;
 pub mod memory;
@@ -29,7 +28,6 @@ pub(crate) mod reading_times;
 pub mod alarms;
 pub(crate) mod alarm_truth;
 pub(crate) mod inbox;
-#[doc(hidden)]
 pub mod rules;
 pub mod turns;
 pub(crate) mod progress;

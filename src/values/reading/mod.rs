@@ -1,13 +1,9 @@
 //! A reading: a sensor's value, uncertainty and time.
 
-#[doc(hidden)]
 pub mod fault;
 pub mod json;
-#[doc(hidden)]
 pub mod note;
-#[doc(hidden)]
 pub mod plain;
-#[doc(hidden)]
 pub mod row;
 pub mod usual;
 
@@ -49,41 +45,33 @@ pub struct Reading {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub machine: bool,
     /// The longest time between two readings of a healthy sensor, in seconds, if it reports rarely.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval_s: Option<u32>,
     /// What is measured, if the channel's name does not say; at most [`UNIT_BYTES_MAX`] bytes.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quantity: Option<Arc<str>>,
     /// For a failed poll: the time until the next one, in seconds.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_s: Option<u32>,
     /// For a value that is uncertain only because it was queued: the most by which `time` is too late, in seconds.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queued_s: Option<u32>,
     /// For an on/off value that a bridge has merged from its cache into a later report: when it first came from there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cached_since: Option<Wall>,
     /// What its values stand for, if a profile or an announcement says so.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub meaning: Option<Meaning>,
     /// How the history summarizes the sensor's values, if a profile or an import says so. Only the history of the
     /// sensor's own gateway needs it, so it is not sent to others.
-    #[doc(hidden)]
     #[serde(skip)]
     pub kind: Option<SeriesKind>,
     /// For a line of a file that is read again after a restart: when it was first read. It is not sent to others.
-    #[doc(hidden)]
     #[serde(skip)]
     pub first_read: Option<Wall>,
 }
 
 /// What a sensor's values stand for. Outputs describe the sensor by it, and estimates do not depend on it.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Meaning {
@@ -101,7 +89,6 @@ pub enum Meaning {
 }
 
 /// What a source can declare about how a sensor's values add up over time.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SeriesKind {
@@ -142,7 +129,6 @@ impl Quality {
     /// Whether the value of a reading with this quality and `note` counts in its sensor's history, outputs and alarms.
     ///
     /// It does under a statistical mark (`drift`, `spike`, `noise`), which may be a true local change.
-    #[doc(hidden)]
     #[inline]
     pub fn is_usable(self, note: Option<&str>) -> bool {
         match self {
@@ -208,21 +194,18 @@ impl Reading {
     }
 
     /// The raw value, unless it is known to be invalid. See [`Quality::is_usable`].
-    #[doc(hidden)]
     #[inline]
     pub fn usable_value(&self) -> Option<f64> {
         if self.quality.is_usable(self.note.as_deref()) { self.value } else { None }
     }
 
     /// Whether a bridge may have repeated it from its cache.
-    #[doc(hidden)]
     pub fn may_be_cached(&self) -> bool {
         self.note.as_deref() == Some(note::CACHED)
     }
 
     /// Whether its value is one that a DS18B20 gives in place of a measurement: 85 or -127 °C. The diagnosis decides
     /// whether the value is true.
-    #[doc(hidden)]
     pub fn may_be_error_code(&self) -> bool {
         let is_one_of =
             |codes: [f64; 2]| self.value.is_some_and(|value| codes.iter().any(|code| (value - code).abs() < 1e-4));

@@ -122,7 +122,6 @@ pub(super) fn finite(text: &str) -> Cut<'_> {
 }
 
 /// The integer at the start of a text, written without sign and leading zeros, and what follows its digits.
-#[doc(hidden)]
 pub fn integer(text: &str) -> Option<(u64, &str)> {
     let bytes = text.as_bytes();
     // Times and stamps have thirteen digits.

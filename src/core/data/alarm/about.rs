@@ -168,19 +168,16 @@ impl Observation {
     }
 
     /// Whether the value is the last one that was known, since there is none now.
-    #[doc(hidden)]
     pub fn is_outdated(&self) -> bool {
         matches!(self.detail, Some(Detail::Outdated(_)))
     }
 
     /// Its detail, if that names probes that are left out of the room's value.
-    #[doc(hidden)]
     pub fn left_out(&self) -> Option<&str> {
         if let Some(Detail::LeftOut(text)) = &self.detail { Some(text) } else { None }
     }
 
     /// Whether the times of its alarm are only bounds.
-    #[doc(hidden)]
     pub fn is_undated(&self) -> bool {
         self.detail == Some(Detail::DurationUnknown)
     }

@@ -25,7 +25,6 @@ use crate::reading::{Quality, Reading};
 use crate::time::Wall;
 
 pub(super) use groups::{GroupFindings, evaluate_groups, is_member, of_groups_with, update_groups};
-#[doc(hidden)]
 pub use left_out::IgnoredProbe;
 pub(super) use members::{Combination, Member, Members};
 
@@ -79,7 +78,6 @@ pub struct Finding {
     /// before that time.
     pub contradicted_until: Option<Wall>,
     /// If a room is within its limits: the probes that are beyond them and left out, the worst first.
-    #[doc(hidden)]
     pub ignored: Vec<IgnoredProbe>,
     /// Set if the finding is that the sensors of a group contradict each other.
     pub(crate) contradiction: Option<Contradiction>,
@@ -269,7 +267,6 @@ fn of_regions(names: &Names, scene: &Scene<'_>) -> impl Iterator<Item = (About, 
 }
 
 /// Like [`evaluate`]. A rule that states no unit first takes that of the values it is compared with, and keeps it.
-#[doc(hidden)]
 pub fn evaluate_with_units(rules: &mut [Checked], scene: &Scene<'_>) -> Findings {
     let found = evaluate(rules, scene);
     if limit_units::fix(rules, &found) { evaluate(rules, scene) } else { found }

@@ -26,7 +26,6 @@ pub(crate) const FAILED_CHARS_MAX: usize = 300;
 /// What a gateway reports of its receivers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[doc(hidden)]
 pub struct ReceiverStates {
     /// Receivers that have failed repeatedly, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -38,7 +37,6 @@ pub struct ReceiverStates {
 
 /// The last attempt to reach a receiver that fails.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct SendFailure {
     pub at: Wall,
     pub why: String,
@@ -113,7 +111,6 @@ pub struct Receipt {
     pub fired: Option<Wall>,
     /// For a message about the past: when the first of the alarms began that it stands for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub since: Option<Wall>,
 }
 

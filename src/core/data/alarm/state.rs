@@ -33,7 +33,6 @@ use crate::id::{ClusterId, NodeId};
 use crate::time::Wall;
 
 pub use basis::Basis;
-#[doc(hidden)]
 pub use transition::due;
 pub(crate) use transition::repeat;
 pub(super) use transition::{end, fire, next_state, resolve};
@@ -46,7 +45,6 @@ pub const ALARMS_MAX: usize = 512;
 pub const RESOLVED_RETENTION: Duration = Duration::from_secs(2 * 3600);
 
 /// Set in each [`Alarm::handle`], and in no number.
-#[doc(hidden)]
 pub const HANDLE_BIT: u64 = 1 << 63;
 /// Minimum retention of an alarm that ended without a good value, so that every gateway's events show how it ended.
 const ENDING_LISTED_FOR: Duration = Duration::from_secs(10);
@@ -68,35 +66,27 @@ pub struct Alarms {
     /// The cluster-wide alarm rules that apply in this region. Not serialized here, since documents store them in their
     /// rule set.
     #[serde(skip)]
-    #[doc(hidden)]
     pub agreed: Arc<[Checked]>,
     /// The units of limits whose rules state none, by rule.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    #[doc(hidden)]
     pub units: BTreeMap<String, Vec<String>>,
     /// The gateways of this region, while a rule watches gateways.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    #[doc(hidden)]
     pub members: BTreeSet<NodeId>,
     /// The dead gateways of other regions whose readings may outlast their `@node`, each with the time of its last entry.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    #[doc(hidden)]
     pub departed: BTreeMap<NodeId, Wall>,
     /// The id of the last record that was adopted from each gateway's list of episodes.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    #[doc(hidden)]
     pub backfilled: BTreeMap<NodeId, u64>,
     /// The number of the last alarm that was taken over from each former cluster.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    #[doc(hidden)]
     pub carried: BTreeMap<ClusterId, u64>,
     /// The id of the last incident that was merged from each gateway.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    #[doc(hidden)]
     pub resumed: BTreeMap<NodeId, u64>,
     /// The subjects that have recently had alarms about a limit.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[doc(hidden)]
     pub flapping: Vec<(Subject, Flapping)>,
 }
 
@@ -136,7 +126,6 @@ pub struct Alarm {
     pub seen: Option<Wall>,
     /// Who has acknowledged it last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub seen_by: Option<String>,
     /// Revision of its latest notification. Incremented when it fires, repeats and ends.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -155,11 +144,9 @@ pub struct Alarm {
     pub unsure: Option<(Cause, Wall)>,
     /// Whether its receivers have been notified that it lost its value.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub has_reported_gap: bool,
     /// Whether its value was beyond the limit, and went missing before the alarm fired.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub was_beyond_limit: bool,
     /// After it ends: the last violating observation, for receivers not yet notified of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -178,39 +165,31 @@ pub struct Alarm {
     pub missing: Option<Wall>,
     /// For an unhealthy gateway: hashes of the texts of the problems that it has had during this alarm.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    #[doc(hidden)]
     pub problems: BTreeSet<u32>,
     /// The keys of those problems, each with such a hash.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    #[doc(hidden)]
     pub problem_keys: BTreeSet<(u32, u32)>,
     /// When it escalates unless it is acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub escalates: Option<Wall>,
     /// The id under which a gateway has listed its episode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub episode: Option<u64>,
     /// Whether another table has told its receivers something, and no evaluation has confirmed its condition since. It
     /// is sent again when one does.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub is_unverified: bool,
     /// Since when its gateway has had a problem that is not in `problems` yet, or its group a failed sensor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub new_fault: Option<Wall>,
     /// Set if queued values were good, and have given no all-clear: from when on a crossed limit is a new excursion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub interrupted: Option<Wall>,
     /// Whether its end waits, since its subject is flapping.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub hovers: bool,
     /// The receivers for which its latest notification waits while its subject is flapping.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    #[doc(hidden)]
     pub held: BTreeSet<String>,
     /// For a group with a limit: the members on which it rests. `None` until an evaluation has noted them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -335,7 +314,6 @@ impl Alarm {
     }
 
     /// What stands for its number while no document has one. It is the same on all gateways.
-    #[doc(hidden)]
     pub fn handle(&self) -> u64 {
         HANDLE_BIT | u64::from(Self::digest(&self.rule, &self.about, self.violation().cause))
     }
@@ -356,7 +334,6 @@ impl Alarm {
     }
 
     /// The last observation that violated its rule.
-    #[doc(hidden)]
     pub fn violation(&self) -> &Observation {
         self.last_wrong.as_ref().unwrap_or(&self.sight)
     }

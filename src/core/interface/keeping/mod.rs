@@ -17,10 +17,8 @@ use crate::data::hlc::Hlc;
 use crate::id::{ChainId, Hash};
 use crate::series::Header;
 
-#[doc(hidden)]
 pub use identity::{Inventory, missing_segments};
 pub use memory::MemoryHistory;
-#[doc(hidden)]
 pub use watermark::{StoredWatermark, Watermark, Watermarks};
 
 /// A position in a tail: the gateway's incarnation, and the segment number within it. Each start begins a new
@@ -99,13 +97,10 @@ pub enum Keep {
     /// These segments of another store's tail may be deleted.
     Release { chain: ChainId, places: Vec<TailPosition> },
     /// The segments in the own blocks so far. Replaces the one before.
-    #[doc(hidden)]
     Inventory(Inventory),
     /// How far the copies reach. Replaces the one before, once the copies of the same write are durable.
-    #[doc(hidden)]
     Watermarks(Watermarks),
     /// The history has caught up with the other gateways: see [`RecoveredHistory::is_filling`].
-    #[doc(hidden)]
     Filled,
 }
 
@@ -118,11 +113,8 @@ pub struct RecoveredHistory {
     pub tail: Vec<Arc<Segment>>,
     /// Segments of the tails of other stores.
     pub copies: BTreeMap<ChainId, Vec<Arc<Segment>>>,
-    #[doc(hidden)]
     pub inventory: Inventory,
-    #[doc(hidden)]
     pub watermarks: Watermarks,
     /// True if the history has begun empty, and has not caught up with the other gateways since.
-    #[doc(hidden)]
     pub is_filling: bool,
 }

@@ -25,14 +25,12 @@ pub struct HistoryTail {
     pub confirm: Option<Medium>,
     /// True if the sender is shutting down, and no segment follows these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub last: bool,
 }
 
 /// Where a gateway holds segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[doc(hidden)]
 pub enum Medium {
     Memory,
     Disk,
@@ -40,7 +38,6 @@ pub enum Medium {
 
 /// The sender holds these segments: as a replica, or as the gateway to which they were returned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct HistoryConfirm {
     /// The chain that they belong to.
     pub chain: ChainId,
@@ -50,7 +47,6 @@ pub struct HistoryConfirm {
 
 /// Segments of the receiver that it has lost, in a crash or with its disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct HistoryReturn {
     /// The store in whose tail they were.
     pub chain: ChainId,
@@ -118,7 +114,6 @@ pub struct HistoryBlock {
     pub thinned: bool,
     /// True if its payload is gone because of damage, and was not deleted to make room.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
     pub damaged: bool,
     /// Where in the payload the chunk begins.
     pub offset: u64,

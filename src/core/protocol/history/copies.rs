@@ -186,7 +186,6 @@ impl History {
     }
 
     /// All unsealed data, by chain. The newest own samples are a segment that is numbered 0.
-    #[doc(hidden)]
     pub fn tails(&self) -> Vec<HistoryReturn> {
         let mut chains = self.held();
         chains.extend(self.returns.segments().map(|(chain, _)| chain));

@@ -61,7 +61,6 @@ use replicas::{COPIES, Ring};
 use returns::Returns;
 use seal::until_next_hour;
 use storing::Storing;
-#[doc(hidden)]
 pub use writers::Safety;
 use writers::Writers;
 
@@ -547,7 +546,6 @@ impl History {
     }
 
     /// Sets which gateways confirm segments, and how many more may soon. Call [`on_members`](Self::on_members) next.
-    #[doc(hidden)]
     pub fn expect(&mut self, confirming: BTreeSet<NodeId>, absent: usize) {
         self.writers.confirming = confirming;
         self.writers.absent = absent;
@@ -608,7 +606,6 @@ impl History {
     }
 
     /// For other gateways, the time until which their tails are known to be complete here.
-    #[doc(hidden)]
     pub fn synced(&self) -> &BTreeMap<NodeId, Wall> {
         &self.synced
     }

@@ -16,7 +16,6 @@ pub struct Estimates {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<u64>,
     /// That checkpoint's ledger, hash and time.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointInfo>,
     /// The time of the estimates.
@@ -27,7 +26,6 @@ pub struct Estimates {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<String>,
     /// Gateways that do not answer. Their sensors are missing, or count with old values.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreachable: Vec<String>,
 }
@@ -49,20 +47,16 @@ pub struct PastEstimates {
     pub silent: Vec<String>,
     /// The whole hours, or shorter intervals, in which a sensor of the estimates has no usable reading. Empty if
     /// readings are missing.
-    #[doc(hidden)]
     pub gaps: Vec<Gap>,
     /// The times in which all sensors of an estimate have a gap.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outages: Vec<Outage>,
     /// Remarks for people.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
 
 /// A time in which no sensor of an estimate has a usable reading.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Outage {
     pub quantity: String,
@@ -82,11 +76,9 @@ pub struct PastEstimate {
     #[serde(flatten)]
     pub estimate: EstimateRow,
     /// The lowest usable reading of its sensors in the interval, calibrated, also of a rejected sensor.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sensors_min: Option<f64>,
     /// The highest.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sensors_max: Option<f64>,
 }
@@ -158,16 +150,13 @@ pub struct EstimateRow {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub marked: Vec<RejectedRow>,
     /// True if each sensor in a mean has a sigma of its own, stated or from a calibration against a reference.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stated_sigmas: bool,
     /// The gateways of its sensors that are offline.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreachable: Vec<String>,
     /// Only among the latest estimates: the global checkpoint that this estimate of several regions is taken from,
     /// because a region is silent or metered.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointAge>,
     /// Each sensor's contribution, if requested.
@@ -225,7 +214,6 @@ pub struct ContributionRow {
     /// The sensor's distance from the estimate, in multiples of its own uncertainty.
     pub residual: Option<f64>,
     /// Its baseline and the reason for its mark, which `fuse --explain` adds from `/v1/baselines`.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub diagnosis: Option<crate::api::baselines::DiagnosisRow>,
     /// Age of its reading.

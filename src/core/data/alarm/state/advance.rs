@@ -267,7 +267,6 @@ impl Alarms {
 
     /// Adds to `found` the excursions that began and ended between two evaluations. Subjects with a firing alarm keep
     /// their finding in `found`, unless that alarm is only held.
-    #[doc(hidden)]
     pub fn add_excursions(&self, rules: &[Checked], found: &mut Findings, excursions: Findings) {
         let is_held = |alarm: &Alarm| alarm.basis.is_some() && alarm.sight.is_outdated();
         let firing = self.alarms.iter().filter(|alarm| alarm.is_firing() && !is_held(alarm));

@@ -177,7 +177,6 @@ fn retry_grace(rule: &Checked, finding: &Finding) -> Duration {
 
 /// When a condition will have lasted for the rule's delay and its grace. Never, while it is a contradiction that one
 /// reading explains.
-#[doc(hidden)]
 pub fn due(since: Wall, rule: &Checked, finding: &Finding, now: Wall) -> Wall {
     if finding.contradiction.as_ref().is_some_and(|contradiction| contradiction.may_be_spike(since, now)) {
         return Wall::from_millis(u64::MAX);
