@@ -50,9 +50,8 @@ impl From<Refusal> for CliError {
 
 /// Refuses a change that would take a majority, or cannot be made now. `client` has fetched `status`.
 pub(super) async fn check(client: &Client, status: &Status, change: Change<'_>) -> Result<(), Refusal> {
-    let is_asked = |node: &NodeStatus| {
-        node.is_alive() && node.id != status.answered_by && depends_on(status, change, node)
-    };
+    let is_asked =
+        |node: &NodeStatus| node.is_alive() && node.id != status.answered_by && depends_on(status, change, node);
     let silent = client.ask_each(status, is_asked, &endpoints::NODE, ANSWER_TIMEOUT).await.silent;
     Count { status, silent: &silent }.decide(change)
 }

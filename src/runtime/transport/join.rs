@@ -59,7 +59,7 @@ pub(super) enum Request {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         region: Option<RegionId>,
     },
-    /// Answered by a [`ClusterIdentity`]. It has no field `secret`, so that an older gateway does not use up the token.
+    /// Answered by a [`ClusterIdentity`].
     Identify { identify: Secret },
 }
 
@@ -85,13 +85,9 @@ pub async fn join(
     }
 }
 
-/// Asks the issuer of `token` for its cluster, which leaves the token unused. `None` if the issuer runs an older version,
-/// or does not know the token.
+/// Asks the issuer of `token` for its cluster, which leaves the token unused. `None` if the issuer does not know the token.
 pub async fn identify(token: &Token, identity: &Identity) -> Result<Option<ClusterIdentity>, JoinError> {
-    match call(token, &Request::Identify { identify: token.secret() }, identity).await {
-        Err(JoinError::Broken(..)) => Ok(None),
-        answer => Ok(answer?.0),
-    }
+    Ok(call(token, &Request::Identify { identify: token.secret() }, identity).await?.0)
 }
 
 async fn call<A: DeserializeOwned>(

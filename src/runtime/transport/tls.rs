@@ -37,7 +37,8 @@ pub(crate) const MEMBERS: &[u8] = b"sensorctl";
 pub(crate) const NEWCOMERS: &[u8] = b"sensorctl-join";
 
 /// A peer without TLS answers a handshake by closing or with HELLO.
-pub(crate) const NO_TLS: &str = "the server there speaks no TLS, so it is not a gateway of this cluster: check the address";
+pub(crate) const NO_TLS: &str =
+    "the server there speaks no TLS, so it is not a gateway of this cluster: check the address";
 
 /// Decides whether a key is accepted.
 type KeyFilter = Box<dyn Fn(&Hash) -> Result<(), KeyRefusal> + Send + Sync>;

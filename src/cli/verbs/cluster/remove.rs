@@ -87,11 +87,7 @@ async fn remove_remote(client: &Client, args: &RemoveArgs) -> Result<(), CliErro
     // An open cluster has no key to revoke, so only stopping the gateway keeps it out.
     if let Some(node) = status.nodes.iter().find(|node| node.id == id)
         && !tokens::is_closed(client).await?
-        && client
-            .of_gateway(node)
-            .get(&endpoints::NODE, ANSWER_TIMEOUT)
-            .await
-            .is_ok_and(|response| response.id == id)
+        && client.of_gateway(node).get(&endpoints::NODE, ANSWER_TIMEOUT).await.is_ok_and(|response| response.id == id)
     {
         let api = node.api.as_ref().unwrap_or(&node.addr);
         return Err(

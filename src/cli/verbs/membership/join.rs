@@ -241,7 +241,6 @@ async fn install(cx: &Context, gateway: Gateway, args: &JoinArgs) -> Result<Loca
     let known = if args.rejoin {
         cx.home.cluster(&welcome.cluster).ok()
     } else {
-        // An issuer of an older version has not named its cluster before.
         local_part(cx, &ClusterIdentity::new(&welcome.cluster, &roster))?
     };
 
