@@ -1,14 +1,18 @@
 #!/usr/bin/env python3
 """check_releases.py PROGRAM RELEASED.xz: gateways of the newest release work beside new ones in a cluster with regions.
 
-Five gateways in three regions begin with the packed program, and are upgraded by kill -9, some at a time. Then one goes back.
+Five gateways in three regions begin with the packed program, and are upgraded by kill -9, some at a time. Then they go back.
+All the while a client writes to each of them, and no confirmed reading may be lost.
 """
 
+import itertools
 import json
 import lzma
 import re
 import subprocess
 import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.dont_write_bytecode = True
@@ -94,18 +98,45 @@ def works(machines: list[Machine], stage: str) -> None:
     assert not new, f"after {stage}: {new}"
 
 
+def write_until(stop: threading.Event, machines: list[Machine]) -> set[tuple[str, int]]:
+    """Writes rising numbers to the gateways in turn, and returns those that were confirmed."""
+    confirmed = set()
+    for number, machine in enumerate(itertools.cycle(machines)):
+        if stop.wait(0.05):
+            break
+        if machine.attempt("--node", "127.0.0.1:7501", "put", "counter", str(number), "--ack", "disk").returncode == 0:
+            confirmed.add((machine.name, number))
+    return confirmed
+
+
+def has_all(machine: Machine, confirmed: set[tuple[str, int]]) -> None:
+    rows = map(json.loads, ask(machine, "get", "*:counter", "--since", "1h", "-o", "ndjson").splitlines())
+    lost = confirmed - {(row["node"], row["value"]) for row in rows}
+    assert not lost, f"{machine.name} lacks the confirmed readings {sorted(lost)}"
+
+
 def upgrade(bed: Fleet, released: Path) -> None:
     hub, (east,), (west,) = (bed.hub(region, count) for region, count in REGIONS.items())
     configure(bed.machines)
     for machine in bed.machines:
         restart(machine, released)
     eventually(lambda: [global_index(machine) for machine in bed.machines])
-    for stage, machines in ("some", [hub[0], east]), ("most", hub[1:]), ("all", [west]):
-        for machine in machines:
-            restart(machine, bed.program)
-        works(bed.machines, stage)
-    restart(east, released)
-    works(bed.machines, "back")
+    groups = {"some": [hub[0], east], "most": hub[1:], "all": [west]}
+    stop = threading.Event()
+    with ThreadPoolExecutor() as pool:
+        writer = pool.submit(write_until, stop, bed.machines)
+        try:
+            for direction, program in ("up", bed.program), ("back", released):
+                for stage, machines in groups.items():
+                    for machine in machines:
+                        restart(machine, program)
+                    works(bed.machines, f"{direction}-{stage}")
+        finally:
+            stop.set()
+
+    confirmed = writer.result()
+    assert {name for name, _ in confirmed} == {machine.name for machine in bed.machines}, "a gateway has confirmed no write"
+    eventually(lambda: has_all(west, confirmed))
     assert suspicions(bed.machines), "the logs do not tell of the kills, so they say nothing about suspicions"
 
 
