@@ -7,6 +7,7 @@ pub(super) mod past;
 mod remote;
 mod removed;
 pub(super) mod shortfalls;
+pub(super) mod room;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -24,6 +24,7 @@ use crate::history::local::HistoryRequest;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::history::page;
+use crate::http::history::room::RoomRows;
 use crate::http::routes::readings::parse_pattern;
 use crate::http::signature::JsonOrCsv;
 use crate::http::state::Api;
@@ -45,6 +46,10 @@ const EPOCH_MILLIS_MIN: i64 = 100_000_000_000;
 #[serde(deny_unknown_fields)]
 pub(super) struct HistoryQuery {
     pattern: Option<String>,
+    /// In place of `pattern`: the sensors of this room, also former ones.
+    room: Option<String>,
+    /// With `room`: only those in this region.
+    region: Option<String>,
     since: Option<String>,
     until: Option<String>,
     every: Option<String>,
@@ -69,7 +74,7 @@ enum Format {
 
 pub(super) async fn history(
     State(api): State<Api>,
-    Query(query): Query<HistoryQuery>,
+    Query(mut query): Query<HistoryQuery>,
     headers: HeaderMap,
 ) -> Result<JsonOrCsv<HistoryPage>, Failure> {
     let format = match query.format.as_deref() {
@@ -80,15 +85,47 @@ pub(super) async fn history(
         Some(other) => return Err(Failure::bad_request(format!("format {other:?} is not json, csv or packed"))),
     };
 
-    let here = query.here;
+    let room = room(&api, &mut query)?;
+    let reader = Reader { api: api.clone(), here: query.here, room };
     let request = parse_query(query, present(&api).await?)?;
-    let mut first = page(&api, request.clone(), here).await?;
+    let mut first = reader.page(request.clone()).await?;
     first.head.calibrated = calibrated(&api.node.rules().get(), &first.rows, &request);
 
     match format {
         Format::Json => Ok(JsonOrCsv::Json(first.into_plain())),
-        Format::Csv => csv(api, request, here, first).map(JsonOrCsv::Csv),
+        Format::Csv => csv(reader, request, first).map(JsonOrCsv::Csv),
         Format::Packed => Ok(JsonOrCsv::Json(first.into_packed())),
+    }
+}
+
+/// Reads the pages of one request.
+#[derive(Clone)]
+struct Reader {
+    api: Api,
+    here: bool,
+    room: Option<RoomRows>,
+}
+
+impl Reader {
+    async fn page(&self, request: HistoryRequest) -> Result<Page, Failure> {
+        let mut page = page(&self.api, request, self.here).await?;
+        if let Some(room) = &self.room {
+            page.rows.retain(|row| room.has(row));
+        }
+        Ok(page)
+    }
+}
+
+/// The room that a query names. The query gets its pattern.
+fn room(api: &Api, query: &mut HistoryQuery) -> Result<Option<RoomRows>, Failure> {
+    match (query.room.take(), &query.pattern, &query.region) {
+        (None, _, None) => Ok(None),
+        (Some(name), None, region) => {
+            let room = RoomRows::new(name, region.as_deref(), api.node.rules().get())?;
+            query.pattern = Some(room.pattern.clone());
+            Ok(Some(room))
+        }
+        _ => Err(Failure::bad_request("give either `pattern`, or `room` with an optional `region`")),
     }
 }
 
@@ -126,14 +163,14 @@ fn calibrated(rules: &Rules, rows: &[PageRow], request: &HistoryRequest) -> Vec<
 }
 
 /// Streams all pages as the client consumes them. CSV cannot flag missing data, so the response is then aborted.
-fn csv(api: Api, request: HistoryRequest, here: bool, first: Page) -> Result<Body, Failure> {
+fn csv(reader: Reader, request: HistoryRequest, first: Page) -> Result<Body, Failure> {
     let (text, next) = csv_lines(first, request.every.as_ref(), history_csv::header(request.every.is_some()))?;
     let further = stream::try_unfold(next, move |next| {
-        let api = api.clone();
+        let reader = reader.clone();
         let request = request.clone();
         async move {
             let Some(since) = next else { return Ok(None) };
-            let page = page(&api, HistoryRequest { since, ..request.clone() }, here).await;
+            let page = reader.page(HistoryRequest { since, ..request.clone() }).await;
             page.and_then(|page| csv_lines(page, request.every.as_ref(), Vec::new()))
                 .map(Some)
                 .map_err(|_| io::Error::other("a page is missing"))
