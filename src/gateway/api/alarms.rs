@@ -72,6 +72,9 @@ pub struct AlarmRow {
     pub sight: Observation,
     /// When the condition began.
     pub since: String,
+    /// For a pending alarm whose value is beyond a limit: when the `for` of its rule has passed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub due: Option<String>,
     /// When the alarm fired.
     pub rang: Option<String>,
     /// When the alarm ended.

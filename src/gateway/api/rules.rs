@@ -113,6 +113,9 @@ pub struct RulesApplied {
     /// The saved rules that the text lacks and that were kept, by kind and name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept: Vec<String>,
+    /// After `PATCH` of an alarm: the silences that hold back its notifications, now or later.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub muted_by: Vec<SilenceRow>,
 }
 
 /// A rule that a change adds, changes or removes.

@@ -11,6 +11,7 @@ use crate::http::state::Api;
 use crate::names::{Names, PrefixIndex};
 use sensorctl_core::alarm::about::About;
 use sensorctl_core::alarm::rule::Rule;
+use sensorctl_core::alarm::silence::Silence;
 use sensorctl_core::ledger::rules::{ALARM, Table};
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::view::View;
@@ -27,6 +28,13 @@ pub(super) struct Subjects {
     view: View,
     by_channel: PrefixIndex,
     by_group: PrefixIndex,
+}
+
+/// One thing that an alarm watches.
+struct Subject<'a> {
+    name: String,
+    region: &'a str,
+    about: About,
 }
 
 impl Subjects {
@@ -80,18 +88,35 @@ impl Subjects {
 
     /// What the alarm with these keys watches.
     pub(super) fn watched_by(&self, keys: &Map<String, Value>) -> Watched {
+        let found = self.of_alarm(keys);
+        Watched { count: found.len() as u64, first: found.into_iter().take(NAMED_MAX).map(|it| it.name).collect() }
+    }
+
+    /// Whether a silence covers any subject of the alarm with these keys. One for all subjects also covers future ones.
+    pub(super) fn are_covered(&self, keys: &Map<String, Value>, silence: &Silence) -> bool {
+        let is_for_all = silence.about.is_none() && silence.region.is_none();
+        let covers = |Subject { region, about, .. }: &Subject<'_>| {
+            silence.region.as_ref().is_none_or(|wanted| wanted.as_str() == *region) && silence.names_subject(about)
+        };
+        is_for_all || self.of_alarm(keys).iter().any(covers)
+    }
+
+    fn of_alarm(&self, keys: &Map<String, Value>) -> Vec<Subject<'_>> {
         let known = keys.iter().filter(|(key, _)| KEYS.contains(&key.as_str()));
         let rule = serde_json::from_value::<Rule>(known.map(|(key, value)| (key.clone(), value.clone())).collect());
-        let Some(rule) = rule.ok().and_then(|rule| rule.check().ok()) else { return Watched::default() };
+        let Some(rule) = rule.ok().and_then(|rule| rule.check().ok()) else { return Vec::new() };
         let regions = keys.get("regions").and_then(Value::as_array).filter(|regions| !regions.is_empty());
         let applies_in = |region: &str| regions.is_none_or(|regions| regions.iter().any(|listed| listed == region));
 
-        let mut found: Vec<String> = Vec::new();
+        let mut found = Vec::new();
         if let Some(pattern) = rule.rule().sensor.as_deref().and_then(|text| Pattern::parse(text).ok()) {
             let rows =
                 self.by_channel.candidates(pattern.channel_glob()).into_iter().map(|index| &self.readings[index]);
             let rows = rows.filter(|row| pattern.matches(&row.region, &row.node, &row.channel));
-            found.extend(rows.filter(|row| applies_in(&row.region)).map(|row| format!("{}:{}", row.node, row.channel)));
+            found.extend(rows.filter(|row| applies_in(&row.region)).map(|row| {
+                let name = format!("{}:{}", row.node, row.channel);
+                Subject { about: About { sensor: Some(name.clone()), ..About::default() }, region: &row.region, name }
+            }));
         } else if let Some(glob) = &rule.rule().group {
             let rows = self.by_group.candidates(glob).into_iter().map(|index| &self.estimates[index]);
             let watched = rows.filter(|row| {
@@ -99,7 +124,11 @@ impl Subjects {
                 region.is_some_and(applies_in)
                     && rule.watches_group(&row.group, region != Some(&row.group), &row.quantity)
             });
-            found.extend(watched.map(|row| self.name_of(row)));
+            found.extend(watched.map(|row| Subject {
+                name: self.name_of(row),
+                region: row.region.as_deref().unwrap_or_default(),
+                about: About { group: Some(row.group.clone()), ..About::default() },
+            }));
         } else {
             let gateways = self.view.members.iter().filter(|member| applies_in(member.region.as_str()));
             let gateways = gateways
@@ -108,12 +137,12 @@ impl Subjects {
             let regions = regions
                 .map(|region| (&region.id, About { other_region: Some(region.id.to_string()), ..About::default() }));
             let watched = gateways.chain(regions).filter(|(region, about)| rule.matches(region, about));
-            found.extend(watched.filter_map(|(_, about)| about.gateway.or(about.other_region)));
+            found.extend(watched.filter_map(|(region, about)| {
+                let name = about.gateway.as_ref().or(about.other_region.as_ref())?.clone();
+                Some(Subject { name, region: region.as_str(), about })
+            }));
         }
-
-        let count = found.len() as u64;
-        found.truncate(NAMED_MAX);
-        Watched { count, first: found }
+        found
     }
 
     /// An estimate's name, with its region where that could be ambiguous.

@@ -22,6 +22,8 @@ use crate::http::remote::{self, regions};
 use crate::http::routes::commands;
 use crate::http::routes::rule_changes::ActorQuery;
 use crate::http::state::Api;
+use sensorctl_core::alarm::about::Cause;
+use sensorctl_core::alarm::rule::Checked;
 use sensorctl_core::alarm::silence::Silence;
 use sensorctl_core::alarm::state::{Alarm, HANDLE_BIT, State as Ring};
 use sensorctl_core::event::Command;
@@ -92,18 +94,22 @@ async fn as_known_here(api: &Api, view: &View) -> Result<AlarmList, Failure> {
         let silences = node.rules_in_use().silences.iter().filter(|silence| now.wall < silence.until).map(silence_row);
         (
             node.alarms().cloned().unwrap_or_default(),
-            node.alarm_rules().len(),
+            node.alarm_rules(),
             silences.collect(),
             node.are_alarms_unconfirmed(),
         )
     });
     let (known, rules, silences, unconfirmed) = known.await?;
+    let rows = known
+        .alarms
+        .iter()
+        .map(|alarm| AlarmRow { due: due(alarm, &rules), ..row(alarm, &region, is_alone, unconfirmed) });
 
     Ok(AlarmList {
         schema: AlarmList::SCHEMA.into(),
         answered_by: api.node.params().node.to_string(),
-        rules,
-        alarms: known.alarms.iter().map(|alarm| row(alarm, &region, is_alone, unconfirmed)).collect(),
+        rules: rules.len(),
+        alarms: rows.collect(),
         omitted: known.omitted,
         silent: Vec::new(),
         silences,
@@ -212,6 +218,15 @@ fn leader_of(view: &View, region: &RegionId) -> Option<NodeId> {
     view.regions.iter().find(|known| known.id == *region)?.leader.clone()
 }
 
+/// When a pending alarm fires if its value stays beyond the limit. Other causes have a grace that only evaluation knows.
+fn due(alarm: &Alarm, rules: &[Checked]) -> Option<String> {
+    if alarm.state != Ring::Waiting || !matches!(alarm.sight.cause, Some(Cause::Above | Cause::Below)) {
+        return None;
+    }
+    let rule = rules.iter().find(|rule| rule.rule().name == alarm.rule)?;
+    Some(rfc3339(alarm.since + rule.delay()))
+}
+
 fn row(alarm: &Alarm, region: &RegionId, is_alone: bool, unconfirmed: bool) -> AlarmRow {
     let number = alarm.number.or_else(|| (alarm.state == Ring::Ringing).then(|| alarm.handle()));
     let deliveries = alarm.told.iter().map(|(to, delivery)| ToldRow {
@@ -230,6 +245,7 @@ fn row(alarm: &Alarm, region: &RegionId, is_alone: bool, unconfirmed: bool) -> A
         about: alarm.about.clone(),
         sight: alarm.sight.clone(),
         since: rfc3339(alarm.since),
+        due: None,
         rang: alarm.rang.map(rfc3339),
         over: alarm.over.map(rfc3339),
         seen: alarm.seen.map(rfc3339),
@@ -242,7 +258,7 @@ fn row(alarm: &Alarm, region: &RegionId, is_alone: bool, unconfirmed: bool) -> A
     }
 }
 
-fn silence_row(silence: &Silence) -> SilenceRow {
+pub(super) fn silence_row(silence: &Silence) -> SilenceRow {
     let Silence { id, alarm, about, region, from, until, comment, by } = silence.clone();
     let region = region.map(|region| region.to_string());
     let from = rfc3339(from);

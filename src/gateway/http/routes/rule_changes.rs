@@ -89,6 +89,7 @@ impl<'a> Change<'a> {
             differences: differences.collect(),
             warnings: Vec::new(),
             kept: Vec::new(),
+            muted_by: Vec::new(),
         }
     }
 

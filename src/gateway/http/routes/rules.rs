@@ -19,7 +19,7 @@ use crate::http::extract::{JsonBody, Query};
 use crate::http::remote::regions;
 use crate::http::routes::alarm_subjects::Subjects;
 use crate::http::routes::rule_changes::{ActorQuery, Change};
-use crate::http::routes::sensor_edits;
+use crate::http::routes::{sensor_edits, silences};
 use crate::http::state::Api;
 use crate::status::rules::Reports;
 use sensorctl_core::alarm::notification::AlarmConfig;
@@ -235,6 +235,7 @@ pub(super) async fn edit(
 
     let change = Change::begin(&api, &caller, query).await?;
     let mut all: Vec<_> = change.base.tables.iter().map(|table| (table.kind.as_str(), rules::keys_of(table))).collect();
+    let mut alarms = Vec::new();
     for keys in [keys].into_iter().chain(more) {
         let wanted = Table { kind: kind.clone(), regions: Default::default(), keys, saved: None };
         let key = wanted.name_key();
@@ -263,11 +264,13 @@ pub(super) async fn edit(
             all.len() - 1
         });
         all[index].1.extend(wanted.keys);
+        alarms.extend((kind == ALARM).then(|| all[index].1.clone()));
     }
 
     let text = all.iter().map(|(kind, keys)| rules::render_keys(kind, keys)).collect();
     let wanted = ReplaceRules { text, base: Some(change.base.number), dry_run: false, mode: Some(ReplaceMode::Edit) };
-    apply(&api, &change, wanted).await.map(Json)
+    let muted_by = silences::muting(&api, &change, alarms).await?;
+    Ok(Json(RulesApplied { muted_by, ..apply(&api, &change, wanted).await? }))
 }
 
 /// The keys of the same-named rule that a new agreed rule replaces.

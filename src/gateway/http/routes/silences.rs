@@ -5,14 +5,17 @@ use std::time::Duration;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use jiff::Timestamp;
+use serde_json::{Map, Value};
 
 use crate::api::endpoints;
 use crate::api::rfc3339;
-use crate::api::rules::{NewSilence, RulesApplied};
+use crate::api::rules::{NewSilence, RulesApplied, SilenceRow};
 use crate::config::did_you_mean;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::{JsonBody, Query};
+use crate::http::routes::alarm_subjects::Subjects;
+use crate::http::routes::alarms::silence_row;
 use crate::http::routes::commands::parse_region;
 use crate::http::routes::rule_changes::{ActorQuery, Change};
 use crate::http::state::Api;
@@ -80,6 +83,29 @@ async fn check_names(api: &Api, silence: &Silence, change: &Change<'_>) -> Resul
         }
         None => Ok(()),
     }
+}
+
+/// The silences that would hold back an alarm with one of these sets of keys, now or later.
+pub(super) async fn muting(
+    api: &Api,
+    change: &Change<'_>,
+    mut alarms: Vec<Map<String, Value>>,
+) -> Result<Vec<SilenceRow>, Failure> {
+    let names = |silence: &Silence, keys: &Map<String, Value>| {
+        change.at < silence.until && keys.get("name").and_then(Value::as_str).is_some_and(|name| silence.names(name))
+    };
+    alarms.retain(|keys| change.base.silences.iter().any(|silence| names(silence, keys)));
+    if alarms.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    // A null removes its key.
+    for keys in &mut alarms {
+        keys.retain(|_, value| !value.is_null());
+    }
+    let subjects = Subjects::of(api).await?;
+    let mutes = |silence: &&Silence| alarms.iter().any(|keys| names(silence, keys) && subjects.are_covered(keys, silence));
+    Ok(change.base.silences.iter().filter(mutes).map(silence_row).collect())
 }
 
 pub(super) async fn end(
