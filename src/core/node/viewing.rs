@@ -18,7 +18,7 @@ use crate::protocol::consensus::Group;
 use crate::protocol::metering::Metering;
 use crate::protocol::topology::Topology;
 use crate::spelling::check_label;
-use crate::time::Now;
+use crate::time::{Mono, Now};
 
 impl Node {
     /// A plain copy of what this node knows, as of now.
@@ -74,6 +74,12 @@ impl Node {
     /// The state of another node; `None` if it is not known.
     pub fn liveness_of(&self, node: &NodeId) -> Option<Liveness> {
         self.replication.liveness_of(node)
+    }
+
+    /// When another node came into that state.
+    #[doc(hidden)]
+    pub fn liveness_since(&self, node: &NodeId) -> Option<Mono> {
+        self.replication.liveness.since(node)
     }
 
     /// Whether new entries travel on the region's shared tree (P16).

@@ -71,7 +71,8 @@ endpoints! {
     /// what `sensorctl status` shows: the whole cluster
     STATUS: GET "/v1/status", READER => Status as "sensorctl/status/v1";
     /// all that the first screen of the page shows: regions, gateways, events, and estimates with their sensors and 90
-    /// points of the last `span` (15m); with `at`, as this gateway has recorded it for then
+    /// points of the last `span` (15m); with `at`, as this gateway has recorded it for then. `region`, `group`,
+    /// `quantity` and `find` select rooms, without their points
     OVERVIEW: GET "/v1/overview", READER => Overview as "sensorctl/overview/v1";
     /// what happened, as the gateway saw it, newest first. If `since` is an event's `id`, it returns the later events,
     /// oldest first. `room=` and `channel=` filter them; `access=false`, here and in the overview, leaves out keys and

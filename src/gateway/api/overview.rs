@@ -160,6 +160,9 @@ pub struct RoomRow {
     pub used: u64,
     /// Sensors whose last reading is too old.
     pub stale: u64,
+    /// Those of the `n` sensors whose gateways are lost.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub lost: u64,
     /// How many of the accepted sensors may also be wrong with `interval` still containing the true value.
     pub spare: u64,
     /// Time since the newest reading that takes part.
@@ -168,11 +171,46 @@ pub struct RoomRow {
     pub sensors: Vec<PartRow>,
     /// Rejected sensors with a fresh reading: at most 12.
     pub rejected: Vec<DoubtedRow>,
-    /// The room's chart; null if the gateway keeps no history.
+    /// Sensors that are stale or lost: 12 of them, and all that `sensors` and `rejected` list.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub offline: Vec<OfflineRow>,
+    /// Set if the room has no current value, whatever `value` says.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old: Option<OldValue>,
+    /// The room's chart; null if the gateway keeps no history, or the request selects rooms.
     pub past: Option<Line>,
     /// The limits of the alarms that watch it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub limits: Vec<LimitRow>,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
+}
+
+/// The last estimate of a room. Its other fields are those of the room.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct OldValue {
+    /// When its newest reading was taken.
+    pub time: String,
+    pub value: Option<f64>,
+    pub sigma: Option<f64>,
+    pub interval: Option<(f64, f64)>,
+    pub status: String,
+    pub used: u64,
+}
+
+/// A sensor without a current reading.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct OfflineRow {
+    /// Its gateway.
+    pub node: String,
+    /// Its channel.
+    pub channel: String,
+    /// Its last value, in the group's unit.
+    pub value: Option<f64>,
+    /// When that was read.
+    pub time: String,
 }
 
 /// The limits of one alarm.

@@ -4,6 +4,7 @@ use axum::http::StatusCode;
 use reqwest::Method;
 
 use super::*;
+use crate::api::model::{Readings, Stopped};
 use crate::api::overview::Overview;
 use crate::http::openapi::Route;
 use crate::testing::{Closed, closed};
@@ -138,6 +139,29 @@ async fn the_page_is_public_and_its_data_is_not() {
     let program = get("/", "*/*").await.unwrap();
     assert_eq!(program.status(), StatusCode::NOT_FOUND);
     assert!(program.text().await.unwrap().contains("no such path"));
+}
+
+#[tokio::test]
+async fn a_reading_is_offline_after_its_ttl_unless_its_sensor_has_another_reader() {
+    let closed = closed("local = []").await;
+    let now = closed.gateway.node.clock().now().wall;
+    let silent = Reading::new(-5.0, now - std::time::Duration::from_secs(7200));
+    let of_probe = |reading: &Reading| Reading { device: Some("probe".into()), ..reading.clone() };
+    let readings = [
+        ("a/temp", silent.clone()),
+        ("b/temp", Reading { interval_s: Some(7200), ..silent.clone() }),
+        ("c/temp", of_probe(&silent)),
+        ("d/temp", of_probe(&Reading::new(-5.0, now))),
+    ];
+    let readings = readings.map(|(channel, reading)| (Channel::new(channel).unwrap(), reading));
+    closed.gateway.node.sense(readings.to_vec()).await.unwrap();
+
+    let rows = crate::test_poll::until(async || {
+        let (_, text) = closed.call(&Method::GET, "/v1/readings", Some(closed.token(Role::Read))).await;
+        Some(serde_json::from_str::<Readings>(&text).unwrap().readings).filter(|rows| rows.len() == 4)
+    });
+    let stopped: Vec<_> = rows.await.iter().map(|row| row.stopped).collect();
+    assert_eq!(stopped, [Some(Stopped::Offline), None, Some(Stopped::Replaced), None]);
 }
 
 #[tokio::test]

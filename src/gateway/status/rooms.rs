@@ -9,22 +9,16 @@
 
 use std::collections::BTreeSet;
 
-use crate::fusion::{EstimateView, Fuser};
+use crate::fusion::EstimateView;
 use sensorctl_core::fusion::estimate::Subject;
 use sensorctl_core::fusion::groups::{GroupKey, Groups};
 use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::vec_map::VecSet;
-use sensorctl_runtime::runner::AskError;
 
 /// Digits shown after an uncertainty's first significant digit.
 const DIGITS: i32 = 2;
-
-/// The rooms of all regions.
-pub async fn all(fuser: &Fuser) -> Result<Vec<EstimateView>, AskError> {
-    Ok(by_region(fuser.estimates_of(candidates, true).await?))
-}
 
 /// The subjects of single regions, except single sensors that would not be shown anyway, which are the majority in large
 /// clusters.

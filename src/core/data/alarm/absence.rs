@@ -8,6 +8,7 @@
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::data::alarm::about::{About, Cause, DETAIL_CHARS_MAX, Observation};
 use crate::data::alarm::evaluation::{Finding, Findings, Scene, Verdict, evaluate_groups, is_member};
@@ -19,6 +20,9 @@ use crate::id::NodeId;
 use crate::reading::Reading;
 use crate::time::Wall;
 
+/// A gateway that is away for less than this may be restarting, so its last values still count.
+#[doc(hidden)]
+pub const RESTART_MAX: Duration = Duration::from_secs(45);
 /// Maximum number of gateways that a detail names.
 const NAMED_MAX: usize = 3;
 
@@ -109,25 +113,51 @@ fn cannot_tell(live: Finding, lost: &BTreeSet<&NodeId>) -> Finding {
 
 /// The sensors with a current reading that `is_absent` selects, and that no other gateway reads.
 fn absent_sensors<'a>(is_absent: impl Fn(&Key, &Reading) -> bool, scene: &Scene<'a>) -> BTreeSet<&'a Key> {
-    let is_live = |key: &Key, reading: &Reading| {
-        !is_absent(key, reading) && reading.usable_value().is_some() && scene.is_current(key, reading)
-    };
-    let mut live_by_device: BTreeMap<&str, Vec<(&Key, &Reading)>> = BTreeMap::new();
-    for (key, reading) in scene.readings {
-        if let Some(device) = reading.device.as_deref().filter(|_| is_live(key, reading)) {
-            live_by_device.entry(device).or_default().push((key, reading));
+    let live = LiveReaders::new(&is_absent, scene);
+    let absent = scene
+        .readings
+        .iter()
+        .filter(|(key, reading)| is_absent(key, reading) && scene.is_current(key, reading) && !live.read(key, reading));
+    absent.map(|(key, _)| key).collect()
+}
+
+/// Whether a reading has outlasted its `ttl`, or is of a `lost` gateway.
+#[doc(hidden)]
+pub fn has_stopped(lost: &BTreeSet<NodeId>, key: &Key, reading: &Reading, scene: &Scene<'_>) -> bool {
+    lost.contains(&key.origin) || !scene.is_current(key, reading)
+}
+
+/// The channels that have stopped while another gateway reads their sensor.
+#[doc(hidden)]
+pub fn replaced_sensors(lost: &BTreeSet<NodeId>, scene: &Scene<'_>) -> Vec<Key> {
+    let live = LiveReaders::new(|key, _| lost.contains(&key.origin), scene);
+    let stopped = scene.readings.iter().filter(|(key, reading)| has_stopped(lost, key, reading, scene));
+    stopped.filter(|(key, reading)| live.read(key, reading)).map(|(key, _)| key.clone()).collect()
+}
+
+/// The channels with a usable and current value, by device. If a sensor has such a reader, its newest value counts,
+/// whichever gateway has read that.
+struct LiveReaders<'a>(BTreeMap<&'a str, Vec<(&'a Key, &'a Reading)>>);
+
+impl<'a> LiveReaders<'a> {
+    fn new(is_absent: impl Fn(&Key, &Reading) -> bool, scene: &Scene<'a>) -> Self {
+        let is_live = |key: &Key, reading: &Reading| {
+            !is_absent(key, reading) && reading.usable_value().is_some() && scene.is_current(key, reading)
+        };
+        let mut by_device: BTreeMap<&str, Vec<(&Key, &Reading)>> = BTreeMap::new();
+        for (key, reading) in scene.readings {
+            if let Some(device) = reading.device.as_deref().filter(|_| is_live(key, reading)) {
+                by_device.entry(device).or_default().push((key, reading));
+            }
         }
+        Self(by_device)
     }
 
-    // If a sensor has a live reader, its newest value counts, whichever gateway has read that.
-    let has_live_reader = |key: &Key, reading: &Reading| {
-        let of_device = reading.device.as_deref().and_then(|device| live_by_device.get(device));
+    /// Whether one of them reads the sensor of this reading.
+    fn read(&self, key: &Key, reading: &Reading) -> bool {
+        let of_device = reading.device.as_deref().and_then(|device| self.0.get(device));
         of_device.into_iter().flatten().any(|live| are_of_same_sensor(*live, (key, reading)))
-    };
-    let absent = scene.readings.iter().filter(|(key, reading)| {
-        is_absent(key, reading) && scene.is_current(key, reading) && !has_live_reader(key, reading)
-    });
-    absent.map(|(key, _)| key).collect()
+    }
 }
 
 /// The findings about groups without the `absent` sensors. `None` if there are none.

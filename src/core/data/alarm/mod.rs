@@ -52,6 +52,7 @@ mod readers;
 mod conflicts;
 pub mod silence;
 
+pub use absence::{RESTART_MAX, has_stopped, replaced_sensors};
 pub use conflicts::device_conflicts;
 pub use contradiction::SEEN_WITHIN;
 pub use gap::RETRY_MAX;

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::data::alarm::about::{About, Cause, DETAIL_CHARS_MAX, Observation};
-use crate::data::alarm::absence::{Absences, Return};
+use crate::data::alarm::absence::{Absences, RESTART_MAX, Return};
 use crate::data::alarm::evaluation::{Finding, Findings, Verdict};
 use crate::data::alarm::gap;
 use crate::data::alarm::notification::ReceiverStates;
@@ -326,7 +326,7 @@ impl Survey<'_> {
             let status = self.gateway(node, Some(inputs.started), None);
             if status != Status::Present {
                 absences.missing.insert(node.clone());
-                if self.has_lasted(Timer::Absent(node.clone()), CONNECT_WITHIN) && status == Status::Lost {
+                if self.has_lasted(Timer::Absent(node.clone()), RESTART_MAX) && status == Status::Lost {
                     absences.lost.insert(node.clone());
                 }
             } else if let Some(started) = inputs.info(node).map(|info| info.start.wall()) {

@@ -74,6 +74,18 @@ pub struct ReadingRow {
     /// and in events of `watch`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub liveness: Option<String>,
+    /// Set if the reading is not current: it has outlasted its `ttl`, or its gateway is lost. Only in the latest readings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stopped: Option<Stopped>,
+}
+
+/// `offline` if a sensor has no current reading, and `replaced` if another gateway has one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum Stopped {
+    Offline,
+    Replaced,
 }
 
 /// Answer to `POST /v1/readings?ack=memory|disk|peers=K|checkpoint`.

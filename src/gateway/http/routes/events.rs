@@ -14,7 +14,7 @@ use crate::http::state::Api;
 
 /// Default and maximum number of events per response.
 const LIMIT: usize = 100;
-const LIMIT_MAX: usize = 5000;
+pub(super) const LIMIT_MAX: usize = 5000;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

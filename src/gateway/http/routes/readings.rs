@@ -22,8 +22,9 @@ use crate::http::state::Api;
 use crate::intake::Submitted;
 use crate::intake::backlog::is_backlog;
 use crate::intake::channel_limit::TooManyChannels;
+use crate::status::currency::Currency;
 use crate::status::members;
-use crate::status::readings::matching;
+use crate::status::readings::judged;
 use crate::text::first_few;
 use sensorctl_core::event::Ack;
 use sensorctl_core::hlc::Hlc;
@@ -124,7 +125,12 @@ async fn other_region_meant(api: &Api, pattern: &Pattern, includes_own: bool) ->
 /// The latest readings that match. With `here`, other regions are not asked.
 pub(super) async fn latest(api: &Api, pattern: Pattern, here: bool) -> Result<Readings, Failure> {
     let wanted_pattern = pattern.clone();
-    let mut readings = api.node.inspect(move |node, now| matching(node, &wanted_pattern, now.wall)).await?;
+    let rules = api.node.rules().get();
+    let held = api.node.inspect(move |node, now| {
+        let currency = Currency::of(node, &members::view(node, now), rules, now);
+        judged(node, &wanted_pattern, now.wall, |region, key, reading| currency.of_reading(region, key, reading))
+    });
+    let mut readings = held.await?;
 
     let others = if here { Vec::new() } else { regions::with_own_readings(api, Some(&pattern)).await? };
     let call =

@@ -2,6 +2,8 @@
 //!
 //! The page polls every two seconds while it is visible.
 
+mod age;
+mod filter;
 mod other_regions;
 mod past;
 mod rooms;
@@ -18,7 +20,7 @@ use serde::Deserialize;
 
 use crate::api::events::Event;
 use crate::api::model::ClusterRef;
-use crate::api::rfc3339;
+use crate::api::{endpoints, rfc3339};
 use crate::config::Span;
 use crate::fusion::EstimateView;
 use crate::http::error::Failure;
@@ -26,17 +28,20 @@ use crate::http::extract::Query;
 use crate::http::region_cache::ChartPoll;
 use crate::http::routes::history::moment;
 use crate::http::state::Api;
+use crate::status::currency::Currency;
 use crate::status::reasons;
 use sensorctl_core::fusion::estimate::Subject;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::node::Node;
+use sensorctl_core::spelling::written;
 use sensorctl_core::time::Wall;
-use sensorctl_core::view::{Liveness, MemberView, RegionView, View};
+use sensorctl_core::view::{Liveness, MemberView, RegionView, Role, View};
 
 use crate::api::overview::{GatewayRow, Overview, RegionRow, RoomRow};
-use crate::http::remote::regions;
+use crate::http::remote::{self, regions};
 use crate::status;
 use crate::status::regions::{RegionState, region_state, voters_alive};
+use filter::RoomFilter;
 use past::Window;
 use rooms::RulesByRegion;
 
@@ -46,6 +51,8 @@ const SPANS: RangeInclusive<Duration> = Duration::from_secs(90)..=Duration::from
 
 /// Events that are shown.
 const EVENTS: usize = 12;
+/// How long the top-level leader may take to say whether it still leads.
+const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -58,6 +65,14 @@ pub(super) struct OverviewQuery {
     here: bool,
     /// False leaves out the events about keys and tokens.
     access: Option<bool>,
+    /// Only the rooms of this region.
+    region: Option<String>,
+    /// Only the rooms of this group.
+    group: Option<String>,
+    /// Only the rooms with this quantity.
+    quantity: Option<String>,
+    /// Only the rooms that have all these words in their names or their label.
+    find: Option<String>,
 }
 
 pub(super) async fn overview(
@@ -65,9 +80,13 @@ pub(super) async fn overview(
     Query(query): Query<OverviewQuery>,
 ) -> Result<Json<Overview>, Failure> {
     let span = span(query.span.as_deref())?;
-    let known =
-        api.node.inspect(|node, now| (status::members::view(node, now), sensors(node), node.history().is_some(), now));
-    let (mut view, sensors, has_history, now) = known.await?;
+    let filter = RoomFilter { region: query.region, group: query.group, quantity: query.quantity, find: query.find };
+    let rules = api.node.rules().get();
+    let known = api.node.inspect(move |node, now| {
+        let view = status::members::view(node, now);
+        (Currency::of(node, &view, rules, now), view, sensors(node), node.history().is_some(), now)
+    });
+    let (mut currency, mut view, mut sensors, has_history, now) = known.await?;
     let at = match &query.at {
         Some(text) => Some(time(text, now.wall, has_history)?),
         None => None,
@@ -78,33 +97,51 @@ pub(super) async fn overview(
 
     // The state of the cluster: as it is now, or as it was at the requested time.
     let mut missing = BTreeSet::new();
-    let (fused, problems, saved, events) = match at {
+    let (mut fused, mut ages, problems, saved, events) = match at {
         None => {
             let saved = view.top.as_ref().unwrap_or(&view.group).checkpoint.as_ref().map(|saved| saved.taken_at);
-            let fused = status::rooms::all(&api.fuser).await?;
-            (
-                fused,
-                reasons::all(&api.node, &api.keyring.roster(), &api.health, &view, now),
-                saved,
-                api.events.newest(EVENTS, is_listed),
-            )
+            let estimated =
+                api.fuser.with_groups(|groups, now| age::estimates(groups, status::rooms::candidates(groups), &currency, now));
+            let (fused, ages) = estimated.await?;
+            let problems = reasons::all(&api.node, &api.keyring.roster(), &api.health, &view, now);
+            if !query.here {
+                forget_deposed_leader(&api, &mut view).await;
+            }
+            (fused, ages, problems, saved, api.events.newest(EVENTS, is_listed))
         }
         Some(at) => {
             let mut events = api.events.list(|_| true);
             then::put_back(&mut view, at, now.wall, &events);
             let then = rfc3339(at);
             events.retain(|event| event.time <= then);
-            let problems = then::problems(&events);
+            let mut problems = then::problems(&events);
+            if !query.here {
+                problems.extend(then::alarms_elsewhere(&api, &events, at).await?);
+            }
             let newest = events.into_iter().rev().filter(is_listed).take(EVENTS).collect();
 
-            let mut estimates;
-            (estimates, missing) = then::estimates(&api, query.here.then_some(&api.node.params().region), at).await?;
+            let measured = then::measured(&api, &view, query.here.then_some(&api.node.params().region), at).await?;
+            currency = measured.currency;
+            sensors = measured.sensors;
+            missing = measured.missing;
+
+            let mut estimates = measured.rooms;
             // These regions draw their own rooms, which must not be counted twice.
             estimates
                 .retain(|room| others.iter().all(|other| room.estimate.subject.region.as_ref() != Some(&other.id)));
-            (estimates, problems, then::saved(&api, &view, at)?, newest)
+            (estimates, measured.ages, problems, then::saved(&api, &view, at)?, newest)
         }
     };
+
+    // The cache of charts is for the rooms of the first screen, and would be emptied by requests for others.
+    let has_charts = has_history && filter.takes_all();
+    if !filter.takes_all() {
+        fused.retain(|room| {
+            let Subject { region, group, quantity, .. } = &room.estimate.subject;
+            let label = room.label(&api.node.rules().get());
+            filter.takes(region.as_ref().map_or("", |id| id.as_str()), group, &written(quantity), label.as_deref())
+        });
+    }
 
     // The rooms that fit into the response, and their charts.
     let shown = fused.iter().filter_map(|room| room.estimate.subject.region.clone()).collect();
@@ -113,7 +150,7 @@ pub(super) async fn overview(
     let (ringing, alarm_rules) = inspected.await?;
     let (rooms, more_rooms) = rooms::fitting(fused, &ringing, &alarm_rules);
     let window = Window::new(span, until);
-    if has_history && !rooms.is_empty() {
+    if has_charts && !rooms.is_empty() {
         let subjects: Vec<&Subject> = rooms.iter().map(|room| &room.estimate.subject).collect();
         let is_throttled = at.is_none() && other_regions::are_charts_metered(&api, &view, &subjects);
         let uplinks = view.regions.iter().filter(|region| region.uplink.is_some()).count();
@@ -127,10 +164,11 @@ pub(super) async fn overview(
     }
 
     let rooms = rooms.into_iter().map(|room: EstimateView| {
-        let past = has_history.then(|| api.past.line(window, &room.estimate));
+        let past = has_charts.then(|| api.past.line(window, &room.estimate));
         let label = room.label(&api.node.rules().get());
         let limits = alarm_rules.limits(&room.estimate);
-        RoomRow { label, limits, ..rooms::row(room, past, until) }
+        let age = ages.remove(&room.estimate.subject).unwrap_or_default();
+        age.add_to(RoomRow { label, limits, ..rooms::row(room, past, until) })
     });
 
     let highest = at.is_none().then_some(view.top.as_ref().unwrap_or(&view.group));
@@ -156,12 +194,42 @@ pub(super) async fn overview(
     };
 
     if !query.here {
-        other_regions::add(&api, &view, &mut overview, others, span, at).await;
+        other_regions::add(&api, &view, &mut overview, others, span, at, &filter).await;
+        overview.rooms.retain(|room| {
+            filter.takes(room.region.as_deref().unwrap_or_default(), &room.group, &room.quantity, room.label.as_deref())
+        });
         overview.more_rooms += rooms::trim_rows(&mut overview.rooms, &ringing);
+    }
+    for room in &mut overview.rooms {
+        age::mark_if_region_is_lost(room, &currency, until);
     }
     overview.reasons = overview.problems.iter().map(|problem| problem.text.clone()).collect();
     overview.regions.sort_by_key(|region| region.state == RegionState::Ok.as_str());
     Ok(Json(overview))
+}
+
+/// Takes out a top-level leader that is not alive or says that it does not lead, as `sensorctl regions` does. Those who
+/// are cut off with it hear of no successor. It is asked only while gateways are missing, and never across an uplink.
+async fn forget_deposed_leader(api: &Api, view: &mut View) {
+    let Some(top) = &mut view.top else { return };
+    let Some(leader) = top.leader.clone() else { return };
+
+    let missing: Vec<&NodeId> =
+ view.members.iter().filter(|member| member.liveness != Liveness::Alive).map(|member| &member.node).collect();
+    let leads = if leader == api.node.params().node {
+        top.role == Role::Leader
+    } else if missing.contains(&&leader) {
+        false
+    } else if missing.is_empty() || view.metered {
+        true
+    } else {
+        let answer = remote::json(api, &leader, &endpoints::NODE, LEADER_TIMEOUT).await;
+        answer.ok().is_none_or(|status| status.own.leads_top)
+    };
+
+    if !leads {
+        top.leader = None;
+    }
 }
 
 /// Parses the requested past time, which requires a history.

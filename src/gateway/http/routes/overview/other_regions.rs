@@ -3,8 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::filter::RoomFilter;
 use crate::api::overview::{GatewayRow, Overview, Problem, RoomRow};
+use crate::api::request::Call;
 use crate::api::{endpoints, rfc3339};
+use crate::history::parse_time;
 use crate::http::remote::RemoteError;
 use crate::http::remote::polling::{self, Poll};
 use crate::http::remote::regions::{self, Region, Survey};
@@ -15,7 +18,7 @@ use sensorctl_core::time::Wall;
 use sensorctl_core::view::{RegionView, View};
 
 /// How long another region may take. The page gives up after a few seconds.
-const TIMEOUT: Duration = Duration::from_millis(1500);
+pub(super) const TIMEOUT: Duration = Duration::from_millis(1500);
 /// For how long rooms that have crossed a metered uplink are reused.
 const METERED_ROOMS_LIFETIME: Duration = Duration::from_secs(300);
 /// For how long a filtered site reuses the rooms of other regions.
@@ -29,10 +32,30 @@ pub(super) async fn add(
     others: Vec<Region>,
     span: Duration,
     at: Option<Wall>,
+    filter: &RoomFilter,
 ) {
     let span = format!("{}ms", span.as_millis());
     let call = || endpoints::OVERVIEW.with("here", true).with("span", &span).with_some("at", at.map(rfc3339));
 
+    let omitted_here = overview.more_rooms;
+    add_answers(api, view, overview, others.clone(), at, call).await;
+
+    // Only a region that has omitted rooms need select them. An older gateway refuses to, and its first answer stands.
+    if !filter.takes_all() && overview.more_rooms > omitted_here {
+        let mut selected = Overview { more_rooms: omitted_here, ..overview.clone() };
+        add_answers(api, view, &mut selected, others, at, || filter.narrow(call())).await;
+        *overview = Overview { problems: std::mem::take(&mut overview.problems), ..selected };
+    }
+}
+
+async fn add_answers(
+    api: &Api,
+    view: &View,
+    overview: &mut Overview,
+    others: Vec<Region>,
+    at: Option<Wall>,
+    call: impl Fn() -> Call<Overview>,
+) {
     if let Some(at) = at {
         add_survey(overview, regions::ask(api, others, at, TIMEOUT, |_| call()).await);
     } else {
@@ -107,7 +130,12 @@ fn add_survey(overview: &mut Overview, survey: Survey<Overview>) {
 fn add_region(overview: &mut Overview, region: &RegionId, theirs: &Overview) {
     let is_in_region = |room: &RoomRow| room.region.as_deref() == Some(region.as_str());
     overview.rooms.retain(|room| !is_in_region(room));
-    overview.rooms.extend(theirs.rooms.iter().filter(|room| is_in_region(room)).cloned());
+
+    // The answer may be from a cache.
+    let times = parse_time(&overview.time).zip(parse_time(&theirs.time));
+    let cached_ms = times.map_or(0, |(ours, theirs)| ours.millis_after(theirs).max(0) as u64);
+    let rooms = theirs.rooms.iter().filter(|room| is_in_region(room)).cloned();
+    overview.rooms.extend(rooms.map(|room| RoomRow { newest_age_ms: room.newest_age_ms.map(|age| age.saturating_add(cached_ms)), ..room }));
 
     for gateway in theirs.gateways.iter().filter(|gateway| gateway.region == region.as_str()) {
         match overview.gateways.iter_mut().find(|known| known.id == gateway.id) {

@@ -22,7 +22,7 @@ use sensorctl_core::time::Wall;
 /// Maximum estimates per response.
 const ROOMS_MAX: usize = 200;
 /// Maximum number of sensors listed per estimate.
-const SENSORS_MAX: usize = 12;
+pub(super) const SENSORS_MAX: usize = 12;
 
 /// Why a room is kept when there are too many. The order is that of the fields.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -80,7 +80,7 @@ fn order(view: &EstimateView) -> (Option<&RegionId>, &str, &str) {
     (subject.region.as_ref(), &subject.group, &subject.quantity)
 }
 
-/// The overview row of an estimate.
+/// The overview row of an estimate, as if all its fresh readings were current.
 pub(super) fn row(view: EstimateView, past: Option<Line>, now: Wall) -> RoomRow {
     let EstimateView { estimate, contributions, .. } = view;
     let uncertainty = estimate.sigma;
@@ -90,7 +90,7 @@ pub(super) fn row(view: EstimateView, past: Option<Line>, now: Wall) -> RoomRow 
         .map(|out| (Sensor { node: out.node.clone(), channel: out.channel.clone() }, out.off))
         .collect();
 
-    // Silent sensors are only counted, and a device received by two gateways is one reading.
+    // Stale sensors are listed as offline, and a device received by two gateways is one reading.
     let reporting = contributions
         .into_iter()
         .filter(|part: &Contribution| !matches!(part.rejection(), Some(Rejection::Stale | Rejection::Copy)));
@@ -129,10 +129,13 @@ pub(super) fn row(view: EstimateView, past: Option<Line>, now: Wall) -> RoomRow 
         n: estimate.n,
         used: estimate.used,
         stale: estimate.stale,
+        lost: 0,
         spare: estimate.tolerates.saturating_sub(estimate.n - estimate.used),
         newest_age_ms: estimate.newest.map(|time| now.millis_after(time).max(0) as u64),
         sensors: sensors.collect(),
         rejected: rejected.collect(),
+        offline: Vec::new(),
+        old: None,
         past,
         limits: Vec::new(),
     }

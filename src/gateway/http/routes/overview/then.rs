@@ -1,17 +1,24 @@
 //! The cluster as it was: from the history, the events of this gateway, and the ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use super::age::{self, Age};
+use super::other_regions;
 use crate::api::events::Event;
 use crate::api::overview::Problem;
+use crate::api::{endpoints, rfc3339};
 use crate::events::{ringing, standing};
 use crate::fusion::EstimateView;
 use crate::http::error::Failure;
 use crate::http::history::past::load_all;
+use crate::http::remote::regions;
+use crate::http::routes::events;
 use crate::http::routes::history::moment;
 use crate::http::state::Api;
 use crate::spans::Spans;
-use crate::status::rooms::by_region;
+use crate::status::currency::Currency;
+use sensorctl_core::fusion::estimate::Subject;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::id::{Index, NodeId};
 use sensorctl_core::time::Wall;
@@ -22,25 +29,62 @@ use sensorctl_runtime::task;
 /// The aggregation interval.
 const EVERY_MS: u64 = 10_000;
 
-/// The estimates of one region or of all as of a time, and the gateways and regions whose readings may be missing in them.
-pub(super) async fn estimates(
-    api: &Api,
-    region: Option<&RegionId>,
-    at: Wall,
-) -> Result<(Vec<EstimateView>, BTreeSet<String>), Failure> {
+/// The rooms and sensors at a past time.
+pub(super) struct Measured {
+    pub rooms: Vec<EstimateView>,
+    pub ages: BTreeMap<Subject, Age>,
+    pub currency: Currency,
+    /// The number of sensors of each gateway.
+    pub sensors: BTreeMap<NodeId, u64>,
+    /// The gateways and regions whose readings may be missing.
+    pub missing: BTreeSet<String>,
+}
+
+/// What one region or all had measured by a time. `view` is of that time.
+pub(super) async fn measured(api: &Api, view: &View, region: Option<&RegionId>, at: Wall) -> Result<Measured, Failure> {
     let spans = Spans::fixed(EVERY_MS);
     let (start, _) = spans.around(Wall::from_millis(at.as_millis().saturating_sub(1)));
     let (mut replay, missing) = load_all(api, region, &spans, start..at, None).await?;
 
-    let estimated = task::spawn_blocking(move || {
-        let (groups, at) = replay.advance(start, at);
-        let explained = groups.subjects().into_iter().map(|(key, region)| {
-            let (estimate, contributions) = groups.explain(&key, region.as_ref(), at);
-            EstimateView { estimate, contributions, smoothed: None }
-        });
-        (by_region(explained.collect()), missing)
+    // A gateway that seemed dead may have gone on measuring. Its history shows that, unless it is missing.
+    let lost = view.members.iter().filter(|member| {
+        member.liveness == Liveness::Dead
+            && (missing.contains(member.node.as_str()) || missing.contains(member.region.as_str()))
     });
-    Ok(estimated.await?)
+    let lost = lost.map(|member| member.node.clone()).collect();
+    let currency = Currency::with_lost(view, lost, api.node.rules().get(), at);
+
+    let measured = task::spawn_blocking(move || {
+        let (groups, at) = replay.advance(start, at);
+        let (rooms, ages) = age::estimates(&groups, groups.subjects(), &currency, at);
+
+        let mut sensors = BTreeMap::new();
+        for sensor in groups.known() {
+            *sensors.entry(sensor.node.clone()).or_default() += 1;
+        }
+        Measured { rooms, ages, currency, sensors, missing }
+    });
+    Ok(measured.await?)
+}
+
+/// The alarms that rang in other regions at a time, except those among the `known` events. Each region records its own.
+pub(super) async fn alarms_elsewhere(api: &Api, known: &[Event], at: Wall) -> Result<Vec<Problem>, Failure> {
+    let until = rfc3339(at + Duration::from_millis(1));
+    let call = |_: &RegionId| endpoints::EVENTS.with("to", &until).with("limit", events::LIMIT_MAX);
+    let survey = regions::ask(api, regions::others(api).await?, at, other_regions::TIMEOUT, call).await;
+
+    let mut listed: BTreeSet<Option<String>> = ringing(known).into_iter().map(|event| event.alarm.clone()).collect();
+    let mut problems = Vec::new();
+    for (_, _, mut theirs) in survey.answers {
+        theirs.events.reverse();
+        let unlisted = ringing(&theirs.events).into_iter().filter(|event| listed.insert(event.alarm.clone()));
+        problems.extend(unlisted.map(|event| Problem::from(event.text.clone())));
+    }
+
+    for (region, error) in survey.silent {
+        problems.push(Problem::of_region(&region, format!("the alarms of region {region} are missing: {}", error.why)));
+    }
+    Ok(problems)
 }
 
 /// The alarms and conditions that have begun and not ended in these events.
@@ -136,7 +180,6 @@ pub(super) fn saved(api: &Api, view: &View, at: Wall) -> Result<Option<Wall>, Fa
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::rfc3339;
     use crate::events::{Events, LastRun};
     use sensorctl_core::view::MemberView;
 
