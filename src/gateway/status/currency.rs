@@ -112,7 +112,14 @@ impl Currency {
 
     fn in_scene<T>(&self, region: &RegionId, readings: &[(Key, Reading)], judge: impl FnOnce(&Scene<'_>) -> T) -> T {
         let at = self.received_until(region).unwrap_or(self.at);
-        judge(&Scene { at, region, rules: &self.rules, readings, gateways: &BTreeMap::new(), regions: &BTreeMap::new() })
+        judge(&Scene {
+            at,
+            region,
+            rules: &self.rules,
+            readings,
+            gateways: &BTreeMap::new(),
+            regions: &BTreeMap::new(),
+        })
     }
 }
 

@@ -1,18 +1,20 @@
 // Buttons that change something, and their outcome. An error stays until it is dismissed or its action succeeds.
 
-/** @import { Action } from './types.js' */
+/** @import { Action, Silence } from './types.js' */
+import { gatewayNow } from './age.js';
 import { refusal } from './ask.js';
 import { make, show } from './dom.js';
+import { moment } from './words.js';
 
 const TIMEOUT_MS = 60e3;
 const SUCCESS_SHOWN_MS = 8000;
 
-/** @type {Map<string, { level: string, text: string, retry?: Action }>} */
+/** @type {Map<string, { level: string, text: string, retry?: Action, offer?: [string, Action] }>} */
 const notices = new Map();
 /** The requests that wait for their answer. */
 const pending = new Set();
 /**
- * The last successful answer from each path.
+ * The last successful answer from each path, with the time at which its request was `sent`.
  * @type {Map<string, unknown>}
  */
 export const answers = new Map();
@@ -24,10 +26,17 @@ let lastSubmit = null;
 /** @type {(label: string, action: Action, attributes?: object) => Element} */
 export const button = (label, action, attributes) => make('button', { type: 'button', 'data-action': JSON.stringify(action), ...attributes }, label);
 
+/** @type {(silence: Silence) => Action} */
+export const endSilence = ({ id }) => ({ method: 'DELETE', path: `v1/silences/${id}`, done: 'The silence has ended.', failed: 'Not ended' });
+
+/** @param {Action} action */
+const noticeKey = ({ path, failed }) => `${path} ${failed}`;
+
 function draw() {
-  show(document.getElementById('notices'), [...notices].map(([key, { level, text, retry }]) =>
+  show(document.getElementById('notices'), [...notices].map(([key, { level, text, retry, offer }]) =>
     make('div', { class: `notice ${level}`, 'data-key': key }, make('p', {}, text),
       make('button', { 'data-dismiss': key }, 'Dismiss'),
+      offer && make('div', { class: 'buttons' }, button(...offer)),
       retry && make('form', {}, make('input', { name: 'token', type: 'password', autocomplete: 'off', required: true, placeholder: 'sctl_…', 'aria-label': 'Token' }),
         button('Try again', { ...retry, question: undefined }, { type: 'submit' })))));
 }
@@ -47,28 +56,44 @@ function dismiss(key) {
   draw();
 }
 
+/** @type {(done: string, silence: Silence) => void} */
+function warnOfSilence(done, silence) {
+  const { alarm, about, region, from, until } = silence;
+  const when = `${Date.parse(from) > gatewayNow() ? `from ${moment(from)} ` : ''}until ${moment(until)}`;
+  const text = `${done} The silence of ${[`“${alarm}”`, about, region].filter(Boolean).join(', ')} mutes it ${when}.`;
+  const end = endSilence(silence);
+  notices.set(noticeKey(end), { level: 'warn', text, offer: ['End the silence', end] });
+  draw();
+}
+
 /** @type {(action: Action, key: string) => Promise<void>} */
 async function send(action, key) {
-  const { method, path, body, done, failed, next, help = 'It needs a token from “sensorctl token admin”.' } = action;
+  const { method, path, body, done, failed, then = [], next, help = 'It needs a token from “sensorctl token admin”.' } = action;
   const { hash } = location;
   const headers = { 'content-type': 'application/json', ...(token && { authorization: `Bearer ${encodeURI(token)}` }) };
+  const sent = gatewayNow();
   const answer = await fetch(path, { method, headers, body: JSON.stringify(body), signal: AbortSignal.timeout(TIMEOUT_MS) });
   if (!answer.ok) {
     const { message, hint } = await refusal(answer);
     const isDenied = answer.status === 401 || (token && [403, 429].includes(answer.status));
     if (!isDenied) return notify(key, 'bad', `${failed}: ${message.replace(/^rules:\d+: /gm, '')}${hint ? ` (${hint})` : ''}`);
-    const text = `${failed}${token && `: ${message}`}. ${help}`;
+    // The gateway ignores what is not one of its tokens, since that may be meant for a proxy.
+    const why = /^sctl_/i.test(token) ? message : 'this is not a token, which begins with “sctl_”';
+    const text = `${failed}${token && `: ${why}`}. ${help}`;
     token = '';
     return isSecureContext ? notify(key, 'bad', text, action) : notify(key, 'bad', `${text} Open this page with https to enter a token.`);
   }
-  /** @type {{ warnings?: string[], tests?: { gateway: string, failed: string | null }[] }} */
+  /** @type {{ warnings?: string[], muted_by?: Silence[], tests?: { gateway: string, failed: string | null }[] }} */
   const result = await answer.json();
-  answers.set(path, result);
-  const { warnings = [], tests = [] } = result;
+  answers.set(path, { ...result, sent });
+  for (const further of then) await send(further, noticeKey(further));
+  const { warnings = [], muted_by: silences = [], tests = [] } = result;
   const failures = tests.filter(test => test.failed).map(test => `${test.gateway}: ${test.failed}`);
   if (failures.length) notify(key, 'bad', `${failed}: ${failures.join('; ')}`);
   else if (warnings.length) notify(key, 'warn', `${done} Note: ${warnings.join('; ')}`);
+  else if (silences.length) dismiss(key);
   else notify(key, 'good', done);
+  for (const silence of silences) warnOfSilence(done, silence);
   if (next && location.hash === hash) location.hash = next;
 }
 
@@ -87,7 +112,7 @@ export function listenToActions(refresh) {
     token = /** @type {HTMLInputElement | null} */ (document.querySelector('[name=token]:valid'))?.value.trim() ?? token;
     lastSubmit = source.closest('main form') ? { button: source, request } : null;
     target.closest('.menu')?.removeAttribute('open');
-    const key = `${action.path} ${action.failed}`;
+    const key = noticeKey(action);
     pending.add(request);
     notify(key, 'soft', 'Waiting for the gateway…');
     await send(action, key).catch(() => notify(key, 'bad', 'The gateway does not answer. It may have made the change.'));

@@ -4,9 +4,10 @@
 import { ask } from './ask.js';
 import { make } from './dom.js';
 import { NUMERIC, choice, draft, field, parseNumber } from './form.js';
+import { regionName } from './names.js';
 import { link } from './place.js';
 import { askRules, changedKeys, saveButton } from './rules.js';
-import { number, unit } from './words.js';
+import { list, number, unit } from './words.js';
 
 /** @type {Record<string, { label: string, target: Target, when?: string }>} */
 const KINDS = {
@@ -25,7 +26,7 @@ export async function askAlarmForm() {
   return { rules, readings };
 }
 
-/** @type {(target: Target, overview: Overview, readings: Reading[]) => { id: string, label?: string, quantity?: string, value?: number | null, sigma?: number | null, unit?: string | null }[]} */
+/** @type {(target: Target, overview: Overview, readings: Reading[]) => { id: string, label?: string, region?: string | null, old?: object, stopped?: string, quantity?: string, value?: number | null, sigma?: number | null, unit?: string | null }[]} */
 function candidates(target, { rooms, gateways, regions }, readings) {
   if (target === 'group') return rooms.map(row => ({ ...row, id: row.group })).sort((a, b) => Number(b.quantity === 'temp') - Number(a.quantity === 'temp'));
   if (target === 'sensor') return readings.map(row => ({ ...row, id: `${row.node}:${row.channel}` }));
@@ -33,10 +34,10 @@ function candidates(target, { rooms, gateways, regions }, readings) {
 }
 
 /** @type {(saved: AlarmKeys | undefined, place: Place) => Record<string, unknown>} */
-function initialValues(saved, { of: [kind, name, quantity, above, until, delay = '1m'] }) {
+function initialValues(saved, { of: [kind, name, quantity, above, until, delay = '1m', region, unit] }) {
   if (!saved) {
     return { kind: 'group', for: delay, severity: 'warning', ...(Object.hasOwn(TARGETS, kind) && { kind, [kind]: name }), ...(quantity && { quantity }),
-      ...(above && { above, until, name: `${name} ${quantity} too high` }) };
+      in: region, ...(unit != null && { unit }), ...(above && { above, until, name: `${name} ${quantity} too high${region && region !== name ? ` in ${region}` : ''}` }) };
   }
   return { quantity: '', unit: '', severity: 'warning', ...saved, ...Object.fromEntries((saved.send ?? []).map(name => [`send ${name}`, 'on'])),
     kind: Object.keys(KINDS).find(kind => saved[KINDS[kind].target] != null && saved.when === KINDS[kind].when) ?? 'group' };
@@ -72,16 +73,18 @@ export function alarmForm({ answer: { rules, readings }, overview, place }) {
   if (!isNew && !saved) return make('h1', {}, 'There is no such alarm.');
   const values = draft(initialValues(saved, place));
   const { target, when } = KINDS[values.kind];
-  const all = candidates(target, overview, readings);
+  const hasChoiceOfRegion = isNew && target === 'group' && overview.regions.length > 1;
+  const regions = hasChoiceOfRegion && values.in ? [values.in] : saved?.regions;
+  const all = candidates(target, overview, readings).filter(({ region }) => !regions || !region || target === 'gateway' || regions.includes(region));
   const named = all.filter(({ id }) => id === values[target]?.trim() || id.endsWith(`:${values[target]}`));
   values.quantity ??= named[0]?.quantity ?? '';
   const watched = named.filter(row => !row.quantity || !values.quantity || row.quantity === values.quantity);
   values.unit ??= watched[0]?.unit ?? '';
   const quantities = new Set([...(named.length ? named : all).map(row => row.quantity ?? ''), values.quantity, '']);
   const receivers = [...new Set([...rules.receivers.map(({ name }) => name), ...(saved?.send ?? [])])];
-  const keys = { ...changedKeys(keysOf(values, receivers), saved), name: saved?.name ?? values.name?.trim(), regions: saved?.regions };
+  const keys = { ...changedKeys(keysOf(values, receivers), saved), name: saved?.name ?? values.name?.trim(), regions };
   const isUnknown = Boolean(values[target]) && !watched.length && !/[*?[]/.test(values[target]);
-  const current = watched.filter(row => row.value != null).slice(0, 4).map(row => number(row.value, row.sigma) + unit(row));
+  const current = watched.filter(row => row.value != null && !row.old && !row.stopped).slice(0, 4).map(row => number(row.value, row.sigma) + unit(row));
   const back = link({ screen: 'alarms' });
   return [
     make('h1', {}, saved ? `Edit “${saved.name}”` : 'Add an alarm'),
@@ -89,8 +92,10 @@ export function alarmForm({ answer: { rules, readings }, overview, place }) {
       isNew && field('Name', 'name', values, { required: true, maxlength: 100 }),
       choice('Ring when', 'kind', values, Object.entries(KINDS).map(([kind, { label }]) => [kind, label])),
       make('div', { class: 'row' }, choice(TARGETS[target], target, values, options(all, values[target]), { required: true }),
-        target === 'group' && choice('Quantity', 'quantity', values, [...quantities].map(name => [name, name || 'all']))),
+        target === 'group' && choice('Quantity', 'quantity', values, [...quantities].map(name => [name, name || 'all'])),
+        hasChoiceOfRegion && choice('Region', 'in', values, [['', 'all'], ...overview.regions.map(({ id }) => [id, regionName(overview, id)]).sort()])),
       make('p', { class: isUnknown ? 'warn' : 'soft', role: 'status' }, isUnknown ? 'Nothing that is known now matches this.' : current.length > 0 && `Now ${current.join(', ')}`),
+      saved?.regions && make('p', { class: 'soft' }, `It applies only in ${list(saved.regions.map(id => regionName(overview, id)))}.`),
       make('div', { class: 'row' }, !when && [field('Above', 'above', values, { ...NUMERIC, required: !values.below }), field('Below', 'below', values, NUMERIC),
         field('Clears at', 'until', values, { ...NUMERIC, placeholder: 'the limit' }), field('Unit', 'unit', values)]),
       make('div', { class: 'row' }, field('Delay (30s, 5m, 1h)', 'for', values, { placeholder: 'none' }), choice('Severity', 'severity', values, [['info'], ['warning'], ['critical']])),

@@ -1,15 +1,15 @@
 // The Alarms screen: active alarms, their rules, silences and receivers.
 
 /** @import { Alarm, AlarmKeys, Alarms, Overview, Receiver, Rule, Rules, Silence } from './types.js' */
-import { button } from './actions.js';
+import { button, endSilence } from './actions.js';
 import { ring } from './alarms.js';
 import { make } from './dom.js';
 import { link } from './place.js';
 import { deleteButton, origin } from './rules.js';
+import { silenceMenu, silencesOf } from './silences.js';
 import { entries, entry } from './table.js';
 import { Count, clock, list, moment, sentence, unit } from './words.js';
 
-const SILENCE_HOURS = { '1 hour': 1, '8 hours': 8, '1 day': 24, '7 days': 168 };
 /** @type {Record<string, string>} */
 const CONDITIONS = { silent: 'offline', lost: 'offline', disagree: 'the sensors disagree', unhealthy: 'reports a problem' };
 
@@ -24,20 +24,21 @@ export function alarmList({ answer: rules, alarms, overview }) {
     make('div', { class: 'title' }, make('h1', {}, ringing || !missing ? `${Count(ringing, 'alarm is', 'alarms are')} ringing.` : 'Alarms'),
       make('a', { class: 'button primary', href: link({ screen: 'new-alarm' }) }, 'Add an alarm')),
     make('div', {}, problems.map(text => make('p', { class: 'warn' }, text))),
-    make('div', {}, active.length > 0 && entries('Active', active.map(alarm => activeAlarm(alarm, overview)), '')),
-    entries('Rules', rules.alarms.map(rule => alarmRule(rule, alarms)), 'No alarm is set up, so nobody is notified when something goes wrong.'),
+    make('div', {}, active.length > 0 && entries('Active', active.map(alarm => activeAlarm(alarm, overview, alarms)), '')),
+    entries('Rules', rules.alarms.map(rule => alarmRule(rule, overview, alarms)), 'No alarm is set up, so nobody is notified when something goes wrong.'),
     make('div', {}, alarms.silences && entries('Silences', alarms.silences.map(silence), '')),
     entries('Receivers', names.map(name => receiver(name, rules.receivers.filter(other => other.name === name))),
       ['There are none, so alarms are only shown here. For messages on a phone, run this on a gateway: ', make('code', {}, 'sensorctl alarms add-receiver ntfy https://ntfy.sh/MY-TOPIC')]),
   ];
 }
 
-/** @type {(alarm: Alarm, overview: Overview) => Element} */
-function activeAlarm(alarm, overview) {
+/** @type {(alarm: Alarm, overview: Overview, alarms: Alarms) => Element} */
+function activeAlarm(alarm, overview, alarms) {
   const { key, title, more, act, to } = ring(alarm, overview);
   const state = alarm.seen ? `acknowledged at ${clock(alarm.seen)}` : alarm.silenced ? 'silenced' : alarm.state;
   const deliveries = alarm.told.map(({ to, at, failed }) => `${to}: ${failed ?? (at ? `sent at ${clock(at)}` : 'not sent yet')}`);
-  return entry(key, to ? make('a', { href: to }, title) : title, [state, state === 'ringing' ? 'bad' : 'warn'], [more, ...deliveries], act);
+  return entry(key, to ? make('a', { href: to }, title) : title, [state, state === 'ringing' ? 'bad' : 'warn'], [more, ...deliveries], act,
+    alarm.group && silenceMenu({ name: alarm.name, room: alarm.group, region: alarm.region }, overview, alarms));
 }
 
 /** @param {AlarmKeys} keys */
@@ -55,23 +56,23 @@ function watched({ watches }) {
   return watches.count ? `Watches ${watches.first.join(', ')}${more ? ` and ${more} more` : ''}.` : make('small', {}, make('b', { class: 'bad' }, 'Watches nothing now.'));
 }
 
-/** @type {(rule: Rule<AlarmKeys>, alarms: Alarms) => Element} */
-function alarmRule(rule, { alarms }) {
+/** @type {(rule: Rule<AlarmKeys>, overview: Overview, alarms: Alarms) => Element} */
+function alarmRule(rule, overview, alarms) {
   const { name, regions = [], severity } = rule.keys;
-  const isRinging = alarms.some(alarm => alarm.name === name && alarm.state === 'ringing' && (!regions.length || regions.includes(alarm.region)));
+  const isRinging = alarms.alarms.some(alarm => alarm.name === name && alarm.state === 'ringing' && (!regions.length || regions.includes(alarm.region)));
   // A silence names the region of its subject, and a rule about lost gateways or regions also reports those elsewhere.
-  const silences = (regions.length && rule.keys.when !== 'lost' ? regions : [undefined]).flatMap(region => Object.entries(SILENCE_HOURS).map(([length, hours]) =>
-    button(region ? `${length} in ${region}` : length, { method: 'POST', path: 'v1/silences', done: `Silenced “${name}” for ${length}.`, failed: 'Not silenced',
-      body: { alarm: name.replace(/[[*?]/g, '[$&]'), region, for_ms: hours * 3600e3 } })));
+  const only = regions.length && rule.keys.when !== 'lost' ? regions : undefined;
+  const leftOver = silencesOf(name, alarms).length ? 'Its silence stays until it ends, and mutes any new alarm of this name.' : '';
   return entry([name, ...regions].join(), name, isRinging ? ['ringing', 'bad'] : [severity, 'soft'], [describe(rule.keys), watched(rule), origin(rule)],
-    make('details', { class: 'menu' }, make('summary', { class: 'button' }, 'Silence'), make('div', {}, silences)),
-    make('a', { class: 'button', href: link({ screen: 'edit-alarm', of: [name, ...regions] }) }, 'Edit'), deleteButton('alarm', rule));
+    silenceMenu({ name, only }, overview, alarms),
+    make('a', { class: 'button', href: link({ screen: 'edit-alarm', of: [name, ...regions] }) }, 'Edit'), deleteButton('alarm', rule, leftOver));
 }
 
-/** @param {Silence} silence */
-function silence({ id, alarm, about, region, from, until, comment, by }) {
+/** @param {Silence} one */
+function silence(one) {
+  const { id, alarm, about, region, from, until, comment, by } = one;
   return entry(id, [alarm, about, region].filter(Boolean).join(', '), ['', ''], [`From ${moment(from)} until ${moment(until)}, by ${by}.`, comment],
-    button('End', { method: 'DELETE', path: `v1/silences/${id}`, done: 'The silence has ended.', failed: 'Not ended' }));
+    button('End', endSilence(one)));
 }
 
 /** @type {(name: string, senders: Receiver[]) => Element} */

@@ -4,7 +4,7 @@ import { button } from './actions.js';
 import { ask } from './ask.js';
 import { regionName } from './names.js';
 import { link, roomLink } from './place.js';
-import { clock, number, span, sure, unit } from './words.js';
+import { clock, length, number, sentence, span, sure, unit } from './words.js';
 
 /** The newest answer about alarms. Gateways that are cut off are waited for, so it may come later than the rest. */
 let known = { rules: 0, alarms: [], unavailable: 'Loading the active alarms…' };
@@ -34,9 +34,28 @@ async function fetchAlarms(isFresh) {
 
 export const isRinging = alarm => alarm.state === 'ringing' && !alarm.seen && !alarm.silenced;
 
+const isAbout = (alarm, row) => ['region', 'group', 'quantity'].every(name => alarm[name] === row[name]);
+
 /** The alarms of a room that ring, seen or not. */
-export const ringingIn = (row, { alarms }) =>
-  alarms.filter(alarm => alarm.state === 'ringing' && ['region', 'group', 'quantity'].every(name => alarm[name] === row[name]));
+export const ringingIn = (row, { alarms }) => alarms.filter(alarm => alarm.state === 'ringing' && isAbout(alarm, row));
+
+/** Those that wait for their delay to pass. */
+export const waitingIn = (row, { alarms }) => alarms.filter(alarm => alarm.state === 'waiting' && isAbout(alarm, row));
+
+/** When a waiting alarm rings. The gateway knows that only of a value beyond a limit. */
+function ringsIn({ due }, overview) {
+  if (!due) return 'rings if that lasts';
+  const left = Date.parse(due) - Date.parse(overview.time);
+  return left > 0 ? `rings in ${length(left)}` : 'about to ring';
+}
+
+/** A waiting alarm of a room in a few words: `above −15 °C, rings in 40 s`. */
+export function waits(alarm, overview) {
+  const cause = alarm.limit == null ? CAUSES[alarm.cause] ?? alarm.name : `${alarm.cause} ${number(alarm.limit)}${unit(alarm)}`;
+  return `${cause}, ${ringsIn(alarm, overview)}`;
+}
+
+const CAUSES = { disagree: 'the sensors disagree', 'cannot-tell': 'no reliable value' };
 
 /** An alarm as something that needs somebody. */
 export function ring(alarm, overview) {
@@ -47,9 +66,11 @@ export function ring(alarm, overview) {
   const act = alarm.id && (!alarm.seen || alarm.changed_since_seen) && button('Acknowledge', { method: 'POST', path: `v1/alarms/${encodeURIComponent(alarm.id)}/seen`, done: `Acknowledged “${alarm.name}”.`,
     failed: 'Not acknowledged', help: 'It needs a link from “sensorctl web --share --acknowledge”, or a token from “sensorctl token write”.' });
   const screen = ['sensor', 'gateway'].find(name => alarm[name]);
-  const room = overview.rooms.find(row => ringingIn(row, { alarms: [alarm] }).length > 0);
+  const room = overview.rooms.find(row => isAbout(alarm, row)) ?? (alarm.group && alarm.quantity && alarm);
   const since = Date.parse(alarm.since);
-  return { key: `alarm ${alarm.id}`, title: [alarm.name, about].filter(Boolean).join(', '), more: `${what(alarm)} Since ${clock(since)}, ${span(Math.max(now - since, 2000))}.`, act, to: room ? roomLink(room) : screen && link({ screen, of: [alarm[screen]] }) };
+  const isWaiting = alarm.state === 'waiting';
+  const next = isWaiting ? ` ${sentence(ringsIn(alarm, overview))}.` : '';
+  return { key: `alarm ${alarm.id ?? [alarm.name, about, alarm.quantity]}`, level: isWaiting ? 'warn' : 'bad', title: [alarm.name, about].filter(Boolean).join(', '), more: `${what(alarm)} Since ${clock(since)}, ${span(Math.max(now - since, 2000))}.${next}`, act, to: room ? roomLink(room) : screen && link({ screen, of: [alarm[screen]] }) };
 }
 
 function what(alarm) {

@@ -33,6 +33,10 @@ export async function askOverview({ at, span }) {
   return ask(`v1/overview?${new URLSearchParams({ span, access: false, ...(at && { at: new Date(at).toISOString() }) })}`);
 }
 
+/** The rooms with a `region`, `group` and `quantity`, or with the words in `find`: also those that an overview omits. */
+export const askRoomsWith = (filter, { at, span }) =>
+  ask(`v1/overview?${new URLSearchParams({ ...filter, span, ...(at && { at: new Date(at).toISOString() }) })}`).then(({ rooms }) => rooms);
+
 /** Whether there are readings from more than an hour ago. The lines of an overview may not be computed yet. */
 export async function hasOlderReadings({ rooms, answered_by: gateway }) {
   if (rooms.some(({ past }) => past?.values.slice(0, -Math.ceil(3600e3 / past.step_ms) - 1).some(value => value != null))) return true;

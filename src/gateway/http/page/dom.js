@@ -47,10 +47,9 @@ function isSame(a, b) {
 
 function copyAttributes(old, fresh) {
   for (const { name, value } of fresh.attributes) {
-    if (old.getAttribute(name) === value) continue;
     // Setting the value of a field would disturb whoever is typing in it.
     if (name === 'value' && old === document.activeElement) continue;
-    old.setAttribute(name, value);
+    if (old.getAttribute(name) !== value) old.setAttribute(name, value);
     if (name === 'value' && old.value !== value) old.value = value;
   }
   for (const name of old.getAttributeNames()) {

@@ -1,5 +1,6 @@
 // Who says what, in one line: a dot for each sensor, around the fused value.
 
+import { offlineCount, sensorsOf } from './age.js';
 import { make } from './dom.js';
 import { spotOf } from './names.js';
 import { Count, count, number } from './words.js';
@@ -15,8 +16,8 @@ export function dots(row) {
   const line = make('path', { class: 'axis', d: `M2 ${MIDDLE}H${WIDTH - 2}` });
   const drawing = (attributes, ...children) =>
     make('svg', { class: 'dots', width: WIDTH, height: HEIGHT, viewBox: `0 0 ${WIDTH} ${HEIGHT}`, ...attributes }, line, ...children);
-  if (row.status !== 'ok' || row.value == null || !(row.sigma > 0)) return drawing({ 'aria-hidden': 'true' });
-  const believed = row.sensors.filter(sensor => sensor.value != null);
+  if (row.old || row.status !== 'ok' || row.value == null || !(row.sigma > 0)) return drawing({ 'aria-hidden': 'true' });
+  const believed = sensorsOf(row).used.filter(sensor => sensor.value != null);
   const half = REACH * row.sigma * Math.sqrt(Math.max(1, row.used));
   const x = off => WIDTH / 2 + Math.max(-1, Math.min(1, off / half)) * (WIDTH / 2 - 7);
   const [left, right] = [x(-2 * row.sigma), x(2 * row.sigma)];
@@ -39,21 +40,22 @@ function wrong(x, off, half) {
 }
 
 /** The number of a room's sensors that have a fresh reading and are left out. */
-export const rejected = row => (row.status === 'ok' ? Math.max(row.n - row.used, row.rejected.length) : row.rejected.length);
-
-/** The number of those whose reading is stale, or whose gateway is offline. */
-export const offline = (row, gateways) =>
-  row.stale + row.sensors.filter(({ node }) => gateways.some(({ id, liveness }) => id === node && liveness === 'dead')).length;
+export function rejected(row) {
+  const offline = row.rejected.length - sensorsOf(row).rejected.length;
+  return (row.status === 'ok' ? Math.max(row.n - row.used, row.rejected.length) : row.rejected.length) - offline;
+}
 
 /** What to think of a room, in a few words, and how bad it is. */
-export function verdict(row, gateways) {
-  const [out, gone] = [rejected(row), offline(row, gateways)];
+export function verdict(row) {
+  const [out, gone, all] = [rejected(row), offlineCount(row), row.n + row.stale];
+  const offline = [gone === all ? 'all sensors offline' : `${gone} of ${all} sensors offline`, 'warn'];
+  if (row.old || row.n === 0) return offline;
   if (row.status === 'inconsistent') return ['the sensors disagree', 'bad'];
   if (row.status === 'apart') return [`${count(row.n, 'sensor')}, lowest to highest`, 'soft'];
-  if (row.n === 0) return ['all sensors offline', 'warn'];
-  if (out === 1 && row.rejected.length) return [`${spotOf(row)(row.rejected[0])} rejected`, 'warn'];
+  const [first] = sensorsOf(row).rejected;
+  if (out === 1 && first) return [`${spotOf(row)(first)} rejected`, 'warn'];
   if (out > 0) return [`${Count(out, 'sensor')} of ${row.n} rejected`, 'warn'];
+  if (gone > 0) return offline;
   if (row.value == null) return [row.kind === 'counter' ? count(row.n, 'counter') : 'accuracy unknown', 'soft'];
-  if (gone > 0) return [`${gone} of ${row.n + row.stale} sensors offline`, 'warn'];
   return [row.n === 1 ? 'one sensor' : `all ${row.n} agree`, 'soft'];
 }

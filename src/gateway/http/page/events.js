@@ -1,5 +1,6 @@
 // What happened, newest first.
 
+import { gatewayNow } from './age.js';
 import { ask } from './ask.js';
 import { make } from './dom.js';
 import { mark } from './marks.js';
@@ -16,7 +17,7 @@ export function happened(events, most) {
 const EVENTS_MAX = 1000;
 
 export async function askEvents({ at, span, of }) {
-  const until = at ?? Date.now();
+  const until = at ?? gatewayNow();
   const times = new URLSearchParams({ from: new Date(until - spanMs(span)).toISOString(), to: new Date(until + 1).toISOString() });
   const request = filter => ask(`v1/events?${times}&limit=${EVENTS_MAX}${filter}`);
   return request(`&cluster=true&access=${of.length > 0}`).catch(error => (error.status === 400 ? request('') : Promise.reject(error)));

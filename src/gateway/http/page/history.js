@@ -4,6 +4,7 @@ import { ask } from './ask.js';
 
 /** @typedef {{ time: string, node: string, region: string, channel: string, value: number | null, unit: string | null, sigma: number | null, quality: string, note: string | null, summary?: string, last?: number, min?: number, max?: number, interval_s?: number, kind?: string, kind_by_rule?: string }} Row */
 /** @typedef {{ from: number, to: number }} Period */
+/** @typedef {Record<string, string>} Selection a `pattern`, or a `room` and its `region` */
 
 /** Most rows of a download. The browser holds all of them in memory. */
 const ROWS_MAX = 500000;
@@ -11,21 +12,27 @@ const ROWS_MAX = 500000;
 const COLUMNS = ['time', 'region', 'node', 'channel', 'value', 'unit', 'sigma', 'quality', 'note', 'interval_s', 'kind'];
 
 /**
- * The readings of one sensor, whether a gateway that may have more could not be asked, and whether estimates correct them.
- * @param {string} sensor `NODE:CHANNEL`
+ * The parameters that select a sensor `NODE:CHANNEL`, or with a region a channel on all its gateways.
+ * @type {(name: string, region?: string) => Selection}
+ */
+export const selectSensor = (name, region) => ({ pattern: (region ? `${region}/*:` : '') + name.replace(/[[\]*?]/g, '[$&]') });
+
+/**
+ * The readings of some sensors, the gateways that may have more and could not be asked, and whether estimates correct them.
+ * @param {Selection} selection
  * @param {Period} period
  * @param {number} [step] milliseconds that each row sums up; single readings without it
- * @returns {Promise<{ rows: Row[], isPartial: boolean, isCalibrated: boolean }>}
+ * @returns {Promise<{ rows: Row[], silent: string[], isPartial: boolean, isCalibrated: boolean }>}
  */
-export async function askHistory(sensor, { from, to }, step) {
-  const pattern = sensor.replace(/[[\]*?]/g, '[$&]');
-  const query = { pattern, until: new Date(to).toISOString(), ...(step && { every: `${step}ms` }) };
-  /** @type {{ rows: Row[], isPartial: boolean, isCalibrated: boolean }} */
-  const found = { rows: [], isPartial: false, isCalibrated: false };
+export async function askHistory(selection, { from, to }, step) {
+  const query = { ...selection, until: new Date(to).toISOString(), ...(step && { every: `${step}ms` }) };
+  /** @type {{ rows: Row[], silent: string[], isPartial: boolean, isCalibrated: boolean }} */
+  const found = { rows: [], silent: [], isPartial: false, isCalibrated: false };
   for (let since = new Date(from).toISOString(); since;) {
     const page = await ask(`v1/history?${new URLSearchParams({ ...query, since })}`);
     // A chart shows what a counter reads, as the estimates beside it do.
     found.rows.push(...page.rows.map((/** @type {Row} */ row) => (row.summary === 'increase' ? { ...row, value: row.last ?? null } : row)));
+    found.silent.push(...page.silent);
     found.isPartial ||= page.silent.length > 0;
     found.isCalibrated ||= page.calibrated != null;
     if (found.rows.length > ROWS_MAX) throw new Error('There are too many readings. Choose a shorter period, or run sensorctl get --since.');
@@ -72,19 +79,20 @@ function field(value) {
 }
 
 /**
- * Lets the browser save all readings of these sensors as a file.
- * @param {string[]} sensors
+ * Lets the browser save all readings of these sensors as a file. Returns the gateways whose readings may be missing in it.
+ * @param {Selection[]} selections
  * @param {Period} period
  */
-export async function download(sensors, period) {
-  const answers = await Promise.all(sensors.map(sensor => askHistory(sensor, period)));
-  if (answers.some(answer => answer.isPartial)) throw new Error('A gateway that keeps these readings is unreachable.');
+export async function download(selections, period) {
+  const answers = await Promise.all(selections.map(selection => askHistory(selection, period)));
+  const silent = [...new Set(answers.flatMap(answer => answer.silent))];
   const rows = answers.flatMap(answer => answer.rows).sort((a, b) => Date.parse(a.time) - Date.parse(b.time));
   const lines = [COLUMNS, ...rows.map(row => COLUMNS.map(name => field((name === 'kind' && row.kind_by_rule) || row[name])))].map(fields => `${fields.join(',')}\r\n`);
   const anchor = document.createElement('a');
   // Without the byte order mark, Excel does not read UTF-8.
   anchor.href = URL.createObjectURL(new Blob(['\uFEFF', ...lines], { type: 'text/csv' }));
-  anchor.download = 'readings.csv';
+  anchor.download = silent.length ? 'readings-incomplete.csv' : 'readings.csv';
   anchor.click();
   setTimeout(() => URL.revokeObjectURL(anchor.href), 60e3);
+  return silent;
 }

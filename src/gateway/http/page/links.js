@@ -2,17 +2,20 @@
 
 /** @import { Arrival, Cluster, Comparison, Gateway, Links, Place, Probe } from './types.js' */
 import { answers, button } from './actions.js';
+import { ageOf } from './age.js';
 import { ask } from './ask.js';
 import { make } from './dom.js';
 import { link } from './place.js';
 import { cell, head } from './table.js';
-import { count, span } from './words.js';
+import { count, list, moment, span } from './words.js';
 
 /** In a larger cluster, only the leaders and the region of the selected gateway are asked. */
 const ASKED_MAX = 150;
 /** Browsers have six connections to a server, and the overview needs one. */
 const CONCURRENT = 4;
 const PROBE_TIMEOUT_MS = 5000;
+/** Of the gateways that a probe has not reached, so many are named. */
+const NAMED_MAX = 12;
 
 /**
  * What each gateway has reported last.
@@ -62,7 +65,8 @@ const selectLink = id => make('a', { href: link({ screen: 'gateways', of: [id] }
 const when = ({ with: other, age_ms: age }) => `with ${other}, ${age < 1500 ? 'just now' : `${span(age)} ago`}`;
 
 /** @type {(id: string, overview: Cluster, targets?: string[]) => Element} */
-export function panel(id, { regions, top_leader: top }, targets) {
+export function panel(id, overview, targets) {
+  const { regions, top_leader: top } = overview;
   const report = reports.get(id);
   const led = regions.find(region => region.leader === id);
   const roles = [led && `leads ${led.label ?? led.id}`, id === top && 'is the top-level leader'].filter(Boolean).join(' and ');
@@ -72,7 +76,7 @@ export function panel(id, { regions, top_leader: top }, targets) {
     report ? facts(report) : make('p', { class: 'soft' }, targets ? 'It does not answer, so its links are not known.' : 'Loading…'),
     make('div', { class: 'buttons' }, Boolean(targets?.length) && button('Send a test entry', request),
       make('a', { class: 'button', href: link({ screen: 'gateway', of: [id] }) }, 'Sources and outputs'), make('a', { class: 'button', href: link({ screen: 'gateways' }) }, 'Close')),
-    probe && arrivals(probe));
+    probe && arrivals(probe, id, overview));
 }
 
 /** @param {Links} report */
@@ -86,8 +90,8 @@ function facts({ neighbours, lag_ms: lag, last_comparison: compared, last_repair
   return make('dl', {}, Object.entries(rows).map(([name, value]) => [make('dt', {}, name), make('dd', {}, value)]));
 }
 
-/** @param {Probe} probe */
-function arrivals({ arrivals, silent }) {
+/** @type {(probe: Probe, origin: string, overview: Cluster) => unknown} */
+function arrivals({ arrivals, silent, sent }, origin, overview) {
   const senders = new Map(arrivals.map(({ node, from }) => [node, from]));
   /** @param {Arrival} arrival */
   const path = ({ node }) => {
@@ -98,8 +102,13 @@ function arrivals({ arrivals, silent }) {
   const reached = arrivals.filter(({ from }) => from).sort((a, b) => a.after_us - b.after_us);
   const rows = reached.map(arrival => make('tr', { title: `± ${duration(arrival.error_us / 1000)}` },
     cell([path(arrival), arrival.repaired && ' (by anti-entropy)']), cell(duration(arrival.after_us / 1000), 'right')));
+  // The gateway does not wait for those that it knows to be offline, or that get no entries from it.
+  const missed = [...new Set([...silent, ...overview.gateways.map(({ id }) => id)])].filter(id => id !== origin && !senders.has(id)).sort();
+  const named = missed.length > NAMED_MAX ? [...missed.slice(0, NAMED_MAX), `${missed.length - NAMED_MAX} more`] : missed;
   return [
-    make('p', { class: silent.length ? 'bad' : 'soft' }, `The test entry reached ${count(reached.length, 'gateway')}.`, silent.length > 0 && ` No answer from ${silent.join(', ')}.`),
+    make('p', { class: missed.length ? 'bad' : 'soft' }, `The test entry reached ${count(reached.length, 'gateway')}.`,
+      missed.length > 0 && ` It did not reach ${count(missed.length, 'gateway')}: ${list(named)}.`),
+    make('p', { class: 'soft' }, `Sent at ${moment(sent)}, ${ageOf(new Date(sent).toISOString(), overview)} ago.`),
     rows.length > 0 && make('div', { class: 'paths', tabindex: 0 }, make('table', {}, head([['Path'], ['After', 'right']]), make('tbody', {}, rows))),
   ];
 }

@@ -1,5 +1,6 @@
 // What rooms and sensors are called.
 
+import { sensorsOf } from './age.js';
 import { quantity } from './words.js';
 
 /** A group that nobody has made: the gateways of a region that have the same channel. */
@@ -11,9 +12,15 @@ export const regionName = ({ regions }, id) => regions.find(region => region.id 
 /** A room's label, or else its name. */
 export const nameOf = row => (isAutomatic(row) ? quantity(row.quantity) : (row.label ?? row.group));
 
+/** A room's name and quantity, and its region if there are several. */
+export function titleOf(row, overview) {
+  const region = overview.regions.length > 1 && row.region && regionName(overview, row.region);
+  return [nameOf(row), nameOf(row) !== quantity(row.quantity) && quantity(row.quantity), region].filter(Boolean).join(', ');
+}
+
 /** What tells the sensors of a room apart: `shelf-2` for `cold-store/shelf-2/temp`, or their gateway if all have the same channel. */
 export function spotOf(row) {
-  const all = [...row.sensors, ...row.rejected].map(sensor => sensor.channel.split('/'));
+  const all = Object.values(sensorsOf(row)).flat().map(sensor => sensor.channel.split('/'));
   if (all.length < 2) return ({ channel }) => channel;
   const least = Math.min(...all.map(parts => parts.length));
   const shared = at => {

@@ -22,7 +22,7 @@ export function needs(overview, { alarms }, before) {
     ...ringing.map(alarm => ring(alarm, overview)),
     ...(silent.length > SILENT_IN_FULL ? [silentRegions(silent)] : silent.map(region => silentRegion(region, gateways))),
     ...lost.map(gateway => lostGateway(gateway, regions)),
-    ...rooms.filter(row => row.status === 'inconsistent' && !isAutomatic(row) && !isGone(row.region)
+    ...rooms.filter(row => row.status === 'inconsistent' && !isAutomatic(row) && !row.old && !isGone(row.region)
       && !rings({ group: row.group, quantity: row.quantity })).map(contradiction),
     // Dead gateways and unreachable regions have their entries above, and a suspect gateway is dead or back within seconds.
     ...problems.filter(({ text, region, offline }) => !offline && !isGone(region) && isLasting(text)).map(other),

@@ -1,13 +1,14 @@
 // The first screen: whether anything needs you, what to do then, and what is measured.
 
-import { ringingIn } from './alarms.js';
+import { ageOf, offlineCount } from './age.js';
+import { ringingIn, waitingIn, waits } from './alarms.js';
 import { fromEvents, isAboutRoom } from './annotations.js';
 import { boundsOf, chart, sketch } from './chart.js';
 import { breakable, make } from './dom.js';
-import { dots, offline, rejected, verdict } from './dots.js';
+import { dots, rejected, verdict } from './dots.js';
 import { happened } from './events.js';
 import { mark } from './marks.js';
-import { isAutomatic, nameOf } from './names.js';
+import { isAutomatic, nameOf, regionName } from './names.js';
 import { SPANS, link, roomLink, roomOf } from './place.js';
 import { spark } from './spark.js';
 import { Count, clock, count, number, quantity, sure, unit, length } from './words.js';
@@ -22,7 +23,7 @@ export function now({ overview, alarms, wanted, place }) {
         wanted.length > 0 && make('ul', { class: 'needs' }, wanted.map(need)),
         rooms(overview, alarms),
         overview.history_missing && make('p', { class: 'soft' }, `Past readings of ${overview.history_missing.join(', ')} may be missing.`),
-        overview.more_rooms > 0 && make('p', { class: 'soft' }, `and ${overview.more_rooms} more: `, make('code', {}, 'sensorctl fuse'), ' lists all'),
+        overview.more_rooms > 0 && make('p', { class: 'soft' }, `and ${overview.more_rooms} more: search for a name or a label, or run `, make('code', {}, 'sensorctl fuse')),
         overview.rooms.length === 0 && nothing(overview)),
       make('aside', {},
         make('h2', {}, 'What happened'),
@@ -36,14 +37,15 @@ export function now({ overview, alarms, wanted, place }) {
 }
 
 /** The worst that the screen shows. */
-function headline(wanted, { rooms, gateways }, { alarms }, isPast) {
+function headline(wanted, { rooms }, { alarms }, isPast) {
   if (wanted) return `${isPast ? `${Count(wanted, 'thing')} needed` : Count(wanted, 'thing needs', 'things need')} you.`;
   const [is, are] = isPast ? ['was', 'were'] : ['is', 'are'];
   const found = [
     [alarms.filter(alarm => alarm.state === 'ringing').length, 'alarm', 'ringing'],
-    [rooms.filter(row => row.status === 'inconsistent').length, 'group', 'inconsistent'],
+    [alarms.filter(alarm => alarm.state === 'waiting').length, 'alarm', 'waiting to ring'],
+    [rooms.filter(row => row.status === 'inconsistent' && !row.old).length, 'group', 'inconsistent'],
     [sum(rooms, rejected), 'sensor', 'rejected'],
-    [sum(rooms, row => offline(row, gateways)), 'sensor', 'offline'],
+    [sum(rooms, offlineCount), 'sensor', 'offline'],
   ].find(([n]) => n > 0);
   if (!found) return isPast ? 'No problem is on record.' : 'Nothing needs you.';
   const [n, what, state] = found;
@@ -63,7 +65,7 @@ function summary({ gateways, rooms, answered_by: recorder }, isPast) {
   return [`${count(sensors, 'sensor')}. ${up === there.length ? all : `${up} of ${there.length} gateways ${are} up`}${isPast ? `, as far as ${recorder} has recorded` : ''}.`, left];
 }
 
-export const need = ({ key, title, more, to, act }) => make('li', { 'data-key': key }, mark('bad'),
+export const need = ({ key, level = 'bad', title, more, to, act }) => make('li', { 'data-key': key, 'data-level': level }, mark(level),
   make(to ? 'a' : 'div', { href: to, class: 'plain' }, make('b', {}, title), more && make('small', {}, more)), act);
 
 const nothing = overview => make('p', {}, overview.gateways.some(gateway => gateway.sensors > 0)
@@ -79,13 +81,14 @@ const ROWS_MAX = 14;
 
 const isBeyondLimit = ({ value, limits = [] }) => value != null && limits.some(({ above, below }) => value > (above ?? Infinity) || value < (below ?? -Infinity));
 
-function rooms({ rooms, regions, gateways, events, history_missing: missing }, alarms) {
-  const urgency = row => (ringingIn(row, alarms).length ? 4 : isBeyondLimit(row) ? 3 : { bad: 2, warn: 1 }[verdict(row, gateways)[1]] ?? 0);
+function rooms(overview, alarms) {
+  const { rooms, regions, gateways, events, history_missing: missing } = overview;
+  const urgency = row => (ringingIn(row, alarms).length ? 5 : waitingIn(row, alarms).length ? 4 : isBeyondLimit(row) ? 3 : { bad: 2, warn: 1 }[verdict(row)[1]] ?? 0);
   const sorted = rooms.toSorted((a, b) => urgency(b) - urgency(a) || byName(a, b));
   const sections = [...regions, null].map(region => ({ region, rows: sorted.filter(row => (regions.find(({ id }) => id === row.region) ?? null) === region) }));
   return sections.filter(({ rows }) => rows.length).sort((a, b) => urgency(b.rows[0]) - urgency(a.rows[0])).map(({ region, rows }) => {
     const title = region ? region.label ?? (regions.length > 1 ? region.id : 'Measured') : 'Everywhere';
-    const line = (row, before) => room(row, before, region?.state === 'unreachable', gateways, alarms);
+    const line = (row, before) => roomLine(row, overview, alarms, { before });
     const lines = some => some.map((row, index) => line(row, some[index - 1]));
     const card = row => make('div', { class: 'card', 'data-key': roomLink(row) }, line(row), row.past && chart(sketch(row), { unit: row.unit, sigma: row.sigma, isPartial: Boolean(missing),
       bounds: boundsOf(row), annotations: fromEvents(events.filter(event => isAboutRoom(event, row))), isSmall: true, zoomTo: { screen: 'room', of: roomOf(row) } }));
@@ -110,29 +113,36 @@ function state(region, gateways) {
   return make('span', { class: up < own.length ? 'bad' : 'soft' }, up < own.length ? `${up} of ${count(own.length, 'gateway')}` : count(up, 'gateway'));
 }
 
-function room(row, before, isGone, gateways, alarms) {
+/** A room in one line. Its name is left out after the room `before`, if that has the same. */
+export function roomLine(row, overview, alarms, { before, withRegion }) {
   const isSame = before && !isAutomatic(row) && nameOf(before) === nameOf(row);
-  const [alarm] = ringingIn(row, alarms);
-  const [words, level] = isGone ? ['unreachable', 'soft'] : alarm ? [`alarm: ${alarm.name}`, 'bad'] : verdict(row, gateways);
-  return make('a', { class: `room${isSame ? ' same' : ''}${alarm ? ' ringing' : ''}`, href: roomLink(row), 'data-key': roomLink(row) },
+  const isUnreachable = overview.regions.some(({ id, state }) => id === row.region && state === 'unreachable');
+  const [[ringing], [waiting]] = [ringingIn(row, alarms), waitingIn(row, alarms)];
+  const [words, level] = isUnreachable ? ['unreachable', 'warn'] : ringing ? [`alarm: ${ringing.name}`, 'bad'] : waiting ? [waits(waiting, overview), 'warn'] : verdict(row);
+  const kind = [nameOf(row) !== quantity(row.quantity) && quantity(row.quantity), withRegion && regionName(overview, row.region)];
+  return make('a', { class: `room${isSame ? ' same' : ''}${ringing ? ' ringing' : waiting ? ' waiting' : ''}`, href: roomLink(row), 'data-key': roomLink(row) },
     make('div', { class: 'what' }, breakable(nameOf(row))),
-    make('div', { class: 'kind' }, nameOf(row) === quantity(row.quantity) ? '' : quantity(row.quantity)),
-    value(row, isGone), isGone ? make('div') : dots(row), spark(row.past, row.sigma),
+    make('div', { class: 'kind' }, kind.filter(Boolean).join(', ')),
+    value(row, overview), dots(row), spark(row.past, row.sigma),
     make('div', { class: `note ${level}` }, words));
 }
 
-/** What a room's value is; where none is known, the last one in grey. */
-export function value(row, isGone = false) {
-  const shown = (kind, main, more) => make('div', { class: `value ${kind}` }, make('b', {}, main), make('span', {}, more));
-  if (!isGone && row.status === 'inconsistent' && row.interval) {
+/** A room's value. If it has no current one, its last in grey, with the age. */
+export function value(row, overview) {
+  const [kind, main, more] = parts({ ...row, ...row.old });
+  const age = row.old && ageOf(row.old.time, overview);
+  const after = !age ? more : main === '–' ? ` no reading for ${age}` : `${unit(row)}, old (${age})`;
+  return make('div', { class: `value ${kind}${row.old ? ' gone' : ''}` }, make('b', {}, main), make('span', {}, after));
+}
+
+/** The style of an estimate, its number, and what follows that. */
+function parts(row) {
+  if (row.status === 'inconsistent' && row.interval) {
     const [low, high] = row.interval;
     const sigma = (high - low) / 8;
-    return shown('wide', `${number(low, sigma)} to ${number(high, sigma)}`, unit(row));
+    return ['wide', `${number(low, sigma)} to ${number(high, sigma)}`, unit(row)];
   }
-  if (isGone || row.value == null) {
-    const last = row.past?.values.findLast(value => value != null) ?? row.value;
-    return shown('gone', number(last, row.sigma), last == null ? '' : `${unit(row)}, old`);
-  }
-  if (row.kind === 'state') return shown('', row.used > 1 ? `${row.value} of ${row.used} on` : row.value ? 'on' : 'off', '');
-  return shown('', number(row.value, row.sigma), sure(row) + unit(row));
+  if (row.value == null) return ['gone', '–', ''];
+  if (row.kind === 'state') return ['', row.used > 1 ? `${row.value} of ${row.used} on` : row.value ? 'on' : 'off', ''];
+  return ['', number(row.value, row.sigma), sure(row) + unit(row)];
 }

@@ -1,10 +1,11 @@
 // Asks the gateway again and again, and shows what it says.
 
 import { listenToActions } from './actions.js';
+import { gatewayNow, setClock } from './age.js';
 import { alarmForm, askAlarmForm } from './alarm_form.js';
 import { alarmList } from './alarm_list.js';
 import { askAlarms } from './alarms.js';
-import { Refused, askOverview, hasOlderReadings } from './ask.js';
+import { Refused, ask, askOverview, askRoomsWith, hasOlderReadings } from './ask.js';
 import { closed, unknown, unopened } from './closed.js';
 import { make, show } from './dom.js';
 import { askEvents, events } from './events.js';
@@ -16,13 +17,14 @@ import { icon } from './marks.js';
 import { needs } from './needs.js';
 import { now } from './now.js';
 import { listenToPeriod } from './period.js';
-import { hasPast, read, setDefaultSpan } from './place.js';
+import { hasPast, read, roomOf, setDefaultSpan } from './place.js';
 import { askPast, find, room } from './room.js';
-import { roomForm } from './room_form.js';
+import { askRoomForm, roomForm } from './room_form.js';
 import { askRooms, roomList } from './room_list.js';
-import { askRules, askWatched } from './rules.js';
+import { askWatched } from './rules.js';
 import { askSensor, sensor } from './sensor.js';
 import { askSensors, sensors } from './sensors.js';
+import { listenToSilences } from './silences.js';
 import { timeBar } from './time.js';
 import { listen, top } from './top.js';
 import { clock, span } from './words.js';
@@ -30,6 +32,8 @@ import { clock, span } from './words.js';
 const INTERVAL_MS = 2000;
 /** After this time without an answer the page says so. */
 const OLD_MS = 7000;
+/** A hidden page asks this often whether its gateway still answers, for the icon of its tab. */
+const HIDDEN_MS = 10000;
 /** The first view waits for alarms no longer than this. */
 const ALARMS_MS = 1000;
 /** The past of a room is asked for again after this time. */
@@ -40,26 +44,35 @@ const SENSORS_MS = 5000;
 /** The pause after a slow answer is this many times as long as it took. */
 const PAUSE_FACTOR = 3;
 
-/** What a screen shows, and what it asks for besides the overview. An early one is drawn before that has come. */
+/** The filter for a room that the overview may have omitted. */
+const omitted = ([region, group, quantity], overview) =>
+  overview.more_rooms > 0 && !find(overview, [region, group, quantity]) && { ...(region && { region }), group, quantity };
+
+/**
+ * What a screen shows, and what it asks for besides the overview. An early one is drawn before that has come. `selects` gives a filter
+ * for the rooms that it needs.
+ */
 const SCREENS = {
   now: { draw: now },
-  room: { draw: room, ask: (place, overview) => find(overview, place.of) && askPast(find(overview, place.of), place, overview), every: PAST_MS, isEarly: true },
+  room: { draw: room, ask: (place, overview) => find(overview, place.of) && askPast(find(overview, place.of), place, overview), every: PAST_MS, isEarly: true,
+    selects: ({ of }, overview) => omitted(of, overview) },
   sensor: { draw: sensor, ask: askSensor, every: SENSORS_MS, isEarly: true },
-  sensors: { draw: sensors, ask: askSensors, every: SENSORS_MS },
+  sensors: { draw: sensors, ask: askSensors, every: SENSORS_MS, selects: ({ find }) => find.trim() && { find } },
   gateways: { draw: gateways, ask: askGateways, every: SENSORS_MS, isEarly: true },
   gateway: { draw: gateway, ask: askGateway, every: SENSORS_MS, isEarly: true },
   alarms: { draw: alarmList, ask: askWatched },
-  'new-alarm': { draw: alarmForm, ask: askAlarmForm, every: PAST_MS },
+  'new-alarm': { draw: alarmForm, ask: askAlarmForm, every: PAST_MS,
+    selects: ({ of: [kind, group, quantity, , , , region] }, overview) => kind === 'group' && omitted([region, group, quantity], overview) },
   'edit-alarm': { draw: alarmForm, ask: askAlarmForm, every: PAST_MS },
   rooms: { draw: roomList, ask: askRooms, every: SENSORS_MS },
-  'edit-room': { draw: roomForm, ask: askRules, every: PAST_MS },
+  'edit-room': { draw: roomForm, ask: askRoomForm, every: PAST_MS },
   events: { draw: events, ask: askEvents, every: PAST_MS },
 };
 
 const at = id => document.getElementById(id);
 
 /** The newest answers, what was asked for them, and when they came; the reasons in the overview before; why there is no answer. */
-const held = { overview: null, alarms: { rules: 1, alarms: [] }, of: null, came: 0, before: null, answer: null, answerOf: null, due: 0, request: null, trouble: null, failure: null };
+const held = { overview: null, alarms: { rules: 1, alarms: [] }, of: null, heard: 0, selected: null, before: null, answer: null, answerOf: null, due: 0, request: null, trouble: null, failure: null };
 
 /** The page opens on a day, or on an hour if the cluster has no older readings. */
 let isSpanChosen = location.hash.includes('span=');
@@ -71,7 +84,9 @@ async function look() {
     const of = `${place.at} ${place.span}`;
     if (place.at == null || held.of !== of) {
       const alarms = place.at == null ? askAlarms(held.overview ? 0 : ALARMS_MS, place.screen === 'alarms') : { rules: 1, alarms: [] };
+      const askedAt = Date.now();
       const overview = await askOverview(place);
+      if (place.at == null) setClock(overview.time, askedAt);
       held.alarms = await alarms;
       if (!isSpanChosen) {
         isSpanChosen = true;
@@ -81,8 +96,9 @@ async function look() {
         }
       }
       held.before = place.at == null && held.of === of ? held.overview?.reasons : null;
-      Object.assign(held, { overview, of, came: Date.now(), failure: null });
+      Object.assign(held, { overview, of, heard: Date.now(), failure: null });
     }
+    await select(screen, place);
     if (location.hash !== place.hash) return;
     // A slow answer for one screen must not hold up the values and alarms of the overview.
     more(screen, place);
@@ -91,6 +107,29 @@ async function look() {
     if (error instanceof Refused && error.status < 500) refuse(error);
     else fade((held.failure = error));
   }
+}
+
+/** What the rooms that a screen selects are of, or nothing if it selects none. */
+function selectionOf(screen, place) {
+  const filter = screen.selects?.(place, held.overview);
+  return filter && JSON.stringify([filter, place.at]);
+}
+
+async function select(screen, place) {
+  const of = selectionOf(screen, place);
+  if (!of || (place.at != null && held.selected?.of === of)) return;
+  // An older gateway refuses to select rooms.
+  const rooms = await askRoomsWith(screen.selects(place, held.overview), place).catch(error => (error.status === 400 ? [] : Promise.reject(error)));
+  if (location.hash === place.hash) held.selected = { of, rooms };
+}
+
+/** The overview with the rooms that a screen has selected, and whether those are still to come. */
+function withSelected(screen, place) {
+  const [{ overview }, of] = [held, selectionOf(screen, place)];
+  if (!of || held.selected?.of !== of) return { overview, isSearching: Boolean(of) };
+  const { rooms } = held.selected;
+  const added = rooms.filter(row => !find(overview, roomOf(row)));
+  return { overview: { ...overview, rooms: [...overview.rooms, ...added] }, selected: rooms };
 }
 
 /** What an answer for this screen is of. */
@@ -103,7 +142,7 @@ async function more(screen, place) {
   if (!screen.ask || (!isNew && Date.now() < held.due)) return;
   const request = { began: Date.now() };
   Object.assign(held, { request, due: Infinity }, isNew && { answer: null, answerOf: of, trouble: null });
-  const outcome = await Promise.resolve(screen.ask(place, held.overview)).then(answer => ({ answer, trouble: null }), trouble => ({ trouble }));
+  const outcome = await Promise.resolve(screen.ask(place, withSelected(screen, place).overview)).then(answer => ({ answer, trouble: null }), trouble => ({ trouble }));
   if (held.request !== request) return;
   const pause = Math.max(screen.every ?? 0, PAUSE_FACTOR * (Date.now() - request.began));
   Object.assign(held, outcome, { due: place.at != null && !outcome.trouble ? Infinity : Date.now() + pause });
@@ -121,16 +160,21 @@ function draw() {
   top(at('top'), { cluster: name, place }, go);
   show(at('lost'), answer && trouble && make('p', {}, `Parts of this screen are out of date: ${trouble.message}`));
   const isEmpty = trouble && !answer && !screen.isEarly;
-  show(at('main'), isEmpty ? unknown(trouble) : screen.draw({ overview, alarms: held.alarms, answer, trouble, place, wanted, redraw: draw, width: at('main').clientWidth }));
+  show(at('main'), isEmpty ? unknown(trouble) : screen.draw({ ...withSelected(screen, place), alarms: held.alarms, answer, trouble, place, wanted, redraw: draw, width: at('main').clientWidth }));
   show(at('foot'), make('span', {}, `${overview.answered_by} answered at ${new Date(overview.time).toLocaleTimeString([], { hour12: false })}`),
     make('span', {}, 'Keys: / find, j k move, Enter open, Esc back'),
     make('span', {}, '± is the standard uncertainty. Without a calibration, it lacks any error that the sensors share'));
   at('time').hidden = !hasPast(place.screen);
-  timeBar(at('time'), { overview, events: overview.events ?? [], place, now: place.at == null ? Date.parse(overview.time) : Date.now() }, go);
+  drawTimeBar(false);
   document.title = (wanted.length ? `(${wanted.length}) ` : '') + name;
-  at('icon').href = icon(wanted.length ? 'bad' : 'good');
+  at('icon').href = icon(wanted.length ? 'bad' : held.alarms.alarms.some(({ state }) => state === 'waiting') ? 'warn' : 'good');
   document.documentElement.classList.remove('old');
   if (held.failure) fade(held.failure);
+}
+
+function drawTimeBar(isOld) {
+  const [{ time, events = [] }, place] = [held.overview, read()];
+  timeBar(at('time'), { events, place, now: place.at == null ? Date.parse(time) : gatewayNow(), isOld }, go);
 }
 
 /** Shows another address, without a step of the browser's history for each letter or each pixel. */
@@ -146,22 +190,27 @@ function refuse(error) {
   show(at('main'), closed(error));
   show(at('foot'));
   show(at('time'));
+  at('icon').href = icon('lost');
   document.documentElement.classList.remove('old');
 }
 
 /** Says that what is shown is old, and where the same can be seen. */
 function fade(error) {
-  const { overview, came } = held;
+  const { overview, heard } = held;
   if (!overview) {
+    at('icon').href = icon('lost');
     const why = error instanceof Refused && make('p', { class: 'soft' }, error.message);
     return show(at('main'), make('h1', {}, 'The gateway does not answer.'), make('p', {}, 'This page goes on asking.'), why);
   }
-  if (Date.now() - came < OLD_MS) return;
+  if (Date.now() - heard < OLD_MS) return;
   const { gateways, answered_by: by } = overview;
   const others = gateways.filter(gateway => gateway.id !== by && gateway.liveness === 'alive' && isReached(gateway, gateways, by));
   document.documentElement.classList.add('old');
-  show(at('lost'), make('p', {}, make('b', {}, `${by} has not answered for ${span(Date.now() - came)}. `),
-    `What you see is from ${clock(came)}. `, others.length > 0 && 'Ask another: ',
+  document.title = `(no answer) ${overview.cluster.name}`;
+  at('icon').href = icon('lost');
+  drawTimeBar(true);
+  show(at('lost'), make('p', {}, make('b', {}, `${by} has not answered for ${span(Date.now() - heard)}. `),
+    `What you see is from ${clock(overview.time)}. `, others.length > 0 && 'Ask another: ',
     others.slice(0, 4).map(gateway => [make('a', { href: `${location.protocol}//${gateway.api}/${location.hash}` }, gateway.id), ' '])));
 }
 
@@ -170,9 +219,18 @@ function isReached(gateway, gateways, by) {
   return gateway.api && gateways.find(({ id }) => id === by)?.api === location.host;
 }
 
+/** Asks nothing that would cross the uplink of a site. */
+async function checkWhileHidden() {
+  if (!held.overview || Date.now() - held.heard < HIDDEN_MS) return;
+  const failure = await ask('v1/node').then(() => null, error => error);
+  const hasChanged = Boolean(failure) !== Boolean(held.failure);
+  Object.assign(held, { failure }, !failure && { heard: Date.now() });
+  if (hasChanged) draw();
+}
+
 async function goOn() {
   for (;;) {
-    if (!document.hidden) await look();
+    await (document.hidden ? checkWhileHidden() : look());
     await new Promise(done => setTimeout(done, INTERVAL_MS));
   }
 }
@@ -182,6 +240,7 @@ if (location.pathname.endsWith('/login')) {
 } else {
   document.addEventListener('visibilitychange', () => document.hidden || look());
   listenToForms(draw);
+  listenToSilences(draw);
   addEventListener('hashchange', ({ oldURL, newURL }) => {
     if (oldURL.split('?')[0] !== newURL.split('?')[0]) scrollTo(0, 0);
     if (document.activeElement?.id !== 'find') at('main').focus({ preventScroll: true });

@@ -1,9 +1,11 @@
 // The period of a chart: one of the usual lengths, or any two dates. Its readings can be downloaded.
 
 import { notify } from './actions.js';
+import { gatewayNow } from './age.js';
 import { make } from './dom.js';
 import { download } from './history.js';
 import { SPANS, link, read, spanMs } from './place.js';
+import { list } from './words.js';
 
 /** @typedef {{ at: number | null, span: string | null, from: number | null, to: number | null }} Place */
 
@@ -12,28 +14,27 @@ let status = { hash: '', text: '' };
 
 /** @param {Place} place */
 export function periodOf({ at, span, from, to }) {
-  const end = to ?? at ?? Date.now();
+  const end = to ?? at ?? gatewayNow();
   return { from: from ?? end - spanMs(span), to: end };
 }
 
 /** @param {number | null} time as a field for date and time has it */
-const local = time => time != null && new Date(time - new Date(time).getTimezoneOffset() * 60e3).toISOString().slice(0, 16);
+const local = time => (time == null ? '' : new Date(time - new Date(time).getTimezoneOffset() * 60e3).toISOString().slice(0, 16));
 
 /**
  * The controls above a chart.
  * @param {Place} place
- * @param {string[]} sensors those that a download holds
- * @param {string} [note] what a download lacks
+ * @param {import('./history.js').Selection[]} sensors those that a download holds
  */
-export function periodBar(place, sensors, note) {
+export function periodBar(place, sensors) {
   const isUsual = place.from == null && place.to == null;
   /** @type {(name: 'from' | 'to', label: string) => Element} */
   const date = (name, label) => make('label', {}, `${label} `,
-    make('input', { type: 'datetime-local', name, value: local(place[name]), 'data-key': `${name} ${isUsual}` }));
+    make('input', { type: 'datetime-local', name, value: local(place[name]) }));
   return make('div', { class: 'spans', role: 'group', 'aria-label': 'Period' },
     Object.entries(SPANS).map(([span, name]) => make('a', { href: link({ span, from: null, to: null }), 'aria-current': isUsual && span === place.span && 'true' }, name)),
     make('details', { class: 'dates' }, make('summary', {}, 'Dates and download'), date('from', 'From'), date('to', 'to'),
-      make('button', { 'data-download': JSON.stringify(sensors) }, 'Download CSV'), note && make('p', { class: 'soft' }, note)),
+      make('button', { 'data-download': JSON.stringify(sensors) }, 'Download CSV')),
     !isUsual && make('a', { class: 'button', href: link({ from: null, to: null }) }, 'Reset zoom'),
     make('span', { class: 'soft', role: 'status' }, status.hash === location.hash && status.text));
 }
@@ -60,7 +61,8 @@ export function listenToPeriod(go, draw) {
       draw();
     };
     report('Downloading…');
-    await download(JSON.parse(sensors), periodOf(read())).catch(error => notify('download', 'bad', `No download. ${error.message}`));
+    const silent = await download(JSON.parse(sensors), periodOf(read())).catch(error => notify('download', 'bad', `No download: ${error.message}`));
+    if (silent?.length) notify('download', 'warn', `The download may lack readings of ${list(silent)}: a gateway that keeps them is unreachable.`);
     report('');
   });
 }

@@ -1,11 +1,11 @@
 // Adds or edits a room, and lists the sensors that match while its patterns are typed.
 
-/** @import { Member, Place, Rules } from './types.js' */
+/** @import { GroupKeys, Member, Place } from './types.js' */
 import { ask } from './ask.js';
 import { make } from './dom.js';
 import { draft, field } from './form.js';
 import { link } from './place.js';
-import { changedKeys, saveButton } from './rules.js';
+import { askRules, changedKeys, saveButton } from './rules.js';
 import { Count, list } from './words.js';
 
 const TYPING_PAUSE_MS = 200;
@@ -34,9 +34,23 @@ function matches(query, redraw) {
   ];
 }
 
-/** @param {{ answer: Rules, place: Place, redraw: () => void }} view */
-export function roomForm({ answer: rules, place, redraw }) {
-  const saved = rules.groups.find(({ keys }) => keys.name === place.of[0])?.keys;
+/**
+ * The rule of the room at an address. One with a placeholder makes several rooms, which have other names.
+ * @param {Place} place
+ */
+export async function askRoomForm({ of: [room, region] }) {
+  const { groups } = await askRules();
+  /** @param {string} [name] */
+  const named = name => groups.map(({ keys }) => keys).find(keys => keys.name === name && (!region || (keys.regions?.includes(region) ?? true)));
+  if (!room || named(room)) return { saved: named(room) };
+
+  /** @type {{ members: Member[] }} */
+  const { members } = await ask(`v1/rules/members?${new URLSearchParams({ pattern: region ? `${region}/*:**` : '**' })}`);
+  return { saved: named(members.find(({ group }) => group === room)?.rule) };
+}
+
+/** @param {{ answer: { saved?: GroupKeys }, place: Place, redraw: () => void }} view */
+export function roomForm({ answer: { saved }, place, redraw }) {
   const back = link({ screen: 'rooms' });
   if (place.of.length && !saved) return [make('h1', {}, 'This room has no rule of its own.'), make('p', {}, make('a', { href: back }, 'See the rules of all rooms'))];
   const values = draft({ name: saved?.name, label: saved?.label, channels: saved?.channels.join(', '), nodes: saved?.nodes?.join(', ') });
@@ -45,6 +59,7 @@ export function roomForm({ answer: rules, place, redraw }) {
   const query = new URLSearchParams({ channels: channels.join(), nodes: nodes.join() });
   return [
     make('h1', {}, saved ? `Edit “${saved.name}”` : 'Add a room'),
+    saved && saved.name !== place.of[0] && make('p', { class: 'sum' }, `This rule makes “${place.of[0]}” and the rooms like it. A change applies to all of them.`),
     make('form', { class: 'editor', 'data-key': place.hash },
       make('div', { class: 'row' }, !saved && field('Name', 'name', values, { required: true }), field('Label (optional)', 'label', values)),
       field('Sensors', 'channels', values, { required: true, placeholder: 'cold/*/temp, probe/temp' }),

@@ -1,13 +1,14 @@
 // One sensor, or several that are compared: their latest readings and a chart for each unit.
 
-/** @import { Alarm, Alarms, Overview } from './types.js' */
+/** @import { Alarm, Alarms, Overview, Reading } from './types.js' */
+import { whyStopped } from './age.js';
 import { ring } from './alarms.js';
 import { ask } from './ask.js';
 import { askBaselines, baselines } from './baselines.js';
 import { askCalibrations, calibrations } from './calibrations.js';
 import { chart, emptyChart } from './chart.js';
 import { breakable, make } from './dom.js';
-import { askHistory, extremes, onGrid } from './history.js';
+import { askHistory, extremes, onGrid, selectSensor } from './history.js';
 import { need } from './now.js';
 import { periodBar, periodOf } from './period.js';
 import { keyOf, link } from './place.js';
@@ -35,11 +36,11 @@ export async function askSensor(place, overview) {
   const { from, to } = periodOf(place);
   const step = 1000 * (STEPS.find(seconds => seconds * 1000 * POINTS >= to - from) ?? 7 * 86400);
   const grid = { from: Math.floor(from / step) * step, to, step };
-  const histories = from < to ? place.of.slice(0, COMPARED_MAX).map(key => askHistory(key, grid, step)) : [];
+  const histories = from < to ? place.of.slice(0, COMPARED_MAX).map(key => askHistory(selectSensor(key), grid, step)) : [];
   const keys = place.of.slice(0, COMPARED_MAX);
   const rooms = Promise.all(keys.map(key => askSensorRooms(key, grid, overview).catch(() => null)));
   const [{ readings }, records, diagnoses, ...past] = await Promise.all([ask('v1/readings'), askCalibrations(keys), askBaselines(keys), ...histories]);
-  /** @type {(Row & { age_ms: number, liveness?: string })[]} */
+  /** @type {(Row & Reading & { age_ms: number })[]} */
   const latest = readings;
   return { grid, latest, records, diagnoses, past, rooms: await rooms };
 }
@@ -47,16 +48,17 @@ export async function askSensor(place, overview) {
 /** @param {{ answer?: Answer, trouble?: Error, place: Place, alarms: Alarms, overview: Overview }} view */
 export function sensor({ answer, trouble, place, alarms, overview }) {
   const keys = place.of.slice(0, COMPARED_MAX);
-  const ringing = alarms.alarms.filter(alarm => alarm.state === 'ringing' && keys.includes(alarm.sensor ?? ''));
+  const active = alarms.alarms.filter(alarm => alarm.state !== 'over' && keys.includes(alarm.sensor ?? ''));
+  const isOffline = (/** @type {string} */ key) => answer?.latest.some(row => keyOf(row) === key && row.stopped === 'offline');
   const waiting = trouble ? `The history is not available: ${trouble.message}` : 'Loading the history…';
   return [
     make('p', {}, make('a', { class: 'plain back', href: link({ screen: 'sensors' }) }, '← Sensors')),
     make('div', { class: 'title' }, make('h1', {}, keys.length === 1 ? breakable(keys[0]) : `${keys.length} sensors compared`),
       keys.length === 1 && make('a', { class: 'button', href: link({ screen: 'new-alarm', of: ['sensor', keys[0]] }) }, 'Add an alarm')),
-    make('div', {}, answer?.rooms.map((rooms, index) => make('p', {}, keys.length > 1 && `${keys[index]}: `, place.at != null && 'Now: ', sensorRooms(rooms)))),
-    make('div', {}, ringing.length > 0 && make('ul', { class: 'needs' }, ringing.map(alarm => need(ring(alarm, overview))))),
-    periodBar(place, keys),
-    make('div', {}, answer ? charts(answer, keys, ringing) : make('p', { class: 'chart soft' }, waiting)),
+    make('div', {}, answer?.rooms.map((rooms, index) => make('p', {}, keys.length > 1 && `${keys[index]}: `, place.at != null && 'Now: ', sensorRooms(rooms, isOffline(keys[index]))))),
+    make('div', {}, active.length > 0 && make('ul', { class: 'needs' }, active.map(alarm => need(ring(alarm, overview))))),
+    periodBar(place, keys.map(key => selectSensor(key))),
+    make('div', {}, answer ? charts(answer, keys, active) : make('p', { class: 'chart soft' }, waiting)),
     answer && table(keys, answer),
     answer && baselines(answer.diagnoses),
     answer && calibrations(answer.records),
@@ -64,8 +66,8 @@ export function sensor({ answer, trouble, place, alarms, overview }) {
   ];
 }
 
-/** @type {(answer: Answer, keys: string[], ringing: Alarm[]) => unknown} */
-function charts({ grid, past, rooms }, keys, ringing) {
+/** @type {(answer: Answer, keys: string[], active: Alarm[]) => unknown} */
+function charts({ grid, past, rooms }, keys, active) {
   if (grid.from >= grid.to) return make('p', { class: 'chart warn' }, 'The period ends before it begins.');
   const units = [...new Set(past.flatMap(({ rows }) => rows.filter(row => row.value != null).map(row => row.unit ?? '')))];
   /** @param {string} name */
@@ -82,7 +84,7 @@ function charts({ grid, past, rooms }, keys, ringing) {
     units.length === 0 && emptyChart(past.some(({ isPartial }) => isPartial)),
     units.map(name => [make('p', { class: 'key' }, name && `${name}, `, zone()),
       chart({ ...grid, values: [], ...extremes(grid, past.flatMap(({ rows }) => rows.filter(row => (row.unit ?? '') === name))), sensors: lines(name) }, { unit: name,
-        bounds: ringing.filter(alarm => (alarm.unit ?? '') === name).flatMap(alarm => alarm.limit ?? []), annotations: lines(name).flatMap(line => line.annotations) })]),
+        bounds: active.filter(alarm => (alarm.unit ?? '') === name).flatMap(alarm => alarm.limit ?? []), annotations: lines(name).flatMap(line => line.annotations) })]),
   ];
 }
 
@@ -91,10 +93,11 @@ function table(keys, { latest, rooms }) {
   const rows = keys.map((key, index) => {
     const row = latest.find(row => keyOf(row) === key);
     const isRejected = rooms[index]?.rooms.some(({ part }) => part.reason);
-    const state = !row ? 'no latest reading' : row.liveness === 'dead' ? 'gateway offline' : row.note ?? (isRejected ? 'rejected' : row.quality);
+    const state = !row ? 'no latest reading' : whyStopped(row) ?? row.note ?? (isRejected ? 'rejected' : row.quality);
     const remove = keys.length > 1 && make('a', { href: link({ of: keys.filter(other => other !== key) }), 'aria-label': `Remove ${key}` }, 'remove');
-    return make('tr', { 'data-key': key }, cell([make('span', { class: `swatch series-${index}` }), breakable(key), ' ', remove], 'name'),
-      cell(row ? number(row.value, row.sigma) + sure(row) + unit(row) : '–', 'right'), cell(row ? span(row.age_ms) : '–', 'right soft'), cell(state, 'wide soft'));
+    return make('tr', { 'data-key': key }, cell([make('span', { class: `swatch series-${index}` }), breakable(key), ' ', remove, row?.stopped && make('small', { class: 'warn' }, state)], 'name'),
+      cell(row ? number(row.value, row.sigma) + sure(row) + unit(row) : '–', row?.stopped ? 'right gone' : 'right'),
+      cell(row ? span(row.age_ms) : '–', 'right soft'), cell(state, row?.stopped === 'offline' ? 'wide warn' : 'wide soft'));
   });
   return make('table', {}, head([['Sensor'], ['Latest', 'right'], ['Age', 'right'], ['State', 'wide']]), make('tbody', {}, rows));
 }

@@ -11,14 +11,14 @@ const [STEPS, NOW] = [1000, 997];
 let bar = null;
 
 /** Shows the bar under `place`, with a mark where something happened. `go` is called with the address to go to. */
-export function timeBar(element, { overview, events, place, now }, go) {
+export function timeBar(element, { events, place, now, isOld }, go) {
   const { at, span } = place;
   const [from, to] = [Math.min(now - spanMs(span), at ?? now), now];
   const share = time => `${(((time - from) / (to - from)) * 100).toFixed(2)}%`;
   bar = { from, to, go };
   const marks = events.filter(event => event.level !== 'info' && Date.parse(event.time) > from);
   show(element, make('div', { class: 'time' },
-    make('b', {}, at ? moment(at) : 'Now'),
+    make('b', {}, at || isOld ? moment(at ?? now) : 'Now'),
     make('div', { class: 'track' },
       make('svg', { class: 'marks', 'aria-hidden': 'true' }, marks.map(event => make('svg', { x: share(Date.parse(event.time)), width: 8, height: 8, viewBox: '5 0 10 10' }, mark(event.level)))),
       make('input', { type: 'range', id: 'when', min: 0, max: STEPS, step: 1, 'aria-label': 'Time shown', 'aria-valuetext': at ? clock(at) : 'now' })),

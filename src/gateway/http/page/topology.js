@@ -69,7 +69,8 @@ export function topology({ gateways, regions, top_leader: top, checkpoint, saved
   return [
     regions.length > 1 && make('p', { class: 'top-level' }, make('b', {}, top ? `top-level leader ${top}` : 'no top-level leader'), `, ${newest}`),
     make('svg', { class: 'topology', width: columns * (wide + gapX), height: Math.ceil(regions.length / columns) * (HEIGHT + gapY), role: 'group', 'aria-label': summary },
-      make('g', {}, boxes.map(box => box.frame)), make('g', {}, edges(positions, selected)), make('g', {}, boxes.map(box => box.nodes))),
+      make('g', {}, boxes.map(box => box.frame)), make('g', {}, edges(positions, new Set(gateways.filter(({ liveness }) => liveness === 'alive').map(({ id }) => id)), selected)),
+      make('g', {}, boxes.map(box => box.nodes))),
   ];
 }
 
@@ -112,12 +113,13 @@ const key = (a, b) => [a, b].sort().join(' ');
 
 /**
  * One line for each link within a region, and one between two regions: their border link, if they have one. The selected gateway's
- * other links are drawn too, as spares beside a border link. Its links stand out, or those that its probe took.
- * @type {(positions: Map<string, Position>, selected?: string) => Element[]}
+ * other links are drawn too, as spares beside a border link. Its links stand out, or those that its probe took
+ * between gateways that are still alive.
+ * @type {(positions: Map<string, Position>, alive: Set<string>, selected?: string) => Element[]}
  */
-function edges(positions, selected) {
+function edges(positions, alive, selected) {
   const probe = selected ? probeFrom(selected) : undefined;
-  const taken = new Set(probe?.arrivals.flatMap(({ node, from }) => (from ? [key(node, from)] : [])));
+  const taken = new Set(probe?.arrivals.flatMap(({ node, from }) => (from && alive.has(node) && alive.has(from) ? [key(node, from)] : [])));
   const borders = [...reports].flatMap(([id, report]) => (report.border_links ?? []).map(other => key(id, other)));
   const known = [...reports].flatMap(([id, { neighbours }]) => (neighbours ?? []).map(other => key(id, other)));
 

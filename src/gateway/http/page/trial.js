@@ -1,6 +1,6 @@
 // "Try a limit": asks the gateway when an alarm on a room would have rung, as `sensorctl alarms try` does.
 
-/** @import { Annotation, Room } from './types.js' */
+/** @import { Annotation, Overview, Room } from './types.js' */
 import { ask } from './ask.js';
 import { make } from './dom.js';
 import { NUMERIC, parseNumber } from './form.js';
@@ -28,9 +28,9 @@ function typed() {
 
 /**
  * The form, and what its limit adds to the chart.
- * @type {(row: Room, period: { from: number, to: number }, redraw: () => void) => { form: Element, bounds: number[], marks: Annotation[] }}
+ * @type {(row: Room, overview: Overview, period: { from: number, to: number }, redraw: () => void) => { form: Element, bounds: number[], marks: Annotation[] }}
  */
-export function trial(row, period, redraw) {
+export function trial(row, overview, period, redraw) {
   const limit = typed();
   if (limit) request(ruleText(row, limit), period, redraw);
   else latest = { key: '' };
@@ -40,7 +40,7 @@ export function trial(row, period, redraw) {
     make('p', { class: 'fields' }, 'Rings above ', field('above', `Limit in${unit(row)}`), `${unit(row)} for `, field('delay', 'Delay in minutes'), ' min, until below ',
       field('until', `End in${unit(row)}`), unit(row)),
     make('p', { role: 'status' }, limit ? outcome(row) : make('span', { class: 'soft' }, 'Type a limit to see when it would have rung.')),
-    limit && make('a', { class: 'button primary', href: formLink(row, limit) }, 'Make an alarm of it'));
+    limit && make('a', { class: 'button primary', href: alarmLink(row, overview, limit) }, 'Make an alarm of it'));
   /** @type {(excursion: Excursion) => Annotation} */
   const mark = ({ from, until }) => ({ kind: 'alarm', label: 'would have rung', from: Date.parse(from), to: until ? Date.parse(until) : Infinity });
   return { form, bounds: limit ? [limit.above] : [], marks: latest.report?.rang.map(mark) ?? [] };
@@ -89,6 +89,11 @@ function outcome(row) {
   return `Would have rung ${['', 'once', 'twice'][rang.length] ?? `${rang.length} times`}: ${list([...named, ...more])}.${remarks}`;
 }
 
-/** @type {(row: Room, limit: Limit) => string} */
-const formLink = (row, { above, until, delay }) => link({ screen: 'new-alarm',
-  of: ['group', row.group, row.quantity, above, until === above ? '' : until, delay ? `${delay}s` : ''] });
+/**
+ * The form for a new alarm on a room in its own region, with the limit that was tried, if any.
+ * @type {(row: Room, overview: Overview, limit?: Limit) => string}
+ */
+export function alarmLink(row, { regions }, limit) {
+  const tried = limit ? [limit.above, limit.until === limit.above ? '' : limit.until, limit.delay ? `${limit.delay}s` : ''] : ['', '', '1m'];
+  return link({ screen: 'new-alarm', of: ['group', row.group, row.quantity, ...tried, (regions.length > 1 && row.region) || '', row.unit ?? ''] });
+}

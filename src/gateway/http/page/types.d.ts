@@ -2,16 +2,19 @@
 
 export type Place = { hash: string; screen: string; of: string[] };
 export type Sensor = { node: string; channel: string };
-export type Reading = Sensor & { region: string; value: number | null; sigma: number | null; unit: string | null };
+export type Reading = Sensor & { region: string; value: number | null; sigma: number | null; unit: string | null; liveness?: string; stopped?: 'offline' | 'replaced' };
 export type Member = Sensor & { rule: string; group: string; region: string };
 export type Room = { region: string | null; group: string; label?: string; quantity: string; value: number | null; sigma: number | null; unit: string | null };
+/** A sensor of a room. One that is offline has the `time` of its last reading. */
+export type Part = Sensor & { value: number | null; time?: string };
+export type RoomRow = Room & Record<'sensors' | 'rejected', Part[]> & { n: number; stale: number; lost?: number; offline?: Part[]; old?: { time: string } };
 export type Estimate = Room & { status: string; contributions?: (Sensor & { value: number | null; weight: number; reason?: string })[] };
 export type PastEstimate = Room & { time: string; rejected: Sensor[] };
 export type Gateway = { id: string; region: string; liveness: string; unreachable?: boolean; version: string; sensors: number };
-export type Overview = { answered_by: string; reasons: string[]; problems?: { text: string; gateways?: string[] }[]; rooms: Room[]; gateways: Gateway[]; regions: { id: string; leader: string | null }[] };
+export type Overview = { time: string; answered_by: string; reasons: string[]; problems?: { text: string; gateways?: string[] }[]; rooms: RoomRow[]; gateways: Gateway[]; regions: { id: string; leader: string | null }[] };
 export type LogEvent = { time: string; kind: string; text: string; region?: string; room?: string; quantity?: string; gateway?: string; channel?: string; alarm?: string };
 
-export type Alarm = { id: string | null; name: string; state: string; region: string; sensor?: string; limit?: number; unit?: string; seen: string | null; silenced: boolean; told: { to: string; at: string | null; failed: string | null }[] };
+export type Alarm = { id: string | null; name: string; state: string; region: string; group?: string; sensor?: string; limit?: number; unit?: string; seen: string | null; silenced: boolean; told: { to: string; at: string | null; failed: string | null }[] };
 export type Silence = { id: number; alarm: string; about: string | null; region: string | null; from: string; until: string; comment: string; by: string };
 export type Alarms = { alarms: Alarm[]; silences?: Silence[]; silent?: string[]; omitted?: number; unavailable?: string };
 
@@ -23,8 +26,8 @@ export type Rule<Keys> = { keys: Keys; agreed: boolean; in_file: boolean; watche
 export type Receiver = { name: string; gateway: string; online: boolean; failed: string | null };
 export type Rules = { alarms: Rule<AlarmKeys>[]; groups: Rule<GroupKeys>[]; receivers: Receiver[]; problems: string[] };
 
-/** A request that a button sends. `done` and `failed` are messages, and `next` is the address to show after success. */
-export type Action = { method: string; path: string; body?: object; done: string; failed: string; question?: string; next?: string; help?: string };
+/** A request that a button sends. `done` and `failed` are messages, `then` are sent after success, and `next` is the address to show. */
+export type Action = { method: string; path: string; body?: object; done: string; failed: string; question?: string; then?: Action[]; next?: string; help?: string };
 
 /** A time span that a chart marks. */
 export type Annotation = { kind: 'alarm' | 'rejected' | 'outage'; label: string; from: number; to: number };
@@ -33,7 +36,7 @@ export type Comparison = { with: string; age_ms: number; entries: number };
 /** What a gateway reports of its links. */
 export type Links = { neighbours?: string[] | null; border_links?: string[]; lag_ms: number | null; last_comparison?: Comparison; last_repair?: Comparison };
 export type Arrival = { node: string; from: string | null; after_us: number; error_us: number; repaired: boolean };
-export type Probe = { arrivals: Arrival[]; silent: string[] };
+export type Probe = { arrivals: Arrival[]; silent: string[]; sent: number };
 export type Region = { id: string; label?: string; leader: string | null; state: string; checkpoint?: number; metered?: boolean };
 export type Checkpoint = { index: number; taken_at: string; proposer: string; readings: number };
-export type Cluster = { answered_by: string; gateways: Gateway[]; regions: Region[]; top_leader?: string; checkpoint?: number; saved: string | null };
+export type Cluster = { time: string; answered_by: string; gateways: Gateway[]; regions: Region[]; top_leader?: string; checkpoint?: number; saved: string | null };

@@ -104,7 +104,8 @@ pub(super) async fn muting(
         keys.retain(|_, value| !value.is_null());
     }
     let subjects = Subjects::of(api).await?;
-    let mutes = |silence: &&Silence| alarms.iter().any(|keys| names(silence, keys) && subjects.are_covered(keys, silence));
+    let mutes =
+        |silence: &&Silence| alarms.iter().any(|keys| names(silence, keys) && subjects.are_covered(keys, silence));
     Ok(change.base.silences.iter().filter(mutes).map(silence_row).collect())
 }
 

@@ -100,8 +100,9 @@ pub(super) async fn overview(
     let (mut fused, mut ages, problems, saved, events) = match at {
         None => {
             let saved = view.top.as_ref().unwrap_or(&view.group).checkpoint.as_ref().map(|saved| saved.taken_at);
-            let estimated =
-                api.fuser.with_groups(|groups, now| age::estimates(groups, status::rooms::candidates(groups), &currency, now));
+            let estimated = api
+                .fuser
+                .with_groups(|groups, now| age::estimates(groups, status::rooms::candidates(groups), &currency, now));
             let (fused, ages) = estimated.await?;
             let problems = reasons::all(&api.node, &api.keyring.roster(), &api.health, &view, now);
             if !query.here {
@@ -215,7 +216,7 @@ async fn forget_deposed_leader(api: &Api, view: &mut View) {
     let Some(leader) = top.leader.clone() else { return };
 
     let missing: Vec<&NodeId> =
- view.members.iter().filter(|member| member.liveness != Liveness::Alive).map(|member| &member.node).collect();
+        view.members.iter().filter(|member| member.liveness != Liveness::Alive).map(|member| &member.node).collect();
     let leads = if leader == api.node.params().node {
         top.role == Role::Leader
     } else if missing.contains(&&leader) {

@@ -135,7 +135,10 @@ fn add_region(overview: &mut Overview, region: &RegionId, theirs: &Overview) {
     let times = parse_time(&overview.time).zip(parse_time(&theirs.time));
     let cached_ms = times.map_or(0, |(ours, theirs)| ours.millis_after(theirs).max(0) as u64);
     let rooms = theirs.rooms.iter().filter(|room| is_in_region(room)).cloned();
-    overview.rooms.extend(rooms.map(|room| RoomRow { newest_age_ms: room.newest_age_ms.map(|age| age.saturating_add(cached_ms)), ..room }));
+    overview.rooms.extend(
+        rooms
+            .map(|room| RoomRow { newest_age_ms: room.newest_age_ms.map(|age| age.saturating_add(cached_ms)), ..room }),
+    );
 
     for gateway in theirs.gateways.iter().filter(|gateway| gateway.region == region.as_str()) {
         match overview.gateways.iter_mut().find(|known| known.id == gateway.id) {
