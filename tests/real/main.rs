@@ -53,6 +53,7 @@ mod reload;
 mod restarts;
 mod rooms;
 mod service;
+mod service_accounts;
 #[cfg(target_os = "linux")]
 mod setup;
 mod shops;

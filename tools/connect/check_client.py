@@ -54,6 +54,7 @@ BODIES: dict[str, Any] = {
     "post_write": LINES,
     "put_access": {"links_closed": False, "api_closed": False},
     "put_access_admin": {"admin_closed": False},
+    "put_access_services": {"services_closed": False},
     "put_rules": {"text": RULES, "mode": "edit"},
 }
 # Other parameters of paths name nothing, so that the client has to read an error.

@@ -104,17 +104,19 @@ def set_up(hub, outpost):
 
 def local_users(machine, folder):
     program = shutil.copy(machine.program, folder / "sensorctl")
-    nobody = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
-    nobody += ["env", "-i", f"SENSORCTL_HOME={folder}/none", program]
+    person, nobody = (["setpriv", f"--reuid={user}", f"--regid={user}", "--clear-groups"] for user in (1000, 65534))
 
-    def as_nobody(*arguments):
-        return subprocess.run(inside(machine, *nobody, *arguments), text=True, capture_output=True)
+    def run_as(user, *arguments):
+        command = [*user, "env", "-i", f"SENSORCTL_HOME={folder}/none", program, *arguments]
+        return subprocess.run(inside(machine, *command), text=True, capture_output=True)
 
-    assert as_nobody("put", "door", "1").returncode == 0 and as_nobody("get", "door").returncode == 0
-    refused = as_nobody("token", "admin")
+    assert run_as(person, "put", "door", "1").returncode == 0 and run_as(person, "get", "door").returncode == 0
+    refused = run_as(nobody, "get", "door")
+    assert refused.returncode != 0 and "sensorctl token read" in refused.stderr, refused
+    refused = run_as(person, "token", "admin")
     assert refused.returncode != 0 and "sudo" in refused.stderr, refused
     store = next(machine.home.rglob("store.redb"))
-    assert subprocess.run([*nobody[:4], "cat", store], capture_output=True).returncode != 0
+    assert subprocess.run([*person, "cat", store], capture_output=True).returncode != 0
     with subprocess.Popen(inside(machine, sys.executable, "-c", FORWARD), stderr=subprocess.DEVNULL) as forward:
         try:
             eventually(lambda: expect(machine, 401, *MAKE_ADMIN, "http://127.0.0.1:8000/v1/tokens"))
@@ -192,6 +194,7 @@ def behind_nginx(machine, folder):
             url, token = "http://127.0.0.1:8080/sensors", machine.token("write")
             eventually(lambda: expect(machine, 401, f"{url}/v1/readings"))
             expect(machine, 401, *MAKE_ADMIN, "http://127.0.0.1:8080/plain/v1/tokens")
+            expect(machine, 401, "http://127.0.0.1:8080/plain/v1/readings")
             page = expect(machine, 200, "-i", "-H", "Accept: text/html", f"{url}/")
             assert "frame-ancestors http://homeassistant.local:8123;" in page, page[:1000]
             expect(machine, 200, f"{url}/" + re.search(r'<script[^>]* src="(.*?)"', page)[1])

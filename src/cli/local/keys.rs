@@ -6,7 +6,7 @@ use crate::client::home::{LocalCluster, LocalNode};
 use crate::client::{Client, tokens};
 use crate::error::CliError;
 use crate::local::process;
-use sensorctl_core::id::NodeId;
+use sensorctl_core::id::{Hash, NodeId};
 use sensorctl_core::roster::{Assignment, Change, Grant, Line, Roster, Setting};
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::access::{Identity, Token, seed};
@@ -51,15 +51,25 @@ pub fn enroll(nodes: &[LocalNode], is_new: bool) -> Result<(), CliError> {
 }
 
 /// A new cluster's initial roster entry: only root and a gateway's own user may administer without a token.
-pub(crate) fn admin_for_owner(first: &NodeId, now: Wall) -> Change {
+fn admin_for_owner(first: &NodeId, now: Wall) -> Change {
     let (id, grant) = Roster::default().admin_note(true);
     (id, Line::new(grant, first, now))
 }
 
-/// A new fleet's initial roster entry: sites get no vote in the top group, so that a dead site cannot block commits.
-pub(crate) fn sites_without_vote(first: &NodeId, now: Wall) -> Change {
-    let (id, grant) = Roster::default().setting_note(Setting::SitesVote, false);
-    (id, Line::new(grant, first, now))
+/// The roster of a cluster that `init` or `setup` founds with one gateway. Sites get no vote in the top group, so that a
+/// dead site cannot block commits.
+pub(crate) fn founding_roster(first: &NodeId, key: Hash) -> Vec<Change> {
+    let now = Clock::new(0).now().wall;
+    let setting = |setting, is_on| {
+        let (id, grant) = Roster::default().setting_note(setting, is_on);
+        (id, Line::new(grant, first, now))
+    };
+    vec![
+        admin_for_owner(first, now),
+        setting(Setting::SitesVote, false),
+        setting(Setting::ServicesNeedToken, true),
+        (key, Line::new(Grant::Gateway(Assignment { node: first.clone(), region: None }), first, now)),
+    ]
 }
 
 /// Brings back a gateway that has lost its disk, if its cluster is closed.

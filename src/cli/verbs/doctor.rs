@@ -18,7 +18,7 @@ use crate::verbs::{outputs, status};
 use sensorctl_core::vec_map::VecMap;
 use sensorctl_gateway::api::devices::DeviceConflict;
 use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{DiskUse, Estimates, HistoryUse, NodeStatus, RegionStatus, Status};
+use sensorctl_gateway::api::model::{AccessState, DiskUse, Estimates, HistoryUse, NodeStatus, RegionStatus, Status};
 use sensorctl_gateway::api::warning::Warning;
 use sensorctl_gateway::text::{counted, first_few};
 
@@ -107,7 +107,9 @@ async fn cluster(cx: &Context) -> Result<Vec<Finding>, CliError> {
     findings.extend(warnings(&status));
     findings.extend(missing_sites(&client, &status).await);
     findings.extend(shared_devices(&client, &status).await);
-    findings.extend(access(&client, &status).await);
+    let local = client.target.cluster.as_ref().and_then(|name| cx.home.cluster(name).ok());
+    let is_trial = local.is_some_and(|cluster| !cluster.is_part_of_fleet());
+    findings.extend(access(&client, &status, is_trial).await);
     Ok(findings)
 }
 
@@ -209,11 +211,12 @@ async fn shared_devices(client: &Client, status: &Status) -> Option<Finding> {
     )
 }
 
-/// Warnings about who may administer, files that all users can read, and tokens of removed gateways.
-async fn access(client: &Client, status: &Status) -> Vec<Finding> {
+/// Warnings about who may administer, files that all users can read, tokens of removed gateways, and service accounts.
+async fn access(client: &Client, status: &Status, is_trial: bool) -> Vec<Finding> {
     let survey = client.ask_each(status, |node| node.is_alive(), &endpoints::ACCESS, TIMEOUT).await;
     let states = survey.answers.iter().map(|answer| (&answer.gateway, &answer.body));
     let open = states.clone().filter(|(_, state)| state.local_admin).map(|(id, _)| id.clone());
+    let services = services(&Vec::from_iter(states.clone()), is_trial);
     let files = states.flat_map(|(id, state)| state.public_files.iter().map(move |path| format!("{id}: {path}")));
 
     let tokens = client.get(&endpoints::TOKENS, TIMEOUT).await.into_iter().flat_map(|listed| listed.tokens);
@@ -233,6 +236,31 @@ async fn access(client: &Client, status: &Status) -> Vec<Finding> {
             "tokens of removed gateways are still valid:",
             "`sensorctl token rm NAME` revokes one",
         ),
+    ];
+    warnings.into_iter().flatten().chain(services).collect()
+}
+
+/// Warns of the gateways that service accounts use without a token. In a cluster of `cluster start`, they may.
+fn services(states: &[(&String, &AccessState)], is_trial: bool) -> Vec<Finding> {
+    let is_set = states.iter().any(|(_, state)| state.services_closed);
+    let warning = |is_meant: &dyn Fn(&AccessState) -> bool, remedy: &str| {
+        let gateways = states.iter().filter(|(_, state)| state.api_closed && is_meant(state));
+        let gateways = Vec::from_iter(gateways.map(|(id, _)| (*id).clone()));
+        warning_about("services", &gateways, "service accounts, such as that of a proxy, need no token on", remedy)
+    };
+    if is_trial && !is_set {
+        return Vec::new();
+    }
+
+    let secure = "give tokens to those that use the API, then run `sensorctl secure services`";
+    let upgrade = "the version there cannot tell them from other users: upgrade it";
+    let upgrade = if is_set { upgrade.to_owned() } else { format!("{upgrade}, {secure}") };
+    let kernel =
+        "the kernel there does not name the user of a connection: set local = [] in [access] if a proxy runs there";
+    let warnings = [
+        warning(&|state| state.local_services == Some(true) && !state.services_closed, secure),
+        warning(&|state| state.local_services == Some(true) && state.services_closed, kernel),
+        warning(&|state| state.local_services.is_none(), &upgrade),
     ];
     warnings.into_iter().flatten().collect()
 }
@@ -447,6 +475,29 @@ mod tests {
 
         assert_eq!(health(&fleet(2)).what, "voter gw-0 is dead; voter gw-1 is dead");
         assert_eq!(named(&versions(&fleet(9))), 9);
+    }
+
+    #[test]
+    fn each_reason_why_service_accounts_need_no_token_has_its_own_remedy() {
+        let warnings = |gateways: &[(bool, Option<bool>)], is_trial| {
+            let released = r#"{"schema":"","links_closed":true,"api_closed":true,"gateways":[],"callers":[]}"#;
+            let released: AccessState = serde_json::from_str(released).unwrap();
+            let states =
+                Vec::from_iter(gateways.iter().enumerate().map(|(number, &(services_closed, local_services))| {
+                    (format!("gw-{number}"), AccessState { services_closed, local_services, ..released.clone() })
+                }));
+            let findings = services(&Vec::from_iter(states.iter().map(|(id, state)| (id, state))), is_trial);
+            findings.into_iter().map(|finding| finding.what).collect::<Vec<_>>().join("\n")
+        };
+        let (unset, old, works, blind) = ((false, Some(true)), (false, None), (true, Some(false)), (true, Some(true)));
+
+        assert_eq!([warnings(&[works], false), warnings(&[unset, old], true)], ["", ""]);
+        for existing in [unset, old] {
+            assert!(warnings(&[existing], false).contains("`sensorctl secure services`"));
+        }
+        let mixed = warnings(&[works, old, blind], true);
+        assert!(mixed.contains("on gw-1; the version") && mixed.contains("on gw-2; the kernel"), "{mixed}");
+        assert!(!mixed.contains("gw-0") && !mixed.contains("secure"), "{mixed}");
     }
 
     /// A healthy cluster whose gateways run three versions in turn.

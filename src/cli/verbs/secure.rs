@@ -15,7 +15,9 @@ use crate::print::output::{Column, print_note, text};
 use crate::verbs::status;
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{AccessState, KeyRow, NodeStatus, Status, WantedAccess, WantedAdmin};
+use sensorctl_gateway::api::model::{
+    AccessState, KeyRow, NodeStatus, Status, WantedAccess, WantedAdmin, WantedServices,
+};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for all gateways to apply the change.
@@ -50,6 +52,12 @@ enum SecureVerb {
         #[arg(long)]
         undo: bool,
     },
+    /// Require a token from service accounts on the gateways, such as those of nginx, Telegraf and Prometheus
+    Services {
+        /// Treat them like other local users again
+        #[arg(long)]
+        undo: bool,
+    },
 }
 
 #[derive(Serialize)]
@@ -74,6 +82,7 @@ pub async fn run(cx: &Context, args: SecureArgs) -> Result<(), CliError> {
 
     let wanted = match args.verb {
         SecureVerb::Admin { undo } => return admin(&client, &status, &now, !undo).await,
+        SecureVerb::Services { undo } => return services(&client, &status, &now, !undo).await,
         SecureVerb::Links { undo: false } => return close_links(cx, &client, &status, &now).await,
         SecureVerb::Links { undo: true } if now.api_closed => {
             return Err(CliError::failed("links between gateways cannot be opened while the API is closed")
@@ -177,6 +186,27 @@ async fn admin(client: &Client, status: &Status, now: &AccessState, admin_closed
         "administration needs root, the gateway's own user, or an admin token"
     } else {
         "every program on a gateway's machine may administer, as `access.local` says"
+    });
+    Ok(())
+}
+
+/// Makes service accounts on the machines of gateways need a token, or ends that.
+async fn services(client: &Client, status: &Status, now: &AccessState, services_closed: bool) -> Result<(), CliError> {
+    if now.local_services.is_none() {
+        let why = format!("{} runs a version that cannot tell service accounts from other users", status.answered_by);
+        return Err(CliError::failed(why).hint("upgrade it, or ask an upgraded gateway with --node"));
+    }
+    if !now.api_closed {
+        return Err(CliError::failed("the API is open: nobody needs a token")
+            .hint("close it first: sensorctl secure links, then sensorctl secure api"));
+    }
+
+    client.command(&endpoints::SET_SERVICES.body(&WantedServices { services_closed }), TIMEOUT).await?;
+    wait_for_all(client, status, |now| now.services_closed == services_closed).await;
+    print_note(if services_closed {
+        "service accounts on the gateways need a token; `sensorctl token read` or `sensorctl token write` makes one"
+    } else {
+        "service accounts on the gateways may do what `access.local` allows"
     });
     Ok(())
 }

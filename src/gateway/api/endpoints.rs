@@ -20,7 +20,7 @@ use crate::api::import::ImportReply;
 use crate::api::model::{
     AccessState, BlockChains, BlockHeaders, CheckpointInfo, Checkpoints, DiskUse, Estimates, GatewayKeys, HistoryPage,
     Invitation, Latest, LossAccepted, MadeToken, NodeStatus, Opened, PastEstimates, PutReply, Readings, Sources,
-    Status, Tails, Tokens, WantedAccess, WantedAdmin, WantedToken,
+    Status, Tails, Tokens, WantedAccess, WantedAdmin, WantedServices, WantedToken,
 };
 use crate::api::outputs::{OutputList, OutputTest, Resend, ResendRequest};
 use crate::api::overview::Overview;
@@ -197,6 +197,8 @@ endpoints! {
     SET_ACCESS: PUT "/v1/access", ADMIN, WantedAccess => Value;
     /// limits administration without a token to the owner: `{"admin_closed": true}`
     SET_ADMIN: PUT "/v1/access/admin", ADMIN, WantedAdmin => Value;
+    /// makes service accounts on the machines of gateways need a token: `{"services_closed": true}`
+    SET_SERVICES: PUT "/v1/access/services", ADMIN, WantedServices => Value;
     /// takes the `secret` of a link from `POST /v1/invitations`, and gives the cookie of a session
     LOG_IN: POST "/v1/sessions", ANYBODY, Opened => Raw;
     /// the signed link in a notification: shows its alarm as HTML

@@ -14,7 +14,7 @@ use crate::events::Events;
 use crate::events::log::EVENTS_MAX;
 use sensorctl_core::id::{Hash, NodeId};
 use sensorctl_core::ledger::rules::RuleSet;
-use sensorctl_core::roster::{Action, Closed, Grant, Line, Roster, RosterNote};
+use sensorctl_core::roster::{Action, Closed, Grant, Line, Roster, RosterNote, Setting};
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecMap;
 
@@ -224,6 +224,13 @@ fn changes(roster: &Roster) -> Vec<Change<'_>> {
     for (cluster, line) in roster.lines().filter(|(id, _)| roster.restore_of(**id).is_some()) {
         let what = format!("the cluster was restored with the id {}", cluster.short());
         changes.push(Change { kind: "restored", what, at: line.at, on: &line.by, actor: None, gateway: None });
+    }
+
+    for (id, line, is_on) in roster.setting_changes(Setting::ServicesNeedToken) {
+        let what =
+            format!("access without a token was {} to service accounts", if is_on { "closed" } else { "opened" });
+        let actor = actor(Action::Added(id));
+        changes.push(Change { kind: "admin", what, at: line.at, on: &line.by, actor, gateway: None });
     }
 
     for (before, line) in roster.closings().into_iter().enumerate() {

@@ -38,7 +38,8 @@ struct ApiRules {
 impl ApiRules {
     fn caller(&self, peer: Peer, headers: &HeaderMap) -> Caller {
         let secured = peer.has_tls.then_some(Secured { key: None });
-        let connection = Connection { peer: Some(peer.addr.ip()), own: Some(peer.own), secured, forwarded: None };
+        let connection =
+            Connection { peer: Some(peer.addr.ip()), own: Some(peer.own), user: peer.user, secured, forwarded: None };
         Caller::new(&self.access, self.clock.now(), connection, headers)
     }
 }
@@ -87,7 +88,8 @@ mod tests {
             (Some(Role::Read), true, false),
             (None, true, false),
         ] {
-            let peer = Peer { addr: "192.0.2.9:1".parse().unwrap(), own: "192.0.2.1:2".parse().unwrap(), has_tls };
+            let [addr, own] = ["192.0.2.9:1", "192.0.2.1:2"].map(|addr| addr.parse().unwrap());
+            let peer = Peer { addr, own, user: Default::default(), has_tls };
             let mut headers = HeaderMap::new();
             add_password(
                 &mut headers,

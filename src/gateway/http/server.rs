@@ -28,6 +28,7 @@ use crate::http::service::ApiService;
 use crate::http::shutdown::Shutdown;
 use crate::http::state::Api;
 use crate::http::tls::Tls;
+use crate::machine::socket_owner::SocketOwner;
 use sensorctl_runtime::task;
 use sensorctl_runtime::waiting::PollOnWake;
 
@@ -114,6 +115,7 @@ async fn serve_connection(
     shutdown: &Shutdown,
 ) {
     let own = stream.local_addr().ok();
+    let user = own.map(|own| SocketOwner::of(peer, own)).unwrap_or_default();
     let (stream, secured) = match tokio::time::timeout(HEAD_TIMEOUT, tls.open(stream)).await {
         Ok(Ok(opened)) => opened,
         Ok(Err(error)) => return debug!(%peer, err = %error, "a connection to the API did not open"),
@@ -123,7 +125,7 @@ async fn serve_connection(
     // Cancelled by the first request.
     let first_request = CancellationToken::new();
     let on_request = first_request.clone();
-    let connection = Connection { peer: Some(peer.ip()), own, secured, forwarded: None };
+    let connection = Connection { peer: Some(peer.ip()), own, user, secured, forwarded: None };
     let first = Once::new();
     let service = service_fn(move |request: Request<Incoming>| {
         first.call_once(|| on_request.cancel());

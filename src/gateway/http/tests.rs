@@ -191,3 +191,26 @@ async fn the_overview_shows_a_room_now_and_as_it_was() {
         assert_eq!(call(&format!("/v1/overview?{wrong}")).await.0, StatusCode::BAD_REQUEST, "{wrong}");
     }
 }
+
+#[tokio::test]
+async fn finding_the_user_adds_at_most_a_tenth_to_a_request_over_a_new_connection() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let closed = closed("").await;
+    let now = || closed.gateway.node.clock().now().mono;
+    // The quickest of many tries does not depend on the machine's load.
+    let (mut lookup, mut request) = (std::time::Duration::MAX, std::time::Duration::MAX);
+    for _ in 0..100 {
+        let start = now();
+        let mut client = tokio::net::TcpStream::connect(&closed.addr).await.unwrap();
+        let ends = (client.local_addr().unwrap(), client.peer_addr().unwrap());
+        client.write_all(b"GET /v1/node HTTP/1.0\r\n\r\n").await.unwrap();
+        assert_eq!(client.read_u8().await.unwrap(), b'H');
+
+        let answered = now();
+        std::hint::black_box(crate::machine::socket_owner::SocketOwner::of(ends.0, ends.1));
+        lookup = lookup.min(now().since(answered));
+        request = request.min(answered.since(start));
+    }
+    assert!(lookup * 11 <= request, "{lookup:?} of {request:?}");
+}

@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::Instrument as _;
 
+use crate::machine::socket_owner::SocketOwner;
 use crate::sensors::feed::Feed;
 
 /// Connections at a time. Further ones are closed at once.
@@ -35,6 +36,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 pub(crate) struct Peer {
     pub addr: SocketAddr,
     pub own: SocketAddr,
+    /// Who had the client's socket when the connection was accepted.
+    pub user: SocketOwner,
     pub has_tls: bool,
 }
 
@@ -132,13 +135,14 @@ pub(crate) async fn run<F: Future<Output = ()> + Send + 'static>(
             continue;
         }
 
+        let user = SocketOwner::of(addr, own);
         let _ = stream.set_nodelay(true);
         let admission = admission.clone();
         let serve = serve.clone();
         let connection = async move {
             let opened = timeout(OPENING_TIMEOUT, admission.open(stream)).await;
             if let Ok(Ok((stream, has_tls))) = opened {
-                serve(Connection { stream, peer: Peer { addr, own, has_tls }, admission }).await;
+                serve(Connection { stream, peer: Peer { addr, own, user, has_tls }, admission }).await;
             }
         };
         connections.spawn(connection.in_current_span());

@@ -8,7 +8,7 @@ use clap::Args;
 use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::CliError;
-use crate::local::keys::{admin_for_owner, sites_without_vote};
+use crate::local::keys::founding_roster;
 use crate::local::process;
 use crate::print::output::print_note;
 use crate::values;
@@ -18,9 +18,8 @@ use crate::verbs::membership::{Gateway, print_location, require_new, staging_dir
 use crate::verbs::token;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::params::UplinkKind;
-use sensorctl_core::roster::{Assignment, Grant, Line, Welcome};
+use sensorctl_core::roster::Welcome;
 use sensorctl_runtime::access::Identity;
-use sensorctl_runtime::clock::Clock;
 
 /// Timeout for the first gateway to elect itself.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -61,8 +60,6 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
     // The first gateway admits itself.
     let data = staging_dir(cx, &args.cluster)?;
     let identity = Identity::open(&data).map_err(|error| CliError::failed(error.to_string()))?;
-    let assignment = Assignment { node: args.name.clone(), region: None };
-    let line = Line::new(Grant::Gateway(assignment), &args.name, Clock::new(0).now().wall);
     let welcome = Welcome {
         cluster_id: None,
         cluster: args.cluster.clone(),
@@ -70,11 +67,7 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
         region: args.region.clone(),
         peers: Vec::new(),
         voters: BTreeMap::from([(args.region, vec![args.name.clone()])]),
-        roster: vec![
-            admin_for_owner(&args.name, line.at),
-            sites_without_vote(&line.by, line.at),
-            (identity.key(), line),
-        ],
+        roster: founding_roster(&args.name, identity.key()),
     };
 
     let node = Gateway { welcome, host, port: args.port, data, uplink: UplinkKind::Unmetered, direct_links: None }

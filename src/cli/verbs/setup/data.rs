@@ -11,17 +11,16 @@ use std::path::{Path, PathBuf};
 
 use crate::client::home::{read_json, write_json};
 use crate::error::{CliError, chain};
-use crate::local::keys::{admin_for_owner, sites_without_vote};
+use crate::local::keys::founding_roster;
 use crate::verbs::membership::join::refused;
 use crate::verbs::membership::rejoin;
 use crate::verbs::setup::account::Account;
 use crate::verbs::setup::machine::{DATA_DIR, Machine};
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::params::{Params, UplinkKind};
-use sensorctl_core::roster::{Assignment, Grant, Line, NotAdmitted, Welcome};
+use sensorctl_core::roster::{NotAdmitted, Roster, Welcome};
 use sensorctl_gateway::config::joined;
 use sensorctl_runtime::access::{Identity, Token, seed};
-use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::file::sync_dir;
 use sensorctl_runtime::history::lost;
 use sensorctl_runtime::transport;
@@ -79,20 +78,14 @@ impl DataDir {
         let region = RegionId::new("main").expect("the name is valid");
         self.write(|| {
             let identity = open_identity(&self.path)?;
-            let grant = Grant::Gateway(Assignment { node: node.clone(), region: None });
-            let line = Line::new(grant, &node, Clock::new(0).now().wall);
             let welcome = Welcome {
                 cluster_id: None,
                 cluster: CLUSTER.to_owned(),
                 node: node.clone(),
                 region: region.clone(),
                 peers: Vec::new(),
+                roster: founding_roster(&node, identity.key()),
                 voters: BTreeMap::from([(region, vec![node])]),
-                roster: vec![
-                    admin_for_owner(&line.by, line.at),
-                    sites_without_vote(&line.by, line.at),
-                    (identity.key(), line),
-                ],
             };
             persist_membership(&self.path, welcome, UplinkKind::Unmetered, None)
                 .map_err(|error| failed(&self.path, &error))
@@ -141,8 +134,11 @@ impl DataDir {
 
     /// Whether the gateway belongs to the cluster of this token.
     pub(crate) fn is_member(&self, token: &Token) -> Result<bool, CliError> {
-        let roster = seed::read(&self.path).map_err(|error| failed(&self.path, &error))?;
-        Ok(roster.lines().any(|(key, line)| line.place().is_some() && token.is_of(key)))
+        Ok(self.roster()?.lines().any(|(key, line)| line.place().is_some() && token.is_of(key)))
+    }
+
+    pub(super) fn roster(&self) -> Result<Roster, CliError> {
+        seed::read(&self.path).map_err(|error| failed(&self.path, &error))
     }
 
     /// Whether another cluster has admitted the gateway and the move is still pending.

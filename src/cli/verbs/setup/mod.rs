@@ -17,6 +17,7 @@ use crate::client::DEFAULT_API;
 use crate::client::credentials::read_token;
 use crate::error::CliError;
 use crate::local::member::refuse_second_cluster;
+use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::membership::host::Host;
 use sensorctl_gateway::config::NodeConfig;
@@ -89,6 +90,12 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
     if changed {
         service.stop().await?;
         data.switch_cluster()?;
+        if data.roster()?.services_need_token() {
+            print_note(
+                "warning: in this cluster, service accounts on this machine need a token, such as those of Telegraf, \
+                 Prometheus and Grafana; `sudo sensorctl token read` or `sudo sensorctl token write` makes one",
+            );
+        }
     }
 
     if is_ours {

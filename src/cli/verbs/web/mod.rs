@@ -3,7 +3,6 @@
 //! A browser has neither a closed cluster's token nor its gateways' keys. Where these are needed, this command serves
 //! the page on loopback and proxies its requests through the normal client.
 
-mod peer;
 mod qr_code;
 
 use std::io::{self, IsTerminal as _};
@@ -12,10 +11,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::body::Body;
+use axum::extract::connect_info::Connected;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
+use axum::serve::IncomingStream;
 use axum::{Json, Router};
 use clap::Args;
 use tokio::net::TcpListener;
@@ -30,6 +31,7 @@ use sensorctl_gateway::api::model::{ApiError, ApiErrorBody};
 use sensorctl_gateway::api::request;
 use sensorctl_gateway::http::auth::origin::OriginCheck;
 use sensorctl_gateway::http::page;
+use sensorctl_gateway::machine::socket_owner::SocketOwner;
 
 /// How long a gateway may take to make a link.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -56,6 +58,20 @@ struct Web {
     found: Arc<Mutex<Option<String>>>,
 }
 
+/// The other end of a connection to the local web server.
+#[derive(Clone, Copy)]
+struct Visitor {
+    addr: SocketAddr,
+    user: SocketOwner,
+}
+
+impl Connected<IncomingStream<'_, TcpListener>> for Visitor {
+    fn connect_info(stream: IncomingStream<'_, TcpListener>) -> Self {
+        let addr = *stream.remote_addr();
+        Self { addr, user: stream.io().local_addr().map(|own| SocketOwner::of(addr, own)).unwrap_or_default() }
+    }
+}
+
 pub async fn run(cx: &Context, args: WebArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     if args.share {
@@ -65,11 +81,10 @@ pub async fn run(cx: &Context, args: WebArgs) -> Result<(), CliError> {
         println!("http://{addr}/");
         return Ok(());
     }
-    // Only there does the kernel say which user a connection is from.
-    CliError::require_linux(
-        "the proxy of `web`",
-        "open the gateway's own page; `sensorctl web --share` prints a link",
-    )?;
+    if !SocketOwner::can_be_known() {
+        return Err(CliError::failed("the proxy of `web` needs Linux with sock_diag, to keep other users out")
+            .hint("open the gateway's own page; `sensorctl web --share` prints a link"));
+    }
 
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, args.port)).await.map_err(|error| {
         CliError::failed(format!("port {} cannot be used: {error}", args.port))
@@ -80,7 +95,7 @@ pub async fn run(cx: &Context, args: WebArgs) -> Result<(), CliError> {
 
     let web = Web { client, gate: Arc::new(OriginCheck::new(Vec::new(), Vec::new())), found: Arc::default() };
     let service = Router::new().fallback(answer).with_state(web);
-    Ok(axum::serve(listener, service.into_make_service_with_connect_info::<SocketAddr>()).await?)
+    Ok(axum::serve(listener, service.into_make_service_with_connect_info::<Visitor>()).await?)
 }
 
 /// Prints a link for a browser on another machine.
@@ -120,12 +135,12 @@ async fn share(client: &Client, acknowledge: bool) -> Result<(), CliError> {
 /// Room for the one rule with which the page tries a limit.
 const TRIAL_BYTES_MAX: usize = 4096;
 
-async fn answer(State(web): State<Web>, ConnectInfo(peer): ConnectInfo<SocketAddr>, request: Request) -> Response {
+async fn answer(State(web): State<Web>, ConnectInfo(visitor): ConnectInfo<Visitor>, request: Request) -> Response {
     let (head, body) = request.into_parts();
-    if let Some(refusal) = web.gate.refusal(&head, peer.ip()) {
+    if let Some(refusal) = web.gate.refusal(&head, visitor.addr.ip()) {
         return refusal;
     }
-    if !peer::is_own(peer) {
+    if !visitor.user.is_root_or_own() {
         let why = "this page is for the user who runs `sensorctl web`";
         return refuse(
             StatusCode::FORBIDDEN,

@@ -21,6 +21,8 @@ pub enum Setting<'a> {
     Metered(&'a RegionId),
     /// The hub keeps the history of the region's only gateway (M6).
     CopyAtHub(&'a RegionId),
+    /// Service accounts on a gateway's machine need a token.
+    ServicesNeedToken,
 }
 
 impl Setting<'_> {
@@ -31,6 +33,7 @@ impl Setting<'_> {
             Self::Closed(region) => format!("closed {region}"),
             Self::Metered(region) => format!("metered {region}"),
             Self::CopyAtHub(region) => format!("copy {region}"),
+            Self::ServicesNeedToken => "services need token".to_owned(),
         };
         Hash::of(format!("setting {name} {number}").as_bytes())
     }
@@ -48,6 +51,17 @@ impl Roster {
     /// The note that changes a setting. In concurrent changes, "off" wins.
     pub fn setting_note(&self, setting: Setting<'_>, is_on: bool) -> (Hash, Grant) {
         (setting.id(self.versions(setting).count()), RosterNote::Setting(is_on).to_grant())
+    }
+
+    /// The notes that have changed a setting, the oldest first, each with its id and value.
+    pub fn setting_changes(&self, setting: Setting<'_>) -> impl Iterator<Item = (Hash, &Line, bool)> {
+        let numbered = self.versions(setting).enumerate();
+        numbered.map(move |(number, line)| (setting.id(number), line, line.note() == Some(RosterNote::Setting(true))))
+    }
+
+    /// True if service accounts on a gateway's machine count as clients on other machines.
+    pub fn services_need_token(&self) -> bool {
+        self.setting(Setting::ServicesNeedToken) == Some(true)
     }
 
     /// True if the hub keeps the history of a site while that has one gateway. For a metered site that is the default.

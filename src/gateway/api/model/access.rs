@@ -167,6 +167,13 @@ pub struct AccessState {
     /// True if every program on the machine of the answering gateway may administer the closed cluster.
     #[serde(default)]
     pub local_admin: bool,
+    /// True if service accounts on the machines of gateways need a token.
+    #[serde(default)]
+    pub services_closed: bool,
+    /// True if service accounts on the machine of the answering gateway use the closed cluster without a token. Together
+    /// with `services_closed`, it means that the kernel there does not name users. Older versions omit it.
+    #[serde(default)]
+    pub local_services: Option<bool>,
     /// The data directory of the answering gateway, and its configuration with secrets, if every user there can read them.
     #[serde(default)]
     pub public_files: Vec<String>,
@@ -214,6 +221,14 @@ pub struct WantedAccess {
 pub struct WantedAdmin {
     /// Whether administration without a token is to be limited to root and the gateway's user.
     pub admin_closed: bool,
+}
+
+/// Body of `PUT /v1/access/services`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct WantedServices {
+    /// Whether service accounts on the machines of gateways are to need a token.
+    pub services_closed: bool,
 }
 
 /// What the page sends when such a link is opened.

@@ -2,7 +2,8 @@
 //!
 //! A client proves who it is by a token, a browser by the one in its cookie, a gateway by its key, and the gateway's owner by a
 //! secret in the data directory. Without any of these it counts where a request comes from: programs on this machine and those
-//! elsewhere each have the roles that the configuration gives them.
+//! elsewhere each have the roles that the configuration gives them. If the roster says so, service accounts count as
+//! elsewhere: a web server among them may pass on anybody's requests.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,6 +21,7 @@ use crate::http::auth::origin::is_proxied;
 use crate::http::auth::refusal::Refusal;
 use crate::http::auth::session::{cookie_of, session_of};
 use crate::http::auth::token_uses::TokenUses;
+use crate::machine::socket_owner::{self, SocketOwner};
 use sensorctl_core::id::{Hash, NodeId};
 use sensorctl_core::roster::{Grant, Role, Roster};
 use sensorctl_core::time::{Mono, Now, Wall};
@@ -37,6 +39,8 @@ pub(crate) struct Access {
     local: Vec<Role>,
     /// Roles of remote clients.
     anyone: Vec<Role>,
+    /// Whether the kernel names the user of a local connection.
+    knows_users: bool,
     /// The name of the cookie in which browsers keep their session.
     cookie: String,
     /// Who has sent wrong tokens.
@@ -78,6 +82,8 @@ pub(crate) struct Connection {
     pub peer: Option<IpAddr>,
     /// The address of this machine that the client has called.
     pub own: Option<SocketAddr>,
+    /// Who had the client's socket when the connection was accepted.
+    pub user: SocketOwner,
     pub secured: Option<Secured>,
     /// For a request that came over the gateway links: the role that the first gateway has checked its client for.
     pub forwarded: Option<Role>,
@@ -91,6 +97,7 @@ pub(crate) struct Caller {
     peer: Option<IpAddr>,
     /// The local address that the client connected to. A client with the same IP address is on this machine.
     own: Option<SocketAddr>,
+    user: SocketOwner,
     is_proxied: bool,
     secured: Option<Secured>,
     forwarded: Option<Role>,
@@ -123,6 +130,7 @@ impl Access {
             keyring,
             local,
             anyone,
+            knows_users: SocketOwner::can_be_known(),
             cookie: cookie_of(cluster),
             tries: Mutex::default(),
             callers: Mutex::default(),
@@ -134,6 +142,12 @@ impl Access {
     /// Whether every program on this machine may administer.
     pub(crate) fn is_admin_for_all_local(&self, roster: &Roster) -> bool {
         self.local.contains(&Role::Admin) && !(self.dir.is_some() && roster.is_admin_for_owner())
+    }
+
+    /// Whether service accounts on this machine have a role without a token that other machines lack.
+    pub(crate) fn admits_services(&self, roster: &Roster) -> bool {
+        let has_further_role = self.local.iter().any(|role| !self.anyone.contains(role));
+        has_further_role && !(self.knows_users && roster.services_need_token())
     }
 
     /// Whether the request has the cookie of a session that may acknowledge alarms.
@@ -152,7 +166,7 @@ impl Access {
 impl Caller {
     /// Who sent the request with these headers, which has passed the origin check.
     pub(crate) fn new(access: &Arc<Access>, at: Now, connection: Connection, headers: &HeaderMap) -> Self {
-        let Connection { peer, own, secured, forwarded } = connection;
+        let Connection { peer, own, user, secured, forwarded } = connection;
         let access = access.clone();
         let peer = peer.map(|peer| peer.to_canonical());
         let is_proxied = is_proxied(headers);
@@ -161,6 +175,7 @@ impl Caller {
             at,
             peer,
             own,
+            user,
             is_proxied,
             secured,
             forwarded,
@@ -256,6 +271,8 @@ impl Caller {
         if self.is_local() {
             if self.is_owner(headers) {
                 Ok(Proof::Owner)
+            } else if self.user.may_be_service() && roster.services_need_token() {
+                self.authenticate_service(needs)
             } else if !self.access.local.contains(&needs) {
                 Err(Refusal::NoToken(needs))
             } else if needs == Role::Admin && !self.access.is_admin_for_all_local(roster) {
@@ -284,6 +301,15 @@ impl Caller {
             Some(has) => Err(Refusal::TooSmall { has, needs }),
             None if token.kind == Kind::Gateway => Err(Refusal::ForGateways),
             None => Err(Refusal::Unknown),
+        }
+    }
+
+    /// A service account may do what a client on another machine may.
+    fn authenticate_service(&self, needs: Role) -> Result<Proof, Refusal> {
+        match self.user {
+            _ if self.access.anyone.contains(&needs) => Ok(Proof::None),
+            SocketOwner::User(user) => Err(Refusal::ServiceAccount { user, needs }),
+            SocketOwner::None | SocketOwner::Unknown => Err(Refusal::NoToken(needs)),
         }
     }
 
@@ -328,7 +354,7 @@ impl Caller {
     }
 
     fn is_from_here(&self) -> bool {
-        self.peer.is_some_and(|peer| peer.is_loopback() || Some(peer) == self.own.map(|own| own.ip().to_canonical()))
+        self.peer.is_some_and(|peer| socket_owner::is_from_here(peer, self.own))
     }
 
     fn is_local(&self) -> bool {
@@ -356,4 +382,61 @@ fn token_of(headers: &HeaderMap) -> Option<&str> {
         let is_ours = text.get(..5).is_some_and(|start| start.eq_ignore_ascii_case("sctl_"));
         (scheme.eq_ignore_ascii_case("bearer") && is_ours).then_some(text)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{NodeConfig, Overrides};
+    use sensorctl_core::roster::{Line, Setting};
+    use sensorctl_runtime::access::Identity;
+    use sensorctl_runtime::clock::Clock;
+
+    /// The rules of a closed cluster with these settings in `[access]`, after these changes of the roster's setting.
+    fn access(settings: &str, changes: &[bool]) -> Access {
+        let text = format!("[cluster.voters]\nmain = ['gw-1']\n[access]\n{settings}");
+        let config = NodeConfig::parse(&text, "node.toml", &Overrides::default()).unwrap();
+        let node = config.params.node;
+        let line = |(id, grant)| (id, Line::new(grant, &node, Wall::default()));
+
+        let mut roster = Roster::from_iter([line(Roster::default().admin_note(true))]);
+        for is_on in changes {
+            roster.merge([line(roster.setting_note(Setting::ServicesNeedToken, *is_on))]);
+        }
+        Access::new(node, "lab", Arc::new(Keyring::new(Identity::in_memory(), roster)), &config.access, None)
+    }
+
+    fn may(access: &Arc<Access>, user: SocketOwner, role: Role) -> bool {
+        let own = SocketAddr::from(([127, 0, 0, 1], 7501));
+        let connection = Connection { peer: Some(own.ip()), own: Some(own), user, ..Connection::default() };
+        let headers = HeaderMap::new();
+        Caller::new(access, Clock::default().now(), connection, &headers).require(&headers, role).is_ok()
+    }
+
+    #[test]
+    fn service_accounts_and_closed_sockets_count_as_remote_only_while_the_roster_says_so() {
+        let services = [SocketOwner::User(33), SocketOwner::User(61184), SocketOwner::None];
+        let others = [SocketOwner::User(0), SocketOwner::User(1000), SocketOwner::Unknown];
+        for (changes, are_admitted) in [(&[][..], true), (&[true], false), (&[true, false], true)] {
+            let access = Arc::new(access("", changes));
+            for role in [Role::Read, Role::Write] {
+                assert_eq!(services.map(|user| may(&access, user, role)), [are_admitted; 3], "{changes:?}");
+                assert_eq!(others.map(|user| may(&access, user, role)), [true; 3], "{changes:?}");
+            }
+        }
+
+        let writable = Arc::new(access("anyone = ['write']", &[true]));
+        assert_eq!([Role::Read, Role::Write].map(|role| may(&writable, services[0], role)), [false, true]);
+        assert!(!may(&Arc::new(access("local = []", &[true])), others[1], Role::Read));
+    }
+
+    #[test]
+    fn a_gateway_reports_that_it_admits_services_also_if_only_its_kernel_is_the_reason() {
+        let admits = |settings, changes: &[bool], knows_users| {
+            let access = Access { knows_users, ..access(settings, changes) };
+            access.admits_services(&access.keyring.roster())
+        };
+        assert!(admits("", &[], true) && admits("", &[true], false));
+        assert!(!admits("", &[true], true) && !admits("local = []", &[], false));
+    }
 }

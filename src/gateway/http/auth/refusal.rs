@@ -15,6 +15,8 @@ use sensorctl_runtime::access::TokenError;
 pub(super) enum Refusal {
     /// The request has no token, and needs one for this role.
     NoToken(Role),
+    /// It has no token, and comes from this service account of the gateway's machine.
+    ServiceAccount { user: u32, needs: Role },
     /// It comes from this machine, and only the gateway's owner may administer without a token.
     NotOwner,
     /// It has no token, and would change more than this outpost.
@@ -44,6 +46,14 @@ impl Refusal {
                 unauthorized,
                 format!("{node} wants a token. On any gateway: sensorctl token {}", name(needs)),
                 "send it over HTTPS, as `Authorization: Bearer sctl_...`",
+            ),
+            Self::ServiceAccount { user, needs } => (
+                unauthorized,
+                format!(
+                    "{node} wants a token from service accounts, such as user {user}. On any gateway: sudo sensorctl token {}",
+                    name(needs)
+                ),
+                "send it as `Authorization: Bearer sctl_...`, or give it to sensorctl in SENSORCTL_TOKEN",
             ),
             Self::NotOwner => (
                 unauthorized,

@@ -6,15 +6,15 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use serde_json::Value;
 
-use crate::api::model::{AccessState, CallerRow, KeyRow, WantedAccess, WantedAdmin};
+use crate::api::model::{AccessState, CallerRow, KeyRow, WantedAccess, WantedAdmin, WantedServices};
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::JsonBody;
-use crate::http::routes::commands::run;
+use crate::http::routes::commands::{done, run};
 use crate::http::routes::tokens::note;
 use crate::http::state::Api;
 use sensorctl_core::event::Command;
-use sensorctl_core::roster::{Action, Closed};
+use sensorctl_core::roster::{Action, Closed, Setting};
 use sensorctl_core::view::Liveness;
 use sensorctl_runtime::file;
 
@@ -49,6 +49,8 @@ pub(super) async fn show(State(api): State<Api>) -> Result<Json<AccessState>, Fa
         callers: callers.collect(),
         admin_closed: roster.is_admin_for_owner(),
         local_admin: is_api_closed && api.access.is_admin_for_all_local(&roster),
+        services_closed: roster.services_need_token(),
+        local_services: Some(is_api_closed && api.access.admits_services(&roster)),
         public_files: public.map(|path| path.display().to_string()).collect(),
     }))
 }
@@ -77,6 +79,21 @@ pub(super) async fn set_admin(
     JsonBody(wanted): JsonBody<WantedAdmin>,
 ) -> Result<Json<Value>, Failure> {
     let (token, grant) = api.keyring.roster().admin_note(wanted.admin_closed);
+    note(&api, &caller, Action::Added(token)).await?;
+    run(&api, Command::Grant { token, grant }, TIMEOUT).await
+}
+
+/// Makes service accounts need a token, or treats them like other local users.
+pub(super) async fn set_services(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(WantedServices { services_closed }): JsonBody<WantedServices>,
+) -> Result<Json<Value>, Failure> {
+    let roster = api.keyring.roster();
+    if roster.services_need_token() == services_closed {
+        return Ok(done());
+    }
+    let (token, grant) = roster.setting_note(Setting::ServicesNeedToken, services_closed);
     note(&api, &caller, Action::Added(token)).await?;
     run(&api, Command::Grant { token, grant }, TIMEOUT).await
 }

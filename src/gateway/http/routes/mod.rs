@@ -123,6 +123,7 @@ pub(super) fn all() -> Routes {
         .streaming(Streaming::Request)
         .route(endpoints::SET_ACCESS, access_mode::set)
         .route(endpoints::SET_ADMIN, access_mode::set_admin)
+        .route(endpoints::SET_SERVICES, access_mode::set_services)
         .route(endpoints::LOG_IN, login::enter)
         .route(endpoints::SHOW_LINK, acknowledge::show)
         .route(endpoints::CONFIRM_LINK, acknowledge::confirm)
