@@ -126,7 +126,7 @@ fn a_gateway_that_was_alone_brings_its_readings_into_a_cluster() {
     assert!(code == Some(1) && output.contains("a gateway runs on"), "{output}");
     image.stop();
     let (code, output) = image.setup(&[]);
-    assert_eq!(code, Some(0), "{output}");
+    assert!(code == Some(0) && output.contains("service accounts on this machine need a token"), "{output}");
     image.start();
     until("both are there", || {
         let status = first.json(&["status"]);
@@ -280,4 +280,101 @@ fn a_failed_setup_reports_why_and_changes_nothing() {
     let printed = first.ok(&["token", "gateway"]);
     let (code, output) = image.setup(&["--join", printed.trim()]);
     assert!(code == Some(1) && output.contains("already sets the cluster"), "{output}");
+}
+
+/// The folder of the gateway that `init` has started on the image's machine. The image takes its API address.
+fn init_on(image: &mut Image) -> PathBuf {
+    let output = image.machine.run(&["init", "greenhouse", "--address", "127.0.0.1", "--port", &port()]);
+    let said = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success() && said.contains("after a reboot; `sudo sensorctl setup --adopt`"), "{said}");
+    let folder = image.machine.0.path().join("clusters/greenhouse/nodes/gw-1");
+    let settings: toml::Table = fs::read_to_string(folder.join("node.toml")).unwrap().parse().unwrap();
+    image.api = settings["node"]["api"].as_str().unwrap().to_owned();
+    folder
+}
+
+fn append(file: &std::path::Path, text: &str) {
+    fs::write(file, fs::read_to_string(file).unwrap() + text).unwrap();
+}
+
+#[test]
+fn a_gateway_from_init_becomes_the_service_with_its_data_and_only_when_asked() {
+    let mut image = Image::new();
+    let folder = init_on(&mut image);
+    image.machine.ok(&["put", "kühlraum/temp", "4.5", "--ack", "checkpoint"]);
+    let identity = |image: &Image| {
+        let status = image.machine.json(&["status"]);
+        (status["cluster"].clone(), status["answered_by"].clone(), fs::read(folder.join("data/identity.pem")).ok())
+    };
+    let (cluster, name, key) = identity(&image);
+    fs::write(folder.join("lesen.sh"), "#!/bin/sh\necho 7\n").unwrap();
+    fs::set_permissions(folder.join("lesen.sh"), fs::Permissions::from_mode(0o700)).unwrap();
+    let source =
+        format!("[[sources]]\nkind = 'exec'\nchannel = 'seven'\ncommand = ['{}/lesen.sh']\n", folder.display());
+    append(&folder.join("node.toml"), &source);
+
+    // An installation or upgrade of the package leaves the gateway alone.
+    assert_eq!(image.setup(&[]).0, Some(0));
+    assert_eq!(identity(&image), (cluster.clone(), name.clone(), key.clone()));
+
+    let (code, output) = image.setup(&["--adopt"]);
+    assert_eq!(code, Some(0), "{output}");
+    assert_eq!(fs::read(image.path("var/lib/sensorctl/identity.pem")).ok(), key);
+    assert!(image.path("var/lib/sensorctl/before-1/identity.pem").exists());
+    for start in [&["cluster", "start", "--detach"][..], &["cluster", "start", "--detach", "--name", "greenhouse"]] {
+        assert!(image.machine.fails(start).contains("systemctl start sensorctl"));
+    }
+    let by_hand = image.machine.fails(&["node", "--config", &folder.join("node.toml").display().to_string()]);
+    assert!(by_hand.contains("adopted_by_the_system_service"), "{by_hand}");
+
+    assert_eq!(image.setup(&["--adopt"]).0, Some(0), "it may be said twice");
+    image.start();
+    assert_eq!(identity(&image), (cluster, name, None));
+    assert!(image.machine.ok(&["get", "kühlraum/temp", "--since", "1h"]).contains("4.5"));
+    until("the script has moved too", || image.machine.run(&["get", "seven"]).stdout.contains(&b'7'));
+}
+
+#[test]
+fn adoption_first_names_what_the_service_could_not_do_and_replaces_no_gateway_in_use() {
+    let mut image = Image::new();
+    let folder = init_on(&mut image);
+    let sources = "[[sources]]\nkind = 'file'\npath = '/home/jürgen/log.csv'\n\
+        [[sources]]\nkind = 'file'\nname = 'port'\npath = '/dev/ttyNONE0'\n";
+    append(&folder.join("node.toml"), sources);
+
+    let (code, output) = image.setup(&["--adopt"]);
+    assert!(code == Some(1) && output.contains("/home/jürgen/log.csv") && output.contains("usermod"), "{output}");
+    assert!(!image.path("etc").exists() && !image.path("var").exists());
+    assert!(image.setup(&["--adopt", "other"]).1.contains("no gateway called other"));
+
+    assert_eq!(image.setup(&[]).0, Some(0));
+    let untouched = image.config();
+    append(&image.path("etc/sensorctl/gateway.toml"), "[[sources]]\nkind = 'hwmon'\n");
+    let (code, output) = image.setup(&["--adopt", "--force"]);
+    assert!(code == Some(1) && output.contains("already another gateway"), "{output}");
+    image.machine.ok(&["wait", "ready"]);
+
+    fs::write(image.path("etc/sensorctl/gateway.toml"), untouched).unwrap();
+    let (code, output) = image.setup(&["--adopt", "gw-1", "--force"]);
+    assert!(code == Some(0) && output.contains("usermod") && image.config().contains("ttyNONE0"), "{output}");
+}
+
+#[test]
+fn an_interrupted_adoption_resumes_and_the_former_gateway_cannot_start_meanwhile() {
+    let mut image = Image::new();
+    init_on(&mut image);
+    image.machine.ok(&["put", "door", "1", "--ack", "checkpoint"]);
+    assert_eq!(image.setup(&[]).0, Some(0));
+
+    // A folder in the place of the temporary file makes the step fail that follows the copy.
+    let blocker = image.path("etc/sensorctl/gateway.toml.new");
+    fs::create_dir(&blocker).unwrap();
+    assert_eq!(image.setup(&["--adopt"]).0, Some(1));
+    image.machine.fails(&["cluster", "start", "--detach"]);
+
+    fs::remove_dir(&blocker).unwrap();
+    let (code, output) = image.setup(&["--adopt"]);
+    assert_eq!(code, Some(0), "{output}");
+    image.start();
+    assert!(image.machine.ok(&["get", "door"]).contains("door"));
 }

@@ -103,10 +103,14 @@ impl Home {
 
         // By the XDG Base Directory Specification, a relative path is ignored.
         let xdg = std::env::var_os("XDG_DATA_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
-        let data = xdg.or_else(|| Some(std::env::home_dir()?.join(".local/share"))).ok_or_else(|| {
-            CliError::failed("no data directory is known for this user").hint("set SENSORCTL_HOME to a directory")
-        })?;
-        Ok(Self(data.join("sensorctl")))
+        xdg.map(|data| Self(data.join("sensorctl"))).or_else(|| Some(Self::of_user(&std::env::home_dir()?))).ok_or_else(
+            || CliError::failed("no data directory is known for this user").hint("set SENSORCTL_HOME to a directory"),
+        )
+    }
+
+    /// The default for the user with this home folder.
+    pub(crate) fn of_user(folder: &Path) -> Self {
+        Self(folder.join(".local/share/sensorctl"))
     }
 
     /// The directory of the cluster called `name`.

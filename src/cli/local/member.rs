@@ -1,4 +1,5 @@
-//! Keeps a gateway that has lost its data from founding a second cluster, by a file outside its data directory.
+//! Keeps a gateway that has lost its data from founding a second cluster, by a file outside its data directory. Another file
+//! records that a gateway has become the system service.
 
 use std::path::{Path, PathBuf};
 
@@ -10,6 +11,21 @@ use sensorctl_runtime::storage::Storage;
 
 /// The content of that file.
 pub(crate) const TEXT: &str = "While this file exists, a gateway without data founds no new cluster.\n";
+
+/// The file in the folder of a former local cluster whose gateway is now the system service.
+const SERVICE_FILE: &str = "service";
+
+/// Records that the gateway of the local cluster in this folder is now the system service.
+pub(crate) fn mark_as_service(cluster_dir: &Path) -> std::io::Result<()> {
+    file::replace(
+        &cluster_dir.join(SERVICE_FILE),
+        b"While this file exists, `cluster start` starts nothing under this name.\n",
+    )
+}
+
+pub(crate) fn is_service(cluster_dir: &Path) -> bool {
+    cluster_dir.join(SERVICE_FILE).exists()
+}
 
 /// Records that the gateway with this configuration file belongs to a cluster.
 pub(crate) fn mark(config_file: &Path) -> Result<(), CliError> {

@@ -136,7 +136,7 @@ pub fn run(cx: Context, verb: Verb) -> Result<(), CliError> {
     match verb {
         Verb::Init(args) => wait_for(membership::init::run(&cx, args)),
         Verb::Join(args) => wait_for(membership::join::run(&cx, args)),
-        Verb::Setup(args) => wait_for(setup::run(args)),
+        Verb::Setup(args) => wait_for(setup::run(&cx, args)),
         Verb::Token(args) => wait_for(token::run(&cx, args)),
         Verb::Secure(args) => wait_for(secure::run(&cx, args)),
         Verb::Remove(args) => wait_for(cluster::remove::run(&cx, args)),

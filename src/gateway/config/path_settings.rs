@@ -71,8 +71,13 @@ impl<'a> PathSetting<'a> {
         Self { table: table.iter().map(|step| (*step).to_owned()).collect(), ..self }
     }
 
+    /// The file or program that it names; empty if it is not set.
+    pub fn text(&self) -> &str {
+        self.text
+    }
+
     /// The path of the setting in its file.
-    pub(super) fn location(&self) -> Vec<&str> {
+    pub fn location(&self) -> Vec<&str> {
         self.table.iter().map(String::as_str).chain([self.key]).chain(self.item.as_deref()).collect()
     }
 

@@ -54,7 +54,7 @@ impl RawNode {
     }
 
     /// Every setting that names a file or a program, except the data directory.
-    pub(super) fn paths(&mut self) -> Vec<PathSetting<'_>> {
+    pub fn paths(&mut self) -> Vec<PathSetting<'_>> {
         let mut all = Vec::new();
         let mut add = |table: &[&str], settings: Vec<_>| {
             all.extend(settings.into_iter().map(|setting| PathSetting::within(setting, table)));

@@ -133,7 +133,7 @@ pub(super) fn install_from(cx: &Context, backup: &RosterBackup, region: RegionId
     Gateway { welcome, host, port, data, uplink: UplinkKind::Unmetered, direct_links: None }.install(cx).map(drop)
 }
 
-/// Prints the port to open, and where to configure sensors.
+/// Prints the port to open, where to configure sensors, and how to survive a reboot.
 fn print_location(node: &LocalNode) {
     // It need not be the default port, which another cluster on this machine may have.
     if let Some(port) = node.ports().next() {
@@ -142,6 +142,11 @@ fn print_location(node: &LocalNode) {
 
     let file = node.config_file();
     print_note(&format!("to add sensors, edit {}, then run `sensorctl reload`", file.display()));
+    print_note(if cfg!(target_os = "linux") {
+        "nothing starts this gateway after a reboot; `sudo sensorctl setup --adopt` makes it a system service"
+    } else {
+        "nothing starts this gateway after a reboot; run `sensorctl cluster start --detach` then"
+    });
 }
 
 /// A folder for the key of a gateway that has no name yet. The same `purpose` gets the same folder, and so the same key.

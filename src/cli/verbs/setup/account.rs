@@ -1,7 +1,7 @@
 //! The user `sensorctl`, as which the gateway runs and to whom its data belongs.
 
-use std::os::unix::fs::chown;
-use std::path::Path;
+use std::os::unix::fs::{MetadataExt as _, chown};
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::{fs, io};
 
@@ -17,6 +17,29 @@ pub(super) struct Account(Option<(u32, u32)>);
 impl Account {
     /// The user running this program.
     pub(crate) const CALLER: Self = Self(None);
+
+    /// The user, if it exists already.
+    pub(super) fn find(machine: &Machine) -> Result<Self, CliError> {
+        let users = machine.path("etc/passwd");
+        if users.exists() { find(&users).map(Self) } else { Ok(Self::CALLER) }
+    }
+
+    /// The owner of a file. Only root can act as another user.
+    pub(super) fn owner_of(path: &Path) -> io::Result<Self> {
+        let found = fs::metadata(path)?;
+        Ok(Self(rustix::process::geteuid().is_root().then_some((found.uid(), found.gid()))))
+    }
+
+    /// Whether the mode of a file gives the user these permissions, such as 4 to read. One that does not exist yet has
+    /// those of everybody.
+    pub(super) fn may(self, file: &fs::Metadata, bits: u32) -> bool {
+        let shift = match self.0 {
+            Some((user, _)) if user == file.uid() => 6,
+            Some((_, group)) if group == file.gid() => 3,
+            _ => 0,
+        };
+        (file.mode() >> shift) & bits == bits
+    }
 
     /// Finds the user, or creates it.
     pub(crate) fn find_or_make(machine: &Machine) -> Result<Self, CliError> {
@@ -50,6 +73,12 @@ impl Account {
         let _back = EffectiveUser::begin(user, group)?;
         Ok(act())
     }
+}
+
+/// The home folder of the user who has called `sudo`.
+pub(super) fn home_of_sudo_user() -> Option<PathBuf> {
+    let entry = Command::new("getent").arg("passwd").arg(std::env::var_os("SUDO_USER")?).output().ok()?;
+    String::from_utf8(entry.stdout).ok()?.split(':').nth(5).map(PathBuf::from)
 }
 
 /// Guard that keeps the effective user switched until it is dropped.

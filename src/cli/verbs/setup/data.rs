@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::net::IpAddr;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::client::home::{read_json, write_json};
@@ -21,7 +21,7 @@ use sensorctl_core::params::{Params, UplinkKind};
 use sensorctl_core::roster::{NotAdmitted, Roster, Welcome};
 use sensorctl_gateway::config::joined;
 use sensorctl_runtime::access::{Identity, Token, seed};
-use sensorctl_runtime::file::sync_dir;
+use sensorctl_runtime::file::{create_private_dir, sync_dir};
 use sensorctl_runtime::history::lost;
 use sensorctl_runtime::transport;
 use sensorctl_runtime::transport::JoinError;
@@ -32,7 +32,7 @@ const CLUSTER: &str = "sensors";
 const JOINING: &str = "joining";
 /// The file in `JOINING` with the response to a rejoining gateway, which keeps its other files.
 const READMISSION: &str = "readmission.json";
-/// The standalone gateway's history, which moves to the new cluster.
+/// The standalone gateway's history, which moves to the new cluster. An adopted gateway brings its own.
 const HISTORY: &str = "history";
 /// Lock file that keeps two processes from sharing the directory.
 const LOCK: &str = "lock";
@@ -132,6 +132,81 @@ impl DataDir {
         Ok(answer.ip)
     }
 
+    /// Whether the gateway with the data directory `source` has been copied completely.
+    pub(super) fn has_copy_of(&self, source: &Path) -> bool {
+        let has_its_key =
+            |dir: &Path| fs::read(dir.join(KEY)).is_ok_and(|key| fs::read(source.join(KEY)).ok() == Some(key));
+        has_its_key(&self.path) || (self.is_admitted() && has_its_key(&self.path.join(JOINING)))
+    }
+
+    /// Copies the data directory of a stopped gateway to the staging folder. Returns the lock that keeps it stopped.
+    pub(super) fn stage_copy_of(&self, source: &Path) -> Result<Option<File>, CliError> {
+        let lock = lock(source, "stop it, and run this again")?;
+        let staging_dir = self.path.join(JOINING);
+        let clear = || self.write(|| if staging_dir.exists() { Ok(fs::remove_dir_all(&staging_dir)?) } else { Ok(()) });
+        clear()?;
+        if let Err(error) = self.copy(source, &staging_dir, &[LOCK, JOINED]) {
+            // The disk may be full.
+            let _ = clear();
+            return Err(CliError::because(
+                format!("cannot copy {} to {}", source.display(), self.path.display()),
+                &error,
+            ));
+        }
+        Ok(lock)
+    }
+
+    /// Copies a file or folder durably, with its permissions and time. Root reads, and the gateway's user writes.
+    fn copy(&self, source: &Path, target: &Path, left_out: &[&str]) -> io::Result<()> {
+        let found = fs::metadata(source)?;
+        if found.is_file() {
+            let mut options = File::options();
+            options.write(true).create_new(true).mode(found.permissions().mode() & 0o770);
+            let mut file = self.create(target, || options.open(target))?;
+            io::copy(&mut File::open(source)?, &mut file)?;
+            file.set_modified(found.modified()?)?;
+            file.sync_all()?;
+        } else if found.is_dir() {
+            self.create(target, || create_private_dir(target))?;
+            for entry in fs::read_dir(source)? {
+                let name = entry?.file_name();
+                if !left_out.iter().any(|left_out| name == *left_out) {
+                    self.copy(&source.join(&name), &target.join(&name), &[])?;
+                }
+            }
+            sync_dir(target)?;
+        }
+        Ok(())
+    }
+
+    /// Like [`DataDir::write`], for one file or folder at any depth.
+    fn create<T>(&self, path: &Path, create: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        if !self.is_image {
+            return self.account.act(create)?;
+        }
+        let created = create()?;
+        self.account.own(path, false)?;
+        Ok(created)
+    }
+
+    /// Completes the staged copy with the gateway's name and cluster, so that [`DataDir::switch_cluster`] moves to it.
+    pub(super) fn admit_copy(&self, params: &Params) -> Result<(), CliError> {
+        let welcome = Welcome {
+            cluster: params.cluster.clone(),
+            cluster_id: None,
+            node: params.node.clone(),
+            region: params.region.clone(),
+            peers: params.bootstrap.iter().map(ToString::to_string).collect(),
+            voters: params.initial_voters.clone(),
+            roster: Vec::new(),
+        };
+        let staging_dir = self.path.join(JOINING);
+        self.write(|| {
+            joined::write_with(&staging_dir, &welcome, params.uplink.kind(), params.uplink.direct_links)
+                .map_err(|error| failed(&staging_dir, &error))
+        })
+    }
+
     /// Whether the gateway belongs to the cluster of this token.
     pub(crate) fn is_member(&self, token: &Token) -> Result<bool, CliError> {
         Ok(self.roster()?.lines().any(|(key, line)| line.place().is_some() && token.is_of(key)))
@@ -149,27 +224,12 @@ impl DataDir {
     /// Moves to the cluster that admitted the gateway. The old state is archived in a folder, and the history is
     /// carried over.
     pub(crate) fn switch_cluster(&self) -> Result<(), CliError> {
+        let lock = || lock(&self.path, "stop it, and run `sensorctl setup` again: the cluster has admitted it");
         // Opening the store takes the same lock.
-        drop(self.lock()?);
+        drop(lock()?);
         self.write(|| readmit(&self.path))?;
-        let _lock = self.lock()?;
+        let _lock = lock()?;
         self.write(|| switch_cluster(&self.path).map_err(|error| failed(&self.path, &error)))
-    }
-
-    /// Makes sure that no gateway uses the directory.
-    fn lock(&self) -> Result<Option<File>, CliError> {
-        let lock = match File::open(self.path.join(LOCK)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            lock => lock.map_err(|error| failed(&self.path, &error))?,
-        };
-        match lock.try_lock() {
-            Ok(()) => Ok(Some(lock)),
-            Err(TryLockError::Error(error)) => Err(failed(&self.path, &error)),
-            Err(TryLockError::WouldBlock) => {
-                Err(CliError::failed(format!("a gateway runs on {}", self.path.display()))
-                    .hint("stop it, and run `sensorctl setup` again: the cluster has admitted it"))
-            }
-        }
     }
 
     /// Runs `write` so that the files it creates belong to the gateway's user.
@@ -194,6 +254,21 @@ impl DataDir {
             }
         }
         Ok(())
+    }
+}
+
+/// Makes sure that no gateway uses a data directory.
+fn lock(dir: &Path, hint: &str) -> Result<Option<File>, CliError> {
+    let lock = match File::open(dir.join(LOCK)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        lock => lock.map_err(|error| failed(dir, &error))?,
+    };
+    match lock.try_lock() {
+        Ok(()) => Ok(Some(lock)),
+        Err(TryLockError::Error(error)) => Err(failed(dir, &error)),
+        Err(TryLockError::WouldBlock) => {
+            Err(CliError::failed(format!("a gateway runs on {}", dir.display())).hint(hint))
+        }
     }
 }
 
@@ -234,7 +309,7 @@ fn switch_cluster(dir: &Path) -> io::Result<()> {
             .expect("an unused suffix exists");
         for entry in fs::read_dir(dir)? {
             let (name, path) = entry.map(|entry| (entry.file_name(), entry.path()))?;
-            let stays = [HISTORY, JOINING, LOCK].iter().any(|stays| name == *stays);
+            let stays = name == JOINING || name == LOCK || (name == HISTORY && !staging_dir.join(HISTORY).exists());
             if !stays && !name.to_string_lossy().starts_with("before-") {
                 fs::create_dir_all(&aside)?;
                 fs::rename(path, aside.join(name))?;

@@ -1,5 +1,5 @@
 //! `/etc/sensorctl/gateway.toml`: written once, then maintained by the user. Later runs of `setup` change only its
-//! addresses.
+//! addresses, unless they adopt another gateway.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -33,6 +33,7 @@ pub(super) struct ConfigFile {
     path: PathBuf,
     /// The settings of the environment; or, for an image, the data directory in its folder.
     overrides: Overrides,
+    account: Account,
 }
 
 impl ConfigFile {
@@ -45,24 +46,63 @@ impl ConfigFile {
             let dir = format!("node.data_dir={}", machine.path(DATA_DIR).display());
             overrides.add_flag(&dir).map_err(|error| CliError::usage(error.to_string()))?;
         }
-        let file = Self { path, overrides };
+        let file = Self { path, overrides, account };
         if file.path.exists() {
             return Ok((file, false));
         }
 
         let (peers, api) =
             if machine.is_image { (7401, 7501) } else { free_ports(Ipv4Addr::LOCALHOST.into(), None, |_| false)? };
-        file.create(&folder, &first(peers, api), account).map_err(|error| file.failed("written", &error))?;
+        file.create(&folder, &first(peers, api)).map_err(|error| file.failed("written", &error))?;
         Ok((file, true))
     }
 
-    fn create(&self, folder: &Path, text: &str, account: Account) -> io::Result<()> {
+    fn create(&self, folder: &Path, text: &str) -> io::Result<()> {
         if !folder.is_dir() {
             fs::create_dir_all(folder)?;
             // The gateway needs access regardless of the caller's umask.
             fs::set_permissions(folder, fs::Permissions::from_mode(0o755))?;
         }
-        self.replace(text, MODE, |new| account.own(new, true))
+        self.write(&self.path, text.as_bytes(), MODE)
+    }
+
+    /// Writes a file that only root may change, and the gateway may read.
+    fn write(&self, path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+        replace(path, bytes, mode, |new| self.account.own(new, true))
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Whether it has the settings with which it was first written, on whichever ports.
+    pub(super) fn is_unchanged(&self) -> bool {
+        let without_ports = |text: &str| {
+            let text = with_setting(text, "node", "listen", &"".into())?;
+            with_setting(&text, "node", "api", &"".into())?.parse::<Table>().ok()
+        };
+        fs::read_to_string(&self.path).is_ok_and(|text| without_ports(&text) == without_ports(&first(0, 0)))
+    }
+
+    /// Replaces the settings by those of an adopted gateway.
+    pub(super) fn take_over(&self, text: &str) -> Result<(), CliError> {
+        self.write(&self.path, text.as_bytes(), MODE).map_err(|error| self.failed("written", &error))
+    }
+
+    /// Copies a secret, a certificate or a script to the relative path `name` beside the file.
+    pub(super) fn copy_beside(&self, source: &Path, name: &Path) -> Result<(), CliError> {
+        let target = self.path.with_file_name("").join(name);
+        let copy = || {
+            for folder in target.ancestors().skip(1).take(name.components().count() - 1) {
+                fs::create_dir_all(folder)?;
+                fs::set_permissions(folder, fs::Permissions::from_mode(0o755))?;
+            }
+            let is_program = fs::metadata(source)?.mode() & 0o100 != 0;
+            self.write(&target, &fs::read(source)?, if is_program { MODE | 0o110 } else { MODE })
+        };
+        copy().map_err(|error| {
+            CliError::because(format!("cannot copy {} to {}", source.display(), target.display()), &error)
+        })
     }
 
     /// Loads and validates the file as the gateway will.
@@ -136,21 +176,11 @@ impl ConfigFile {
         })?;
 
         let before = fs::metadata(&self.path).map_err(failed)?;
-        self.replace(&new, before.permissions().mode() & 0o777, |new| {
+        replace(&self.path, new.as_bytes(), before.permissions().mode() & 0o777, |new| {
             fchown(OpenOptions::new().write(true).open(new)?, Some(before.uid()), Some(before.gid()))
         })
         .map_err(failed)?;
         Ok(true)
-    }
-
-    /// Replaces the file atomically.
-    fn replace(&self, text: &str, mode: u32, own: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
-        let prepare = |temporary: &Path| {
-            // The caller's umask may have taken a permission away.
-            fs::set_permissions(temporary, fs::Permissions::from_mode(mode))?;
-            own(temporary)
-        };
-        replace_with(&self.path, text.as_bytes(), &Options { mode, prepare: Some(&prepare), ..Options::default() })
     }
 
     fn failed(&self, done: &str, error: &io::Error) -> CliError {
@@ -161,6 +191,16 @@ impl ConfigFile {
             failed
         }
     }
+}
+
+/// Replaces a file atomically.
+fn replace(path: &Path, bytes: &[u8], mode: u32, own: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
+    let prepare = |temporary: &Path| {
+        // The caller's umask may have taken a permission away.
+        fs::set_permissions(temporary, fs::Permissions::from_mode(mode))?;
+        own(temporary)
+    };
+    replace_with(path, bytes, &Options { mode, prepare: Some(&prepare), ..Options::default() })
 }
 
 /// Whether only programs on the same machine reach this address.

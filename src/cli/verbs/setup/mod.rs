@@ -3,9 +3,11 @@
 //! Invariant: each step first checks whether it is done, so `setup` is idempotent and resumes after an interruption.
 
 mod account;
+mod adopt;
 mod data;
 mod file;
 mod machine;
+mod sandbox;
 mod service;
 
 use std::io::Write as _;
@@ -15,6 +17,7 @@ use clap::Args;
 
 use crate::client::DEFAULT_API;
 use crate::client::credentials::read_token;
+use crate::context::Context;
 use crate::error::CliError;
 use crate::local::member::refuse_second_cluster;
 use crate::print::output::print_note;
@@ -26,6 +29,7 @@ use sensorctl_runtime::access::Token;
 use sensorctl_runtime::storage::Storage;
 
 use account::Account;
+use adopt::Adoption;
 use data::DataDir;
 use file::ConfigFile;
 use machine::Machine;
@@ -46,6 +50,13 @@ pub struct SetupArgs {
     /// With --join: join the same cluster again, to move to another region or after a restore of the hub
     #[arg(long, requires = "join")]
     rejoin: bool,
+    /// Turn this machine's gateway from `init` or `join` into the service, with its data and settings. If there are
+    /// several, name the gateway or its cluster
+    #[arg(long, value_name = "NAME", num_args = 0..=1, conflicts_with_all = ["join", "run"])]
+    adopt: Option<Option<String>>,
+    /// With --adopt: proceed even if some of its settings would not work in the service
+    #[arg(long, requires = "adopt")]
+    force: bool,
     /// Write everything below this folder, and start nothing: for images
     #[arg(long, value_name = "DIR", value_parser = values::path())]
     root: Option<PathBuf>,
@@ -54,7 +65,7 @@ pub struct SetupArgs {
     run: bool,
 }
 
-pub async fn run(args: SetupArgs) -> Result<(), CliError> {
+pub async fn run(cx: &Context, args: SetupArgs) -> Result<(), CliError> {
     CliError::require_linux(
         "`setup`",
         "`sensorctl init` and `sensorctl join` run a gateway without a service manager",
@@ -62,10 +73,19 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
 
     let token = args.join.as_deref().map(gateway_token).transpose()?;
     let machine = Machine::at(args.root.or_else(|| args.run.then(|| "/".into())))?;
+    let service = Service::of(&machine);
+    service.check_program().await?;
+    let adoption = match &args.adopt {
+        Some(name) => Adoption::plan(&cx.home, name.as_deref(), &machine, args.force)?,
+        None => None,
+    };
+
     let account = if args.run { Account::CALLER } else { Account::find_or_make(&machine)? };
     let (file, is_new) = ConfigFile::find_or_write(&machine, account)?;
     let data = DataDir::find_or_make(&machine, account)?;
-    let service = Service::of(&machine);
+    if let Some(adoption) = adoption {
+        adoption.run(&file, &data, &service).await?;
+    }
     // A gateway that is given a token joins with it when it starts.
     let joins_itself = args.run && std::env::var_os("SENSORCTL_ACCESS_TOKEN").is_some();
     let is_ours = !joins_itself && !file.names_a_cluster()?;
@@ -129,6 +149,7 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
     }
 
     let config = check(&file, &data)?;
+    let is_new = is_new || args.adopt.is_some();
     if machine.is_image && !is_new && !changed {
         return Ok(());
     }

@@ -13,6 +13,7 @@ use crate::client::{Client, Target};
 use crate::error::{CliError, Kind};
 use crate::verbs::restart::{TURN_TIMEOUT, check_versions};
 use crate::verbs::setup::machine::Machine;
+use crate::verbs::setup::sandbox;
 use sensorctl_gateway::api::endpoints;
 
 const UNIT: &str = "sensorctl.service";
@@ -29,12 +30,25 @@ const READY_WITHIN: Duration = Duration::from_secs(10);
 
 /// The gateway's systemd service, if systemd is running.
 pub(super) struct Service {
-    has_systemd: bool,
+    pub has_systemd: bool,
 }
 
 impl Service {
     pub(super) fn of(machine: &Machine) -> Self {
         Self { has_systemd: machine.is_started && Path::new(SYSTEMD_RUNS).is_dir() }
+    }
+
+    /// Fails if the unit is still to be written, and could not start this program.
+    pub(super) async fn check_program(&self) -> Result<(), CliError> {
+        let program = std::env::current_exe()?;
+        if self.has_systemd && sandbox::is_hidden(&program) && self.property("LoadState").await? == "not-found" {
+            let program = program.display();
+            return Err(CliError::failed(format!(
+                "the service cannot start {program}: it sees no home or temporary folder"
+            ))
+            .hint(format!("run `sudo install {program} /usr/local/bin/sensorctl`, and then that copy")));
+        }
+        Ok(())
     }
 
     /// Stops the gateway and waits for it to exit.

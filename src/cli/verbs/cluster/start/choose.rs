@@ -3,7 +3,7 @@
 use crate::client::home::LocalCluster;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::local::files;
+use crate::local::{files, member};
 use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::cluster::start::StartArgs;
@@ -13,6 +13,13 @@ use sensorctl_gateway::config::{ClusterConfig, ConfigError};
 pub(super) fn configuration(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, CliError> {
     let uses_selected_cluster = cx.context_option().is_some() || !args.describes_cluster();
     let name = if args.name.is_none() && uses_selected_cluster { cx.selected_name()? } else { args.name.clone() };
+    if let Some(name) = &name
+        && member::is_service(&cx.home.cluster_dir(name))
+        && !cx.home.clusters().contains(name)
+    {
+        return Err(CliError::failed(format!("this machine's gateway of {name} is the system service"))
+            .hint("it starts with the machine, or by `sudo systemctl start sensorctl`"));
+    }
 
     let mut config = match (&args.config, &name) {
         (Some(path), _) => ClusterConfig::load(path).map_err(|error| config_error(&error))?,
