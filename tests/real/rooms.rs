@@ -1,6 +1,6 @@
 //! What receivers and commands say about a probe that does not count in its room.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::alarms::webhook;
 use crate::harness::Cluster;
@@ -58,23 +58,51 @@ fn a_probe_that_gets_too_warm_to_count_holds_the_alarm_and_rings_disagree() {
 }
 
 #[test]
-fn doctor_warns_of_two_probes_with_one_device_until_each_has_its_own() {
-    let c = Cluster::of(2).started();
-    let put = |channel: &str, value: &str, device: &str| {
-        c.ok(&["put", channel, value, "--unit", "°C", "--device", device, "--node", "gw-2"]);
+fn the_probes_of_a_logger_are_two_sensors_and_each_counts_once_at_two_gateways() {
+    let c = Cluster::of(2);
+    let text = std::fs::read_to_string(c.file()).unwrap();
+    let room = "[[defaults.fusion.group]]\nname = \"store\"\nchannels = [\"cold/*/temp\"]\n";
+    std::fs::write(c.file(), format!("{text}{room}")).unwrap();
+    c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
+
+    for node in ["gw-1", "gw-2"] {
+        for channel in ["cold/dairy/temp", "cold/meat/temp"] {
+            c.ok(&["put", channel, "3", "--unit", "°C", "--device", "logger-7", "--node", node, "--ack", "peers=1"]);
+        }
+    }
+
+    let estimate = c.until("the room has an estimate", || {
+        c.json(&["fuse"])["estimates"].as_array()?.iter().find(|estimate| estimate["group"] == "store").cloned()
+    });
+    assert_eq!(estimate["used"], 2, "{estimate}");
+}
+
+#[test]
+fn doctor_warns_of_two_probes_of_a_source_with_one_device_until_each_has_its_own() {
+    let c = Cluster::of(2);
+    let lines = c.home.path().join("logger.ndjson");
+    let write = |meat_device: &str| {
+        let line =
+            |channel, value, device| json!({ "channel": channel, "value": value, "unit": "°C", "device": device });
+        let text = format!("{}\n{}\n", line("dairy/temp", 3, "logger-7"), line("meat/temp", 9, meat_device));
+        std::fs::write(&lines, text).unwrap();
     };
+    write("logger-7");
+
+    let text = std::fs::read_to_string(c.file()).unwrap();
+    let source = format!("[[nodes.sources]]\nkind = \"exec\"\ncommand = [\"cat\", {lines:?}]\ninterval = \"500ms\"\n");
+    std::fs::write(c.file(), format!("{text}{source}")).unwrap();
+    c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
+
     let warning = || {
         let output = c.run(&["doctor", "--node", "gw-1", "-o", "json"]);
         let report: Value = serde_json::from_slice(&output.stdout).unwrap();
         report["findings"].as_array().unwrap().iter().find(|finding| finding["check"] == "devices").cloned()
     };
-
-    put("dairy/temp", "3", "logger-7");
-    put("meat/temp", "9", "logger-7");
-    let found = c.until("doctor warns", warning);
+    let expected = "gw-2:dairy/temp and meat/temp (device \"logger-7\")";
+    let found = c.until("doctor warns", || warning().filter(|it| it["what"].as_str().unwrap().contains(expected)));
     assert_eq!(found["warning"], true);
-    assert!(found["what"].as_str().unwrap().contains("gw-2:dairy/temp and meat/temp (device \"logger-7\")"), "{found}");
 
-    put("meat/temp", "9", "logger-7/meat");
-    assert_eq!(warning(), None);
+    write("logger-7/meat");
+    c.until("the warning ends", || warning().is_none().then_some(()));
 }

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
+use crate::formats::description::Identity;
 use crate::formats::{Readings, arrival};
 use crate::intake::channel_limit::{ChannelLimit, TooManyChannels};
 use crate::intake::diagnosis::Diagnoser;
@@ -218,6 +219,16 @@ impl Intake {
     }
 }
 
+/// Appends its channel to the `device` of each reading that a client has posted. A client may name a whole logger, whose
+/// probes must not count as one sensor.
+pub(crate) fn append_channels_to_devices(readings: &mut Readings) {
+    for (channel, reading) in readings {
+        if let Some(device) = &mut reading.device {
+            *device = Identity::worldwide(device).item(&channel.written()).id();
+        }
+    }
+}
+
 /// Replies to a source once the node has handled all earlier input.
 async fn reply(node: NodeHandle, question: SourceQuery) {
     // Errors only mean that the source or the node has stopped.
@@ -256,4 +267,41 @@ async fn is_persisted(node: &NodeHandle) -> Result<bool, AskError> {
     let nothing = Command::Put { readings: Readings::new(), ack: Ack::Disk };
     let reply = node.ask(nothing, DISK_TIMEOUT).await?;
     Ok(matches!(reply, Reply::Put { .. }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_core::reading::Reading;
+
+    fn posted(device: Option<&str>, channel: &str) -> Option<Arc<str>> {
+        let reading = Reading { device: device.map(Into::into), ..Reading::new(1.0, Wall::default()) };
+        let mut readings = vec![(Channel::new(channel).unwrap(), reading)];
+        append_channels_to_devices(&mut readings);
+
+        let (_, reading) = readings.remove(0);
+        assert_eq!(reading.check(), Ok(()));
+        reading.device
+    }
+
+    #[test]
+    fn posted_readings_are_of_one_sensor_only_if_device_and_channel_are_the_same() {
+        let long = "x".repeat(64);
+        let pairs = [
+            ("logger", "meat/temp"),
+            ("logger", "milk/temp"),
+            ("logger/meat", "temp"),
+            ("other", "meat/temp"),
+            ("Kühlhaus", "кухня/температура/1"),
+            ("Kühlhaus", "кухня/температура/2"),
+            (&long, "a"),
+            (&long, "b"),
+        ];
+        for a in pairs {
+            for b in pairs {
+                assert_eq!(posted(Some(a.0), a.1) == posted(Some(b.0), b.1), a == b, "{a:?} {b:?}");
+            }
+        }
+        assert_eq!(posted(None, "meat/temp"), None);
+    }
 }

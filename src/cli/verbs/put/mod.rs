@@ -42,8 +42,8 @@ pub struct PutArgs {
     /// A text to keep with the reading, for instance why it is not good
     #[arg(long)]
     note: Option<String>,
-    /// Name of the one probe that took the reading, such as logger-7/meat. Set it if several gateways receive that
-    /// probe: readings with the same device count as one sensor
+    /// Name of the device that took the reading, such as logger-7. Set it if several gateways receive that device:
+    /// readings with the same device and channel count as one sensor
     #[arg(long)]
     device: Option<String>,
     /// How safe the reading must be before the command returns: memory, disk, mirrored, peers=K or checkpoint

@@ -15,7 +15,7 @@ use crate::http::routes::history::present;
 use crate::http::routes::readings::{partial_write, unconfirmed};
 use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
-use crate::intake::Submitted;
+use crate::intake::{Submitted, append_channels_to_devices};
 use sensorctl_core::event::{Ack, RefusedCommand, Reply};
 use sensorctl_runtime::runner::answer;
 
@@ -38,7 +38,8 @@ pub(super) async fn import(
     let mut unit_by_rule = Vec::new();
 
     match ImportBatch::read(&bytes, present(&api).await?).map_err(Failure::bad_request)? {
-        ImportRequest::Store(readings) => {
+        ImportRequest::Store(mut readings) => {
+            append_channels_to_devices(&mut readings);
             taken = readings.len() as u64;
             let Submitted { reply, refused } = api.intake.import(readings, query.diagnosed).await?;
             let reply = answer(reply, TIMEOUT).await;

@@ -19,7 +19,7 @@ use crate::http::routes::checkpoint_names::Checkpoint;
 use crate::http::routes::snapshot::{self, Snapshot};
 use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
-use crate::intake::Submitted;
+use crate::intake::{Submitted, append_channels_to_devices};
 use crate::intake::backlog::is_backlog;
 use crate::intake::channel_limit::TooManyChannels;
 use crate::status::currency::Currency;
@@ -201,6 +201,7 @@ pub(crate) async fn push(
     let Acknowledged { mut ack, mut text, timeout, is_default } = acknowledged(query)?;
     let now = api.node.clock().now().wall;
     let mut readings = parse_batch(&bytes, now).map_err(Failure::bad_request)?;
+    append_channels_to_devices(&mut readings);
     api.intake.assign_times(&mut readings, now).await;
 
     if is_default && is_backlog(&readings) {

@@ -23,7 +23,7 @@ use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::routes::readings::{Acknowledged, DISK, PushQuery, acknowledged, await_disk};
 use crate::http::state::Api;
-use crate::intake::Submitted;
+use crate::intake::{Submitted, append_channels_to_devices};
 use crate::intake::backlog::BacklogDetector;
 use crate::intake::channel_limit::TooManyChannels;
 use sensorctl_core::event::{Ack, RefusedCommand, Reply};
@@ -184,6 +184,7 @@ impl StreamIngest {
                 continue;
             }
 
+            append_channels_to_devices(&mut readings);
             self.api.intake.assign_times(&mut readings, now).await;
             if let Some(backlog) = &mut self.backlog {
                 backlog.add(&readings);
