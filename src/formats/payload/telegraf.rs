@@ -68,10 +68,10 @@ pub fn series(origin: &Origin<'_>, message: &Value) -> Vec<Series> {
     json_metrics(message).iter().take(FIELDS_MAX).filter_map(of_metric).collect()
 }
 
-/// A batch of its own for each metric that [`series`] lists.
+/// A batch of its own for each valid metric. The invalid entries that follow it stay with it, so that they are refused.
 pub fn split_batch(message: &Value) -> impl Iterator<Item = Value> {
-    let metrics = json_metrics(message).iter().take(FIELDS_MAX).filter(|metric| parts(metric).is_some());
-    metrics.map(|metric| json!({ "metrics": [metric] }))
+    let batches = json_metrics(message).chunk_by(|_, next| parts(next).is_none());
+    batches.map(|metrics| json!({ "metrics": metrics }))
 }
 
 /// The id of the series that a sensor's key is of, if that sensor's channel has no tags.

@@ -127,6 +127,11 @@ impl Messages {
     async fn take_at(&mut self, message: &IncomingMessage, delivery: Delivery<'_>, arrived: Mono, feed: &Feed) {
         self.read(message, delivery, Naming::Open { arrived }, feed).await;
         self.read_routed(feed).await;
+
+        for part in self.series.take_parts() {
+            self.read(&part, delivery, Naming::Open { arrived }, feed).await;
+            self.read_routed(feed).await;
+        }
     }
 
     /// Reads the messages of Telegraf that have waited long enough for another series.

@@ -46,8 +46,6 @@ pub(crate) struct Succession {
 struct Recent {
     arrived: Option<Mono>,
     time: Option<Wall>,
-    /// The time of the last one that was routed. All messages of a batch are routed before the first is recorded.
-    routed: Option<Wall>,
     /// The times between arrivals.
     pauses: VecDeque<Duration>,
     /// The times between measurements.
@@ -82,9 +80,8 @@ impl Succession {
 
         if series.id == self.current(first) {
             // A short change of a tag takes the place of a measurement, and a second probe takes none.
-            let previous = std::mem::replace(&mut self.recent.routed, series.time).max(self.recent.time);
             if let Some(candidates @ [_, newest]) = candidates
-                && self.fill_gap(candidates, previous, series.time)
+                && self.fill_gap(candidates, self.recent.time, series.time)
             {
                 // Otherwise frequent changes would double the usual step.
                 self.recent.time = newest.time;
@@ -157,7 +154,6 @@ impl Succession {
             self.heir = Some(series.to_owned());
             self.recent.arrived = None;
             self.recent.time = None;
-            self.recent.routed = None;
             self.is_changed = true;
         }
     }

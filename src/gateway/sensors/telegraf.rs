@@ -7,6 +7,8 @@
 //! | differs from that series only in tags that tell a state, and that series has stopped | are those of that series |
 //! | differs in the same way, and takes the place of measurements which that series leaves out | are those of that series |
 //!
+//! A batch is read as the single messages that it is made of, unless a topic begins with several series in one.
+//!
 //! Invariant: no channel is renamed, and none is inherited once its sensor has had two series at a time.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -49,6 +51,8 @@ pub(super) struct SeriesRouter {
     candidates: BTreeMap<String, Candidates>,
     waiting_bytes: usize,
     ready: VecDeque<SeriesMessage>,
+    /// The metrics of the batch that was just taken.
+    parts: Vec<IncomingMessage>,
 }
 
 /// The other series that a topic has had since the last message of the one with its channels.
@@ -96,36 +100,42 @@ impl SeriesRouter {
         let has_one_series = all.iter().all(|other| other.id == series.id);
         let whole = || SeriesMessage::new(message.clone(), series.clone(), delivery, now);
 
-        if let Some(earlier) = self.first_messages.remove(&origin.topic) {
+        let first = tracker.untagged_series(origin);
+        let has_earlier = self.first_messages.contains_key(&origin.topic);
+        match &first {
+            // Version 0.1.5 moved the first series to its tags in such a batch, and rules may name those channels.
+            Some(first) if !has_one_series && tracker.has_tagged_channels(first) => {
+                tracker.update_succession(first, Succession::end);
+                return false;
+            }
+            None if !has_earlier && (!has_one_series || tracker.has_channels_of(origin)) => return false,
+            _ => {}
+        }
+
+        if all.len() > 1 && (has_one_series || first.is_some()) {
+            let part = |batch: Value| IncomingMessage {
+                topic: message.topic.clone(),
+                payload: batch.to_string().into_bytes(),
+                is_retained: false,
+            };
+            self.parts = telegraf::split_batch(json).map(part).collect();
+        } else if let Some(earlier) = self.first_messages.remove(&origin.topic) {
             self.waiting_bytes -= earlier.bytes();
             let untagged_as = (has_one_series && earlier.series.id == series.id).then_some(&*series.id);
             self.pass(earlier, untagged_as);
             self.pass(whole(), untagged_as);
-            return true;
-        }
-
-        let Some(first) = tracker.untagged_series(origin) else {
-            if !has_one_series || tracker.has_channels_of(origin) {
-                return false;
-            }
-            self.hold_first(whole());
-            return true;
-        };
-
-        if has_one_series {
+        } else if let Some(first) = first {
             self.route(whole(), &first, tracker);
-        } else if tracker.has_tagged_channels(&first) {
-            // Version 0.1.5 moved the first series to its tags in such a batch, and rules may name those channels.
-            tracker.update_succession(&first, Succession::end);
-            return false;
         } else {
-            for (series, batch) in all.into_iter().zip(telegraf::split_batch(json)) {
-                let payload = batch.to_string().into_bytes();
-                let part = IncomingMessage { topic: message.topic.clone(), payload, is_retained: false };
-                self.route(SeriesMessage::new(part, series, delivery, now), &first, tracker);
-            }
+            self.hold_first(whole());
         }
         true
+    }
+
+    /// The single messages of a batch that was taken. Each has to be taken and read before the next one, since its role
+    /// depends on the times of those before it.
+    pub(super) fn take_parts(&mut self) -> Vec<IncomingMessage> {
+        std::mem::take(&mut self.parts)
     }
 
     /// Ends the waits that are over.

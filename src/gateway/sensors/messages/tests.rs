@@ -30,7 +30,7 @@ struct Reader {
 
 impl Reader {
     fn new() -> Self {
-        let (out, sensed) = mpsc::channel(64);
+        let (out, sensed) = mpsc::channel(2048);
         let messages = Messages::new(&["#".to_owned()], Vec::new(), Profiles::default(), Identity::worldwide("broker"));
         let feed = Feed::new("mqtt", "mqtt", Clock::default(), out);
         Self { messages, feed, sensed, delivery: Delivery::default(), is_retained: false, waited: Duration::ZERO }

@@ -208,6 +208,41 @@ async fn a_batch_has_a_short_state_in_the_plain_channels_and_a_second_probe_besi
 }
 
 #[tokio::test]
+async fn a_dip_at_any_place_in_a_batch_and_a_later_power_cut_stay_in_the_plain_channel() {
+    for (steady_count, dip) in [(1, "baa"), (1, "aba"), (3, "baa"), (3, "aba"), (3, "aab"), (3, "bba"), (3, "bbb")] {
+        let flushes = [vec!["aaa"; steady_count], vec![dip, "aaa", "aaa", "abb", "bbb", "bbb", "bbb", "baa"]].concat();
+        let mut reader = Reader::new();
+        let mut second = 0;
+        for flush in &flushes {
+            let metrics = flush.chars().map(|status| {
+                second += 2;
+                metric("pi", &status.to_string(), i32::from(status == 'b'), second)
+            });
+            let payload = serde_json::json!({ "metrics": Vec::from_iter(metrics) }).to_string().into();
+            let message = IncomingMessage { topic: TOPIC.into(), payload, is_retained: false };
+            let now = Mono::ZERO + Duration::from_secs(second);
+            reader.messages.review_series(now, &reader.feed).await;
+            reader.messages.take_at(&message, reader.delivery, now, &reader.feed).await;
+        }
+
+        let sent = std::iter::from_fn(|| reader.sensed.try_recv().ok()).flat_map(|sensed| sensed.readings);
+        let plain = sent.filter(|(channel, _)| channel.as_str().ends_with("/fields/temp"));
+        let states: String = plain.map(|(_, reading)| if reading.value == Some(1.0) { 'b' } else { 'a' }).collect();
+        assert_eq!(states, flushes.concat());
+    }
+}
+
+#[tokio::test]
+async fn an_invalid_entry_of_a_batch_is_refused_and_spoils_no_other() {
+    let batch = serde_json::json!({ "metrics": [metric("pi", "a", 1, 0), metric("pi", "a", 2, 10), { "t": 3 }] });
+    let mut reader = Reader::new();
+    let readings = reader.readings(TOPIC, &batch.to_string()).await;
+    let plain = readings.iter().filter(|(channel, _)| channel.as_str().ends_with("/fields/temp"));
+    assert_eq!(Vec::from_iter(plain.filter_map(|(_, reading)| reading.value)), [1.0, 2.0]);
+    assert!(reader.feed.status().error.unwrap().contains("invalid metric"));
+}
+
+#[tokio::test]
 async fn a_second_probe_never_writes_into_the_channel_of_the_first() {
     for (rounds, name) in [
         (["a=1 b=2", "a=1 b=2", "a=1 b=2", "a=1 b=2"], "status/b"),
