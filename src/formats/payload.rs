@@ -100,6 +100,8 @@ pub struct Measured {
     pub has_time: bool,
     /// Whether an OPC UA status says that it has no value.
     pub has_bad_status: bool,
+    /// Whether it is the time of other values. It is then in use, even if it gets no channel.
+    pub is_timestamp: bool,
 }
 
 impl Decoded {
@@ -119,7 +121,7 @@ impl Decoded {
 
     /// Moves values to the skipped fields.
     pub fn skip(&mut self, why: &str, is_skipped: impl Fn(&Measured) -> bool) {
-        let skipped = self.values.extract_if(.., |value| is_skipped(value));
+        let skipped = self.values.extract_if(.., |value| is_skipped(value)).filter(|value| !value.is_timestamp);
         self.skipped.extend(skipped.map(|value| (value.channel.to_string(), why.to_owned())));
     }
 }
@@ -289,14 +291,16 @@ fn picked_channel(pick: &Pick, levels: &[&str]) -> Result<Channel, NameError> {
     Channel::new(&short(&name, NAME_BYTES_MAX))
 }
 
-/// A message's own timestamp.
-fn own_time(profile: &Profile, message: &Value, now: Wall) -> Option<Wall> {
+/// A message's own timestamp, and the path of its field.
+fn own_time<'a>(profile: &'a Profile, message: &Value, now: Wall) -> Option<(Wall, &'a str)> {
+    let at = |key: &'a str| Some((time_at(message, key, now)?, key));
     match &profile.time {
-        Some(keys) => keys.iter().find_map(|key| time_at(message, key, now)),
+        Some(keys) => keys.iter().find_map(|key| at(key)),
         None if profile.format == Some(Format::Telegraf) => {
-            telegraf::stated_time(message).filter(|time| (CLOCKS_SET..=now).contains(time))
+            let time = telegraf::stated_time(message).filter(|time| (CLOCKS_SET..=now).contains(time))?;
+            Some((time, "timestamp"))
         }
-        None => TIME_KEYS.into_iter().find_map(|key| time_at(message, key, now)),
+        None => TIME_KEYS.into_iter().find_map(at),
     }
 }
 

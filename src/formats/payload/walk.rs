@@ -60,15 +60,17 @@ pub(super) struct Walk<'a> {
     origin: &'a Origin<'a>,
     message: &'a Value,
     time: Wall,
+    /// The path of the field that states that time, if one does.
+    time_path: Option<&'a str>,
     known: &'a dyn Known,
     pub decoded: Decoded,
 }
 
 impl<'a> Walk<'a> {
     pub(super) fn new(origin: &'a Origin<'a>, message: &'a Value, now: Wall) -> Self {
-        let time = own_time(origin.profile, message, now);
+        let (time, time_path) = own_time(origin.profile, message, now).unzip();
         let decoded = Decoded { has_time: time.is_some(), ..Decoded::of(origin) };
-        Self { origin, message, time: time.unwrap_or(now), known: &(), decoded }
+        Self { origin, message, time: time.unwrap_or(now), time_path, known: &(), decoded }
     }
 
     pub(super) fn all(mut self, known: &'a dyn Known) -> Decoded {
@@ -271,6 +273,7 @@ impl<'a> Walk<'a> {
             is_switch: number.is_switch,
             has_time: time.is_some(),
             has_bad_status: false,
+            is_timestamp: self.is_timestamp(at),
         })
     }
 
@@ -290,7 +293,16 @@ impl<'a> Walk<'a> {
     }
 
     fn skip(&mut self, at: &Cursor<'a>, why: &str) {
-        self.decoded.skipped.push((self.channel(at).to_string(), why.to_owned()));
+        if !self.is_timestamp(at) {
+            self.decoded.skipped.push((self.channel(at).to_string(), why.to_owned()));
+        }
+    }
+
+    /// Whether a field states the time of the message, or of a relayed value beside it.
+    fn is_timestamp(&self, at: &Cursor<'a>) -> bool {
+        let path_in_message = at.path.strip_prefix(&self.origin.path).and_then(|path| path.strip_prefix('.'));
+        let is_of_message = self.time_path.is_some() && self.time_path == path_in_message;
+        is_of_message || (self.origin.on_change && at.keys.last().is_some_and(|key| self.origin.profile.relays_at(key)))
     }
 
     fn refuse(&mut self, what: &str) {

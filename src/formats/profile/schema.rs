@@ -210,6 +210,11 @@ pub struct Example {
 }
 
 impl Profile {
+    /// Whether a field of this name states the time of a relayed value.
+    pub(crate) fn relays_at(&self, key: &str) -> bool {
+        self.field.iter().any(|rule| rule.relayed_at.as_deref() == Some(key))
+    }
+
     /// The first rule for a field.
     pub fn field(&self, path: &str, number: Option<f64>, message: &Value) -> Option<&FieldRule> {
         self.field.iter().find(|rule| {
