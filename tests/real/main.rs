@@ -15,6 +15,7 @@ mod closed_pipes;
 mod commands;
 mod corrections;
 mod crashes;
+mod device_clocks;
 mod devices;
 mod unattended_join;
 mod uploads;

@@ -32,7 +32,7 @@ pub use machine::{HwmonSource, SimulatedSource, SystemSource};
 pub(crate) use mqtt::without_share;
 pub use mqtt::{MqttListenerSource, MqttSource};
 pub use profiles::ProfileFiles;
-pub use source::{Finding, ReadingDefaults, Setting, Source, channel, interval, not_negative, path};
+pub use source::{Finding, ReadingDefaults, Setting, Source, TimeSource, channel, interval, not_negative, path};
 pub use sysfs::{IioSource, W1Source};
 pub use weather::WeatherSource;
 
@@ -170,6 +170,19 @@ impl SourceConfig {
                 interval.map(|interval| interval.0)
             }
             Self::Stdin(_) | Self::File(_) | Self::Replay(_) | Self::Weather(_) => None,
+        }
+    }
+
+    /// Whose clock dates its readings, if its kind has that setting.
+    pub(crate) fn timestamps(&self) -> Option<TimeSource> {
+        match self {
+            Self::Mqtt(MqttSource { timestamps, .. })
+            | Self::MqttListener(MqttListenerSource { timestamps, .. })
+            | Self::Weather(WeatherSource { timestamps, .. })
+            | Self::Http(HttpSource { timestamps, .. })
+            | Self::Scrape(ScrapeSource { timestamps, .. })
+            | Self::Exec(ExecSource { timestamps, .. }) => Some(*timestamps),
+            _ => None,
         }
     }
 

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use sensorctl_core::time::Wall;
+
 /// How a message has come.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Delivery<'a> {
@@ -13,4 +15,6 @@ pub(super) struct Delivery<'a> {
     pub is_relayed: bool,
     /// Whether it has QoS 0.
     pub is_at_most_once: bool,
+    /// The newest time in the batch that it is a part of.
+    pub batch_time: Option<Wall>,
 }

@@ -9,17 +9,20 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::api::model::{SkippedInput, SourceStatus};
-use crate::config::sources::ReadingDefaults;
+use crate::config::sources::{ReadingDefaults, TimeSource};
 use crate::formats::Readings;
 use crate::formats::announced::Announced;
+use crate::formats::arrival::Arrivals;
 use crate::formats::description::{bad, clip, stated_interval};
 use crate::formats::json::read_line;
 use crate::formats::lines::Line;
 use crate::formats::payload::{Decoded, Known};
 use crate::intake::{Sensed, SourceQuery};
 use crate::sensors::timestamps::AHEAD_MAX_MS;
-use crate::sensors::tracker::{CHANNELS_MAX, Health, TrackedSensor, Tracker};
+use crate::sensors::tracker::{CHANNELS_MAX, Health, TimesOf, TrackedSensor, Tracker};
+use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::Channel;
+use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::{Mono, Now, Wall};
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_runtime::clock::Clock;
@@ -37,6 +40,8 @@ pub struct Feed {
     clock: Clock,
     out: mpsc::Sender<Sensed>,
     defaults: ReadingDefaults,
+    /// Absent for a kind of source that takes all times as they come, such as a file.
+    timestamps: Option<TimeSource>,
     /// The time between two readings, if the settings say it.
     interval: Option<Duration>,
     /// The time until a failed poll is repeated, in seconds.
@@ -89,6 +94,7 @@ impl Feed {
             clock,
             out,
             defaults: ReadingDefaults::default(),
+            timestamps: None,
             interval: None,
             retry_s: None,
             state: Mutex::default(),
@@ -105,6 +111,11 @@ impl Feed {
     /// The same feed, which completes each reading with `defaults`.
     pub(crate) fn with_defaults(self, defaults: ReadingDefaults) -> Self {
         Self { defaults, ..self }
+    }
+
+    /// The same feed, with its source's setting `timestamps`.
+    pub(super) fn with_timestamps(self, timestamps: Option<TimeSource>) -> Self {
+        Self { timestamps, ..self }
     }
 
     /// The same feed, whose readings state this interval.
@@ -162,14 +173,45 @@ impl Feed {
     }
 
     /// Sends readings, and records the errors from the same input. The source is healthy if there are none.
-    pub(crate) async fn send_partial(&self, readings: Readings, refused: Vec<String>) {
-        self.send_with_query(readings, refused, None).await;
+    pub(crate) async fn send_partial(&self, mut readings: Readings, refused: Vec<String>) {
+        let now = self.now();
+        if self.timestamps == Some(TimeSource::Arrival) {
+            for (_, reading) in &mut readings {
+                reading.time = now;
+            }
+            Arrivals::default().assign(readings.iter_mut().map(|(channel, reading)| (&*channel, &mut reading.time)));
+        }
+
+        let stated = self.timestamps.is_some().then_some((TimesOf::EachChannel, now));
+        if stated.is_some() {
+            let channels = readings.iter().map(|(channel, _)| channel);
+            let new = channels.filter(|channel| self.tracker().get(channel).is_none()).cloned().collect();
+            self.restore_values(new).await;
+        }
+        self.send_with_query(readings, refused, stated, None).await;
+    }
+
+    /// Gives sensors the last readings that the gateway has of them. These can then be suspended and repeated, and show
+    /// that a clock has stepped back.
+    pub(super) async fn restore_values(&self, channels: Vec<Channel>) {
+        let Some(node) = self.node.get().filter(|_| !channels.is_empty()) else { return };
+        let latest = node.inspect(|node, _| {
+            let readings = channels.into_iter().filter_map(|channel| {
+                let entry = node.replica().get(&Key::new(node.params().node.clone(), channel.clone()))?;
+                Some((channel, entry.value.reading()?))
+            });
+            readings.collect::<Readings>()
+        });
+
+        for (channel, reading) in latest.await.unwrap_or_default() {
+            self.tracker().restore_value(channel, &reading);
+        }
     }
 
     /// Like `send_partial`, for historical readings. Waits until the node has accepted them.
     pub(crate) async fn send_past(&self, readings: Readings, refused: Vec<String>) {
         let (answer, taken) = oneshot::channel();
-        self.send_with_query(readings, refused, Some(SourceQuery::Past(answer))).await;
+        self.send_with_query(readings, refused, None, Some(SourceQuery::Past(answer))).await;
         // No query is sent if there are no readings.
         let _ = taken.await;
     }
@@ -190,7 +232,14 @@ impl Feed {
         taken.await.is_ok()
     }
 
-    async fn send_with_query(&self, mut readings: Readings, refused: Vec<String>, question: Option<SourceQuery>) {
+    /// With `stated`, the readings' times are checked against the time at which they have arrived.
+    async fn send_with_query(
+        &self,
+        mut readings: Readings,
+        refused: Vec<String>,
+        stated: Option<(TimesOf<'_>, Wall)>,
+        question: Option<SourceQuery>,
+    ) {
         let is_complete = refused.is_empty();
         for why in refused {
             self.complain(why);
@@ -200,7 +249,7 @@ impl Feed {
         }
 
         self.complete(&mut readings);
-        self.record(&readings);
+        let behind = self.record(&readings, stated);
         let at = self.clock.now().mono;
         {
             let mut state = self.state.lock().expect("the lock is not poisoned");
@@ -214,6 +263,7 @@ impl Feed {
 
         // A node that has stopped stops its sources too.
         let _ = self.out.send(Sensed { at, readings, question }).await;
+        self.send_inferred(behind).await;
     }
 
     /// Applies the source-wide settings to the readings. Of several failed ones in a row, only the first says when the
@@ -235,18 +285,50 @@ impl Feed {
         }
     }
 
-    fn record(&self, readings: &Readings) {
+    /// Takes note of readings, and returns the bad ones for the sensors whose clock is behind.
+    fn record(&self, readings: &Readings, stated: Option<(TimesOf<'_>, Wall)>) -> Readings {
         let mut tracker = self.tracker();
-        for (channel, reading) in readings {
-            tracker.record(channel, reading);
+        let mut behind = Readings::new();
+        if let Some((times_of, now)) = stated {
+            behind = tracker.record_stated(readings, times_of, &|channel, interval| self.ttl(channel, interval), now);
+        } else {
+            for (channel, reading) in readings {
+                tracker.record(channel, reading);
+            }
         }
+
         if tracker.is_changed() {
             self.state_changed.notify_one();
+        }
+        behind
+    }
+
+    /// How long a channel's readings are valid. Without a gateway, that is the default.
+    fn ttl(&self, channel: &Channel, interval_s: Option<u32>) -> Duration {
+        Duration::from_millis(match self.node.get() {
+            Some(node) => node.rules().get().ttl_of(&node.params().region, &node.params().node, channel, interval_s),
+            None => Rules::default().general_ttl_ms(interval_s),
+        })
+    }
+
+    /// Drops the times that a message states, if the source is set to date readings by their arrival.
+    pub(super) fn apply_timestamps(&self, message: &mut Decoded) {
+        if self.timestamps == Some(TimeSource::Arrival) {
+            message.has_time = false;
+            for value in &mut message.values {
+                value.has_time = false;
+            }
         }
     }
 
     /// Sends a device message's readings, and records its skipped and refused fields. `now` is the arrival time.
-    pub(super) async fn send_message(&self, mut message: Decoded, now: Wall) {
+    pub(super) async fn send_message(&self, message: Decoded, now: Wall) {
+        self.send_message_with(message, TimesOf::Device, now).await;
+    }
+
+    /// The same for a message whose times need not be those of its device's clock.
+    pub(super) async fn send_message_with(&self, mut message: Decoded, times_of: TimesOf<'_>, now: Wall) {
+        self.apply_timestamps(&mut message);
         let readings = self.tracker().take(&mut message, self.interval, now);
         for (what, why) in &message.skipped {
             self.skip(what, why);
@@ -257,7 +339,7 @@ impl Feed {
             tokio::time::sleep(Duration::from_millis(ahead.unsigned_abs())).await;
         }
 
-        self.send_partial(readings, message.refused).await;
+        self.send_with_query(readings, message.refused, Some((times_of, now)), None).await;
     }
 
     /// Sends the readings of a source that reports all its channels on every poll. Channels that are missing since the
@@ -346,6 +428,7 @@ impl Feed {
     pub(super) async fn send_inferred(&self, mut readings: Readings) {
         if !readings.is_empty() {
             self.complete(&mut readings);
+            self.tracker().record_inferred(&readings);
             let _ = self.out.send(Sensed { at: self.clock.now().mono, readings, question: None }).await;
         }
     }
@@ -399,7 +482,10 @@ impl Feed {
             why: why.clone(),
             count: *count,
         });
-        let error = state.error.clone().or_else(|| state.fault.clone()).or_else(|| {
+        let ttl = |channel: &Channel, interval_s| self.ttl(channel, interval_s);
+        let fault = state.error.clone().or_else(|| state.fault.clone()).or_else(|| tracker.fault(&ttl, self.now()));
+        let ok = fault.is_none() && !state.is_refusing;
+        let error = fault.or_else(|| {
             let why = state.refused.as_ref()?;
             Some(if state.refusals == 1 { why.clone() } else { format!("{why} ({} refused)", state.refusals) })
         });
@@ -407,7 +493,7 @@ impl Feed {
         SourceStatus {
             name: self.name.clone(),
             kind: self.kind.to_owned(),
-            ok: state.error.is_none() && state.fault.is_none() && !state.is_refusing,
+            ok,
             error,
             readings: state.readings,
             failures: state.failures,

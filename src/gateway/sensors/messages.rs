@@ -21,7 +21,7 @@ use crate::sensors::delivery::Delivery;
 use crate::sensors::feed::Feed;
 use crate::sensors::presence::{Presence, State, Subject};
 use crate::sensors::telegraf::{SeriesMessage, SeriesRouter};
-use crate::sensors::tracker::CHANNELS_MAX;
+use crate::sensors::tracker::{CHANNELS_MAX, TimesOf};
 use crate::sensors::{bridge_cache, retained, valves};
 use sensorctl_core::time::{Mono, Wall};
 use sensorctl_core::vec_map::VecSet;
@@ -128,7 +128,9 @@ impl Messages {
         self.read(message, delivery, Naming::Open { arrived }, feed).await;
         self.read_routed(feed).await;
 
-        for part in self.series.take_parts() {
+        let batch = self.series.take_batch();
+        let delivery = Delivery { batch_time: batch.newest_time, ..delivery };
+        for part in batch.parts {
             self.read(&part, delivery, Naming::Open { arrived }, feed).await;
             self.read_routed(feed).await;
         }
@@ -251,6 +253,7 @@ impl Messages {
             self.add_announced(&origin, &mut decoded, feed);
         }
         allow_for_sleep(&origin, &mut decoded, feed);
+        feed.apply_timestamps(&mut decoded);
         decoded.client = delivery.client.map(str::to_owned);
         decoded.is_relayed |= delivery.is_relayed;
         decoded.is_at_most_once = delivery.is_at_most_once;
@@ -280,7 +283,7 @@ impl Messages {
         if shows_presence && !is_about_presence {
             self.presence.on_message(&decoded);
         }
-        feed.send_message(decoded, now).await;
+        feed.send_message_with(decoded, times_of(&origin, delivery), now).await;
         if is_heard {
             bridge_cache::on_heard(&origin, feed);
         }
@@ -389,6 +392,16 @@ fn parse(message: &IncomingMessage) -> Result<Value, topics::PayloadError> {
         return Err(topics::PayloadError::TooLarge { topic: message.topic.clone(), bytes_max: MESSAGE_BYTES_MAX });
     }
     topics::parse(&message.topic, &message.payload)
+}
+
+/// Whose clock the times of a message tell about.
+fn times_of<'a>(origin: &'a Origin<'_>, delivery: Delivery<'_>) -> TimesOf<'a> {
+    match (&origin.bridge, delivery.batch_time) {
+        _ if !delivery.waited.is_zero() => TimesOf::DelayedMessage,
+        (Some(bridge), _) => TimesOf::Bridge(bridge),
+        (None, Some(newest)) => TimesOf::Batch { newest },
+        (None, None) => TimesOf::Device,
+    }
 }
 
 /// Gives the values of a device that sleeps its interval. They stay valid while it is offline, and are not repeated,

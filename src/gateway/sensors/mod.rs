@@ -96,6 +96,7 @@ pub(crate) fn start_guarded(
             Feed::new(config.name(), config.kind(), clock, out.clone())
                 .with_guard(positions.node().map(|node| node.guard().clone()).unwrap_or_default())
                 .with_defaults(config.defaults())
+                .with_timestamps(config.timestamps())
                 .with_interval(config.interval(), !config.listens()),
         );
         let span = tracing::info_span!("source", name = config.name());
@@ -108,6 +109,10 @@ pub(crate) fn start_guarded(
 }
 
 async fn run(config: SourceConfig, node: NodeId, feed: Arc<Feed>, positions: Positions, admission: PendingAdmission) {
+    if let Some(handle) = positions.node() {
+        feed.node.get_or_init(|| handle.clone());
+    }
+
     let name = config.name().to_owned();
     match config {
         SourceConfig::System(config) => system::run(config, &feed).await,

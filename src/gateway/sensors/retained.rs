@@ -4,6 +4,7 @@
 
 use crate::formats::payload::{Decoded, Measured};
 use crate::sensors::feed::Feed;
+use crate::sensors::tracker::TimesOf;
 use sensorctl_core::id::Channel;
 use sensorctl_core::state::entry::Key;
 
@@ -37,7 +38,7 @@ pub(super) async fn send(mut message: Decoded, feed: &Feed) {
     if !message.values.is_empty() {
         message.empty.clear();
         message.lists.clear();
-        feed.send_message(message, feed.now()).await;
+        feed.send_message_with(message, TimesOf::DelayedMessage, feed.now()).await;
     }
 }
 

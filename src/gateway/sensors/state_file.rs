@@ -1,6 +1,5 @@
 //! What a source keeps across restarts, in the folder `sources` of the gateway's data.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,13 +11,8 @@ use tracing::warn;
 use crate::formats::names::digest;
 use crate::sensors::feed::Feed;
 use crate::sensors::file::positions::Positions;
-use crate::sensors::held::Held;
 use crate::sensors::owners::Claims;
 use crate::sensors::tracker::Tracker;
-use sensorctl_core::id::Channel;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::state::entry::Key;
-use sensorctl_runtime::runner::NodeHandle;
 use sensorctl_runtime::{file, task};
 
 /// Least time between two writes of a source's channels, so that a burst of new ones is written once.
@@ -63,39 +57,12 @@ pub(super) async fn with_state(positions: &Positions, name: &str, feed: &Arc<Fee
     *feed.tracker() =
         Tracker::restore(files.channels.read().unwrap_or_default(), Claims::new(positions.owners(), name), feed.now());
     *feed.announced() = files.announced.read().unwrap_or_default();
-    if let Some(node) = positions.node() {
-        feed.node.get_or_init(|| node.clone());
-        restore_values(node, feed).await;
-    }
+    let channels = feed.tracker().sensors_mut().map(|(channel, _)| channel.clone()).collect();
+    feed.restore_values(channels).await;
     let writer = Writer { files: Arc::new(Mutex::new(files)), feed: feed.clone() };
     tokio::select! {
         () = source => {}
         () = writer.follow() => {}
-    }
-}
-
-/// Gives the sensors the last values that the gateway has of them, so that these can be suspended and repeated.
-async fn restore_values(node: &NodeHandle, feed: &Feed) {
-    let channels: Vec<Channel> = feed.tracker().sensors_mut().map(|(channel, _)| channel.clone()).collect();
-    if channels.is_empty() {
-        return;
-    }
-
-    let latest = node.inspect(|node, _| {
-        let readings = channels.into_iter().filter_map(|channel| {
-            let entry = node.replica().get(&Key::new(node.params().node.clone(), channel.clone()))?;
-            Some((channel, entry.value.reading()?))
-        });
-        readings.collect::<BTreeMap<_, _>>()
-    });
-    let latest = latest.await.unwrap_or_default();
-
-    for (channel, known) in feed.tracker().sensors_mut() {
-        if let Some(reading) = latest.get(channel)
-            && let Some(value) = reading.usable_value()
-        {
-            Held::update(&mut known.held, &Reading { sigma: reading.sigma, ..Reading::new(value, reading.time) });
-        }
     }
 }
 

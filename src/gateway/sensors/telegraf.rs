@@ -40,6 +40,7 @@ pub(super) struct SeriesMessage {
     client: Option<String>,
     is_relayed: bool,
     is_at_most_once: bool,
+    batch_time: Option<Wall>,
 }
 
 /// The messages of one source that wait for the names of their channels, and those that have got them.
@@ -51,8 +52,16 @@ pub(super) struct SeriesRouter {
     candidates: BTreeMap<String, Candidates>,
     waiting_bytes: usize,
     ready: VecDeque<SeriesMessage>,
-    /// The metrics of the batch that was just taken.
-    parts: Vec<IncomingMessage>,
+    /// The batch that was just taken.
+    batch: Batch,
+}
+
+/// A batch as single messages. Each has to be taken and read before the next one, since its role depends on the times of
+/// those before it.
+#[derive(Default)]
+pub(super) struct Batch {
+    pub parts: Vec<IncomingMessage>,
+    pub newest_time: Option<Wall>,
 }
 
 /// The other series that a topic has had since the last message of the one with its channels.
@@ -70,14 +79,14 @@ impl SeriesMessage {
     fn new(message: IncomingMessage, mut series: Series, delivery: Delivery<'_>, arrived: Mono) -> Self {
         // Only the steps between times count, so the monotonic clock can stand in for the sender's.
         series.time.get_or_insert(Wall::from_millis(0) + arrived.since(Mono::ZERO));
-        let Delivery { waited, client, is_relayed, is_at_most_once } = delivery;
+        let Delivery { waited, client, is_relayed, is_at_most_once, batch_time } = delivery;
         let client = client.map(str::to_owned);
-        Self { message, series, arrived, untagged_as: None, waited, client, is_relayed, is_at_most_once }
+        Self { message, series, arrived, untagged_as: None, waited, client, is_relayed, is_at_most_once, batch_time }
     }
 
     pub(super) fn delivery(&self) -> Delivery<'_> {
-        let Self { waited, is_relayed, is_at_most_once, .. } = *self;
-        Delivery { waited, client: self.client.as_deref(), is_relayed, is_at_most_once }
+        let Self { waited, is_relayed, is_at_most_once, batch_time, .. } = *self;
+        Delivery { waited, client: self.client.as_deref(), is_relayed, is_at_most_once, batch_time }
     }
 
     fn bytes(&self) -> usize {
@@ -118,7 +127,8 @@ impl SeriesRouter {
                 payload: batch.to_string().into_bytes(),
                 is_retained: false,
             };
-            self.parts = telegraf::split_batch(json).map(part).collect();
+            let newest_time = all.iter().filter_map(|series| series.time).max();
+            self.batch = Batch { parts: telegraf::split_batch(json).map(part).collect(), newest_time };
         } else if let Some(earlier) = self.first_messages.remove(&origin.topic) {
             self.waiting_bytes -= earlier.bytes();
             let untagged_as = (has_one_series && earlier.series.id == series.id).then_some(&*series.id);
@@ -132,10 +142,9 @@ impl SeriesRouter {
         true
     }
 
-    /// The single messages of a batch that was taken. Each has to be taken and read before the next one, since its role
-    /// depends on the times of those before it.
-    pub(super) fn take_parts(&mut self) -> Vec<IncomingMessage> {
-        std::mem::take(&mut self.parts)
+    /// The parts of the message that was just taken. There are none unless it was a batch.
+    pub(super) fn take_batch(&mut self) -> Batch {
+        std::mem::take(&mut self.batch)
     }
 
     /// Ends the waits that are over.

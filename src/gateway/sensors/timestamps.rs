@@ -8,6 +8,8 @@ use sensorctl_core::time::Wall;
 
 /// Readings that arrive together get successive timestamps. The source waits once those are this far in the future.
 pub(super) const AHEAD_MAX_MS: i64 = 20;
+/// The furthest that they get: a message has at most 1,000 numbers. A later one means that the clock was set back.
+const RESERVED_MAX_MS: i64 = 1000 + 2 * AHEAD_MAX_MS;
 const MILLISECOND: Duration = Duration::from_millis(1);
 /// Alarms ignore a reading that is a week old when it arrives. So a bad status does not follow a value this old.
 const FOLLOWED_AGE_MAX: Duration = Duration::from_secs(6 * 24 * 3600);
@@ -19,6 +21,8 @@ const BACKDATED_BY: Duration = Duration::from_secs(600);
 pub(super) struct Timestamps {
     /// When its last reading arrived, or a little later if several came at once.
     pub heard: Wall,
+    /// The time of its channel's newest reading.
+    pub newest: Wall,
     stated: Option<Stated>,
 }
 
@@ -84,7 +88,7 @@ impl Timestamps {
 
     /// A unique timestamp for a reading that arrives `now`: the history stores one reading per millisecond.
     pub(super) fn next_time(&mut self, now: Wall) -> Wall {
-        let is_taken = (0..=2 * AHEAD_MAX_MS).contains(&self.heard.millis_after(now));
+        let is_taken = (0..=RESERVED_MAX_MS).contains(&self.heard.millis_after(now));
         self.heard = if is_taken { self.heard + MILLISECOND } else { now };
         self.heard
     }

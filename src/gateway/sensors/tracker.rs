@@ -9,6 +9,7 @@
 //!
 //! Invariant: two sensors never get the same channel, unless the user has named it.
 
+mod lag;
 mod sensor;
 mod naming;
 mod series;
@@ -27,6 +28,8 @@ use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
 
+use lag::OutdatedMessages;
+pub(super) use lag::{TimesOf, Ttl};
 pub(super) use sensor::{Health, TrackedSensor};
 
 /// Maximum device-named channels per source, since a broker may carry any number of topics. Telegraf, which
@@ -43,6 +46,8 @@ pub(super) const TEMPERATURE: &str = "temperature";
 pub(super) struct Tracker {
     known: BTreeMap<Channel, TrackedSensor>,
     claims: Claims,
+    /// By the name of the bridge. See `lag`.
+    bridge_lags: BTreeMap<String, OutdatedMessages>,
     /// Whether the persisted channels are out of date.
     is_changed: bool,
 }
@@ -56,7 +61,12 @@ impl Tracker {
             known.telegraf.is_telegraf |= known.identity.profile.as_deref() == Some("telegraf");
             claims.claim(channel, known.metadata.reading_device.as_ref(), known.identity.key.as_ref());
         }
-        Self { known, claims, is_changed: false }
+        Self { known, claims, ..Self::default() }
+    }
+
+    /// Takes note of the latest reading that the gateway has of a sensor, before the source sends its first.
+    pub(super) fn restore_value(&mut self, channel: Channel, latest: &Reading) {
+        self.known.entry(channel).or_default().restore(latest);
     }
 
     pub(super) fn is_changed(&self) -> bool {
@@ -99,6 +109,20 @@ impl Tracker {
         known.held.as_ref()
     }
 
+    /// What is wrong with a device whose messages keep arriving, and give no usable readings.
+    pub(super) fn fault(&self, ttl: Ttl<'_>, now: Wall) -> Option<String> {
+        self.fed().find_map(|(channel, known)| {
+            let name = if known.device.name.is_empty() { channel.written() } else { known.device.name.as_str().into() };
+            let clock = known.device.bridge.as_deref().unwrap_or(&name);
+            let fault = known.lag.describe(clock)?;
+
+            // A device that was removed must not fail its source for ever.
+            let heard = known.lag.heard.max(known.times.heard);
+            let is_recent = now.millis_after(heard) < SILENCE_MS;
+            (is_recent || now <= heard + ttl(channel, known.metadata.interval_s)).then_some(fault)
+        })
+    }
+
     /// The channels that repeat the measurement of an earlier one.
     pub(super) fn copies(&self) -> impl Iterator<Item = &Channel> {
         let mut seen = BTreeSet::new();
@@ -125,6 +149,15 @@ impl Tracker {
     pub(super) fn record(&mut self, channel: &Channel, reading: &Reading) {
         let known = self.known.entry(channel.clone()).or_default();
         self.is_changed |= known.record(reading);
+    }
+
+    /// Takes note of readings that no device has sent.
+    pub(super) fn record_inferred(&mut self, readings: &Readings) {
+        for (channel, reading) in readings {
+            if let Some(known) = self.known.get_mut(channel) {
+                known.times.newest = known.times.newest.max(reading.time);
+            }
+        }
     }
 
     /// The bad readings that report sensors as gone.

@@ -3,7 +3,7 @@
 use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
 use super::source::{
-    Finding, ReadingDefaults, Source, channel_twice, interval, picked_channels, picks, prefix, timeout,
+    Finding, ReadingDefaults, Source, TimeSource, channel_twice, interval, picked_channels, picks, prefix, timeout,
 };
 use crate::config::credentials::{Credentials, SecretFormat};
 use crate::config::duration::Span;
@@ -36,6 +36,7 @@ source_settings! {
         shared unit,
         shared sigma,
         shared profiles,
+        shared timestamps,
     }
 }
 

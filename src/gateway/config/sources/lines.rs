@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::shared::{shared_accessors, source_settings};
-use super::source::{Finding, ReadingDefaults, Setting, Source, channel, interval, not_negative, path};
+use super::source::{Finding, ReadingDefaults, Setting, Source, TimeSource, channel, interval, not_negative, path};
 use crate::config::duration::Span;
 use crate::config::path_settings::{PathKind, PathSetting, program};
 use sensorctl_core::id::Channel;
@@ -28,6 +28,7 @@ source_settings! {
         /// A command that takes longer is killed.
         pub timeout: Span = Span::secs(5),
         shared sigma,
+        shared timestamps,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
-use super::source::{Finding, ReadingDefaults, Source, interval, listen, picked_channels, picks};
+use super::source::{Finding, ReadingDefaults, Source, TimeSource, interval, listen, picked_channels, picks};
 use crate::config::credentials::Credentials;
 use crate::config::duration::Span;
 use crate::config::mqtt::{self, Broker};
@@ -29,6 +29,7 @@ source_settings! {
         shared unit,
         shared sigma,
         shared profiles,
+        shared timestamps,
         /// The longest time between two reports of its devices; as their profiles say if absent.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub interval: Option<Span> = None,
@@ -82,6 +83,7 @@ source_settings! {
         shared unit,
         shared sigma,
         shared profiles,
+        shared timestamps,
         /// The longest time between two reports of its devices; as their profiles say if absent.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub interval: Option<Span> = None,

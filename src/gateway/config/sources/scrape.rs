@@ -2,7 +2,7 @@
 
 use super::http::WebSettings;
 use super::shared::{shared_accessors, source_settings};
-use super::source::{Finding, ReadingDefaults, Source, interval, prefix};
+use super::source::{Finding, ReadingDefaults, Source, TimeSource, interval, prefix};
 use crate::config::credentials::{Credentials, SecretFormat};
 use crate::config::duration::Span;
 use crate::config::path_settings::{self, PathSetting};
@@ -29,6 +29,7 @@ source_settings! {
         pub interval: Span = Span::secs(10),
         shared unit,
         shared sigma,
+        shared timestamps,
     }
 }
 

@@ -6,7 +6,7 @@
 /// Declares the settings of a kind of source, with their defaults.
 ///
 /// Every source has a `name`, whose default follows the name of the struct. `shared unit,` inserts that shared setting;
-/// likewise `sigma`, `profiles` and `anyone`. Settings are serialized in the order of their declaration.
+/// likewise `sigma`, `profiles`, `timestamps` and `anyone`. Settings are serialized in the order of their declaration.
 macro_rules! source_settings {
     ($(#[$doc:meta])* pub struct $settings:ident(name = $name:literal) { $($fields:tt)* }) => {
         source_settings!(@fields [$(#[$doc])* pub struct $settings] []
@@ -36,6 +36,14 @@ macro_rules! source_settings {
             /// Files with device profiles, which go before the built-in ones.
             #[serde(skip_serializing_if = "ProfileFiles::is_empty")]
             pub profiles: ProfileFiles = ProfileFiles::default(),
+            $($rest)*
+        );
+    };
+    (@fields $head:tt $done:tt shared timestamps, $($rest:tt)*) => {
+        source_settings!(@fields $head $done
+            /// Whose clock dates its readings.
+            #[serde(skip_serializing_if = "TimeSource::is_default")]
+            pub timestamps: TimeSource = TimeSource::Device,
             $($rest)*
         );
     };

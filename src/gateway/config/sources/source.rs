@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::config::duration::Span;
 use crate::config::mqtt::Broker;
 use crate::config::path_settings::{PathKind, PathSetting};
@@ -86,6 +88,22 @@ impl ReadingDefaults {
         let with_unit = Reading { unit: self.unit.clone(), ..Reading::new(0.0, Wall::from_millis(0)) };
         let unit = with_unit.check().err().map(|error| ("unit", format!("is refused: {error}")));
         [unit, self.sigma.and_then(|sigma| not_negative("sigma", sigma))]
+    }
+}
+
+/// The setting `timestamps` of a source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TimeSource {
+    /// A reading has the time that its device states, if it states one.
+    Device,
+    /// Every reading has the time of its arrival.
+    Arrival,
+}
+
+impl TimeSource {
+    pub(super) fn is_default(&self) -> bool {
+        *self == Self::Device
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
-use super::source::{Finding, ReadingDefaults, Source, listen, prefix};
+use super::source::{Finding, ReadingDefaults, Source, TimeSource, listen, prefix};
 use crate::config::path_settings::PathSetting;
 
 source_settings! {
@@ -15,6 +15,7 @@ source_settings! {
         shared unit,
         shared sigma,
         shared profiles,
+        shared timestamps,
         shared anyone,
     }
 }

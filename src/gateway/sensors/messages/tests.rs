@@ -2,6 +2,7 @@ mod cache;
 mod descriptions;
 mod renewal;
 mod telegraf;
+mod times;
 
 use tokio::sync::mpsc;
 

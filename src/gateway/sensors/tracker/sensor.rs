@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::lag::Lag;
 use super::{LOCAL, TEMPERATURE, is_within};
 use crate::formats::description::bad;
 use crate::formats::payload::{Decoded, Measured};
@@ -49,6 +50,8 @@ pub(in crate::sensors) struct TrackedSensor {
     pub activity: Activity,
     #[serde(skip)]
     pub times: Timestamps,
+    #[serde(skip)]
+    pub(super) lag: Lag,
 }
 
 /// The device that a sensor is part of.
@@ -212,8 +215,22 @@ impl TrackedSensor {
         self.metadata.interval_s = reading.interval_s;
 
         self.activity = Activity { is_fed: true, health: Health::after(reading), is_machine: reading.machine };
-        Held::update(&mut self.held, reading);
+        if self.lag.is_behind() {
+            self.activity.health = Health::Failed;
+        } else {
+            Held::update(&mut self.held, reading);
+        }
+
+        self.times.newest = self.times.newest.max(reading.time);
         has_new_unit
+    }
+
+    /// Takes note of the latest reading that the gateway has of the sensor when the source starts.
+    pub(super) fn restore(&mut self, latest: &Reading) {
+        self.times.newest = latest.time;
+        if let Some(value) = latest.usable_value() {
+            Held::update(&mut self.held, &Reading { sigma: latest.sigma, ..Reading::new(value, latest.time) });
+        }
     }
 
     /// Takes note of what a message says about the sensor, whose value in it is `value`. Returns whether the sensor must

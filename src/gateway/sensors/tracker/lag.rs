@@ -1,0 +1,281 @@
+//! Finds the sensors whose device's clock is behind. Their messages keep arriving, and none gives a current reading.
+//!
+//! A reading is *outdated* if it is older than its channel's newest one, or than its `ttl`. So are those of a backlog, but
+//! its lag shrinks as it catches up. Only a clock that is behind gives rising times with a steady lag.
+//!
+//! Invariant: every reading keeps its time. A sensor that is behind gets a bad reading besides.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{CHANNELS_MAX, TrackedSensor, Tracker};
+use crate::formats::Readings;
+use crate::text;
+use sensorctl_core::id::Channel;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::time::Wall;
+
+/// A clock is behind after this many messages with a steady lag, over at least this time.
+const MESSAGES_MIN: u32 = 3;
+const DURATION_MIN: Duration = Duration::from_secs(30);
+/// Lags are steady while they differ by no more than this.
+const SPREAD_MAX: Duration = Duration::from_secs(10);
+/// Messages that arrive within this time are one batch, which counts by its newest time.
+const BATCH_TIME: Duration = Duration::from_millis(500);
+
+/// The `ttl` of a channel, given the interval that its readings state.
+pub(in crate::sensors) type Ttl<'a> = &'a dyn Fn(&Channel, Option<u32>) -> Duration;
+
+/// What the times of readings that arrive together tell about a clock.
+#[derive(Clone, Copy)]
+pub(in crate::sensors) enum TimesOf<'a> {
+    /// One device has stated them.
+    Device,
+    /// This bridge has stated them, as it does for all its devices.
+    Bridge(&'a str),
+    /// They are a part of a device's batch, which counts by its newest time.
+    Batch { newest: Wall },
+    /// Each channel may be of another device.
+    EachChannel,
+    /// They are old for another reason: the message was retained, queued or cached.
+    DelayedMessage,
+}
+
+/// What is known about the clock of one sensor's device, while the sensor has no current reading.
+#[derive(Default)]
+pub(super) struct Lag {
+    messages: Option<OutdatedMessages>,
+    /// The lag that the sensor has failed with.
+    reported: Option<Duration>,
+    /// When the last outdated reading has arrived.
+    pub heard: Wall,
+}
+
+/// Successive messages of one clock with outdated readings.
+#[derive(Clone, Copy)]
+pub(super) struct OutdatedMessages {
+    earlier: Option<SteadyRun>,
+    /// It stays apart, since its batch may not be complete.
+    last: Message,
+}
+
+#[derive(Clone, Copy)]
+struct Message {
+    arrived: Wall,
+    stated: Wall,
+}
+
+/// Messages with rising times and a steady lag.
+#[derive(Clone, Copy)]
+struct SteadyRun {
+    first_arrived: Wall,
+    newest: Wall,
+    count: u32,
+    lag_min: Duration,
+    lag_max: Duration,
+}
+
+impl Tracker {
+    /// Takes note of readings that have arrived `now`, and returns the bad readings for the sensors that are behind.
+    pub(in crate::sensors) fn record_stated(
+        &mut self,
+        readings: &Readings,
+        times_of: TimesOf<'_>,
+        ttl: Ttl<'_>,
+        now: Wall,
+    ) -> Readings {
+        let (mut suspects, has_recovered) = self.find_outdated(readings, times_of, ttl, now);
+        for (channel, reading) in readings {
+            self.record(channel, reading);
+        }
+
+        let mut bridge_lag = None;
+        if let (TimesOf::Bridge(bridge), Some(stated)) = (times_of, newest_stated(readings, now)) {
+            if has_recovered {
+                self.bridge_lags.remove(bridge);
+            }
+            bridge_lag = self.follow_bridge(bridge, Message { arrived: now, stated }, !suspects.is_empty());
+            if bridge_lag.is_some() {
+                let outdated = self.known.iter().filter(|(_, known)| known.is_outdated_at(bridge));
+                suspects = outdated.map(|(channel, _)| channel.clone()).collect();
+            }
+        }
+
+        let failed = suspects.into_iter().filter_map(|channel| {
+            let known = self.known.get_mut(&channel)?;
+            let ttl = ttl(&channel, known.metadata.interval_s);
+            Some((channel, known.fail_if_behind(bridge_lag, ttl, now)?))
+        });
+        failed.collect()
+    }
+
+    /// The channels for which a message has no current reading, and whether it has one for a channel that lacked it.
+    fn find_outdated(
+        &mut self,
+        readings: &Readings,
+        times_of: TimesOf<'_>,
+        ttl: Ttl<'_>,
+        now: Wall,
+    ) -> (Vec<Channel>, bool) {
+        let of_batch = match times_of {
+            TimesOf::EachChannel => None,
+            TimesOf::Batch { newest } => Some(newest),
+            TimesOf::Device | TimesOf::Bridge(_) | TimesOf::DelayedMessage => newest_stated(readings, now),
+        };
+        let mut newest = BTreeMap::<&Channel, &Reading>::new();
+        for (channel, reading) in readings {
+            let entry = newest.entry(channel).or_insert(reading);
+            if entry.time < reading.time {
+                *entry = reading;
+            }
+        }
+
+        let mut outdated = Vec::new();
+        let mut has_recovered = false;
+        for (channel, reading) in newest {
+            let known = self.known.entry(channel.clone()).or_default();
+            let stated = reading.time.max(of_batch.unwrap_or_default());
+            // A newest reading in the future shows that the gateway's own clock was set back.
+            let is_superseded = stated < known.times.newest && known.times.newest <= now;
+            let is_expired = stated < now && stated + ttl(channel, reading.interval_s) < now;
+            if !is_superseded && !is_expired {
+                has_recovered |= std::mem::take(&mut known.lag).messages.is_some();
+                continue;
+            }
+
+            if !matches!(times_of, TimesOf::DelayedMessage) {
+                OutdatedMessages::add(&mut known.lag.messages, Message { arrived: now, stated });
+                known.lag.heard = now;
+            }
+            outdated.push(channel.clone());
+        }
+        (outdated, has_recovered)
+    }
+
+    /// Takes note of a bridge's message, and returns the lag of the bridge's clock if it is behind.
+    fn follow_bridge(&mut self, bridge: &str, message: Message, is_outdated: bool) -> Option<Duration> {
+        let mut messages = self.bridge_lags.remove(bridge);
+        // A device that reports rarely has current readings although the clock is behind. They count while they are
+        // older than the newest reading of a sensor that has lost one.
+        let is_newer = |known: &TrackedSensor| known.is_outdated_at(bridge) && message.stated < known.times.newest;
+        if is_outdated || (messages.is_some() && self.known.values().any(is_newer)) {
+            OutdatedMessages::add(&mut messages, message);
+        } else {
+            messages.take_if(|messages| !is_steady(messages.last.lag(), message.lag()));
+        }
+
+        let messages = messages?;
+        if self.bridge_lags.len() < CHANNELS_MAX {
+            self.bridge_lags.insert(bridge.to_owned(), messages);
+        }
+        messages.steady_lag()
+    }
+}
+
+impl TrackedSensor {
+    /// Whether this bridge has sent an outdated reading for the sensor, and no current one since.
+    fn is_outdated_at(&self, bridge: &str) -> bool {
+        self.lag.messages.is_some() && self.device.bridge.as_deref() == Some(bridge)
+    }
+
+    /// The bad reading of a sensor that is behind, unless it has one already that is valid.
+    fn fail_if_behind(&mut self, bridge_lag: Option<Duration>, ttl: Duration, now: Wall) -> Option<Reading> {
+        let messages = self.lag.messages?;
+        let of_bridge = bridge_lag.iter().copied().find(|lag| is_steady(*lag, messages.last.lag()));
+        let lag = match (messages.steady_lag().or(of_bridge), self.lag.reported) {
+            (Some(lag), Some(reported)) if is_steady(lag, reported) => reported,
+            (lag, reported) => lag.or(reported)?,
+        };
+
+        let is_expired = self.times.newest + ttl <= now;
+        if self.lag.reported.replace(lag) == Some(lag) && !is_expired {
+            return None;
+        }
+
+        // Right after a valid reading, as for an offline device, the bad one hides no current reading that follows.
+        // After an expired one, the next outdated reading would take its place.
+        let time = if is_expired { now } else { self.times.newest + Duration::from_millis(1) };
+        self.times.newest = time;
+        Some(Reading { time, ..self.fail(&format!("its device's clock is {} behind", rounded(lag)), now) })
+    }
+}
+
+impl Lag {
+    pub(super) fn is_behind(&self) -> bool {
+        self.reported.is_some()
+    }
+
+    /// What is wrong with the clock of this device, if it is behind.
+    pub(super) fn describe(&self, device: &str) -> Option<String> {
+        Some(format!(
+            "the clock of {device} is {} behind; set that clock, or give the source timestamps = \"arrival\"",
+            rounded(self.reported?)
+        ))
+    }
+}
+
+impl OutdatedMessages {
+    fn add(messages: &mut Option<Self>, message: Message) {
+        match messages {
+            // A page is polled again before its device has measured, or a message is repeated.
+            Some(Self { last, .. }) if last.stated == message.stated => {}
+            Some(Self { last, .. }) if (last.arrived..last.arrived + BATCH_TIME).contains(&message.arrived) => {
+                last.stated = last.stated.max(message.stated);
+            }
+            _ => *messages = Some(Self { earlier: messages.map(Self::run), last: message }),
+        }
+    }
+
+    /// The run that ends with the last message.
+    fn run(self) -> SteadyRun {
+        let Message { arrived, stated } = self.last;
+        let lag = self.last.lag();
+        match self.earlier {
+            Some(run) if run.newest < stated && is_steady(run.lag_min, lag) && is_steady(run.lag_max, lag) => {
+                SteadyRun {
+                    newest: stated,
+                    count: run.count.saturating_add(1),
+                    lag_min: run.lag_min.min(lag),
+                    lag_max: run.lag_max.max(lag),
+                    ..run
+                }
+            }
+            _ => SteadyRun { first_arrived: arrived, newest: stated, count: 1, lag_min: lag, lag_max: lag },
+        }
+    }
+
+    /// The lag of the clock, if the messages show that it is behind. Any delay of a message adds to it, so it is the least.
+    fn steady_lag(self) -> Option<Duration> {
+        let run = self.run();
+        (run.count >= MESSAGES_MIN && run.first_arrived + DURATION_MIN <= self.last.arrived).then_some(run.lag_min)
+    }
+}
+
+impl Message {
+    fn lag(self) -> Duration {
+        Duration::from_millis(self.arrived.millis_after(self.stated).max(0).unsigned_abs())
+    }
+}
+
+/// The newest of the times that are not those of the arrival.
+fn newest_stated(readings: &Readings, arrived: Wall) -> Option<Wall> {
+    readings.iter().map(|(_, reading)| reading.time).filter(|time| *time < arrived).max()
+}
+
+fn is_steady(lag: Duration, other: Duration) -> bool {
+    lag.abs_diff(other) <= SPREAD_MAX
+}
+
+/// A lag to the nearest minute, so that a wrong time zone can be recognized. A very short or long one is in seconds or days.
+fn rounded(lag: Duration) -> String {
+    let minutes = (lag.as_secs() + 30) / 60;
+    match (minutes / 60, minutes % 60) {
+        (0, 0..2) | (48.., _) => text::duration(lag),
+        (0, minutes) => format!("{minutes} min"),
+        (hours, 0) => format!("{hours} h"),
+        (hours, minutes) => format!("{hours} h {minutes} min"),
+    }
+}
+
+#[cfg(test)]
+mod tests;
