@@ -1,35 +1,52 @@
-//! Tells the reports of Zigbee devices from the cache of zigbee2mqtt, which sends each device's last state when it starts.
+//! Tells the reports of Zigbee devices from the cache of zigbee2mqtt, which sends each device's last state when it or Home
+//! Assistant starts.
 //!
 //! The cache is no copy of the last message: it lacks `linkquality`, and may have nulls. So values are compared. After a
 //! crash it is up to five minutes older than that message, so a changed value may be from the cache too.
 //!
-//! The bridge sends its cache again whenever Home Assistant starts. So a device that is known to send `linkquality` is
-//! doubted until it does so again. Of other devices, only the first message after the bridge's start can be doubted.
+//! | a message | is |
+//! |---|---|
+//! | JSON without `linkquality`, of a device that has ever sent that field | the cache |
+//! | a single value of such a device, right after its JSON | a copy of that JSON |
+//! | the first on its topic since the bridge has started, or any while its device is offline | possibly the cache |
+//!
+//! The bridge also merges its cache into every later report. So an on/off value in which the cache contradicts the last
+//! good reading is *disputed* until it changes.
 //!
 //! Invariant: a value that may be from the cache never becomes a good reading with a new time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::formats::payload::{Decoded, Measured, mark_uncertain};
 use crate::formats::profile::Origin;
-use crate::sensors::feed::Feed;
-use crate::sensors::tracker::{CHANNELS_MAX, TrackedSensor, Tracker};
+use crate::sensors::tracker::{CHANNELS_MAX, Tracker};
 use sensorctl_core::reading::note::CACHED;
-use sensorctl_core::time::Wall;
+use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::time::{Mono, Wall};
 
+/// Where a bridge with the usual base topic says that it has started or stopped.
+pub(super) const BRIDGE_STATE: &str = "zigbee2mqtt/bridge/state";
 /// For how long after its start a bridge may be sending its cache.
 const SENDING_TIME: Duration = Duration::from_secs(30);
+/// With `output: attribute_and_json`, each value follows the JSON on a topic of its own within this time.
+const COPY_TIME: Duration = Duration::from_secs(5);
+/// A cache does not keep changing. After so many changes in a row, the link quality is being filtered out.
+const CHANGES_MAX: u8 = 3;
 /// Maximum topics remembered after a start. A device may have one for each value.
 const TOPICS_MAX: usize = 10 * CHANNELS_MAX;
+const REPEATED: &str = "its bridge repeats it from its cache";
 
-/// The bridges that have just started, and so may be sending their caches.
+/// What the bridges of a source have just sent.
 #[derive(Default)]
 pub(super) struct BridgeCache {
     /// By the name of the bridge.
     starts: BTreeMap<String, Start>,
+    /// By topic: when a device that sends a link quality has last sent JSON.
+    last_json: BTreeMap<String, Mono>,
 }
 
 /// The last start of a bridge.
@@ -58,6 +75,22 @@ impl BridgeCache {
         // Once no more topics can be remembered, any message may be the first.
         start.topics.len() >= TOPICS_MAX || start.topics.insert(origin.topic.clone())
     }
+
+    /// Takes note of the JSON of a device that sends a link quality.
+    pub(super) fn on_json(&mut self, topic: &str, now: Mono) {
+        if self.last_json.len() >= TOPICS_MAX {
+            self.last_json.retain(|_, last| now.since(*last) <= COPY_TIME);
+        }
+        if self.last_json.len() < TOPICS_MAX {
+            self.last_json.insert(topic.to_owned(), now);
+        }
+    }
+
+    /// The topic of the JSON that a message copies one value of, if it does.
+    pub(super) fn copied_topic<'a>(&self, topic: &'a str, message: &Value, now: Mono) -> Option<&'a str> {
+        let (device, _) = topic.rsplit_once('/')?;
+        (!message.is_object() && now.since(*self.last_json.get(device)?) <= COPY_TIME).then_some(device)
+    }
 }
 
 /// Removes the nulls of a message. In the cache, a null stands for a value that the bridge has not kept, and not
@@ -69,15 +102,91 @@ pub(super) fn without_nulls(mut message: Value) -> Value {
     message
 }
 
-/// Why a message may be from the cache.
+/// What is known about a sensor's values in the cache. It is stored with the sensor.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct CacheState {
+    /// Whether its device has ever sent a link quality in JSON.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_link_quality: bool,
+    /// How many messages of its device in a row have lacked that, and have changed a value.
+    #[serde(skip_serializing_if = "is_zero")]
+    cached_changes: u8,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    disputed: Option<Disputed>,
+    /// Its last value that was not from the cache.
+    #[serde(skip)]
+    last_good: Option<f64>,
+}
+
+/// An on/off value that has come from the cache, against the last good one.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Disputed {
+    value: f64,
+    since: Wall,
+}
+
+impl CacheState {
+    /// Takes note of the sensor's last reading before the source has started.
+    pub(super) fn restore(&mut self, reading: &Reading) {
+        if !reading.may_be_cached() {
+            self.last_good = reading.value;
+        }
+    }
+
+    /// Takes note of the sensor's newest reading, and returns whether that ends a dispute.
+    pub(super) fn record(&mut self, reading: &Reading) -> bool {
+        let Some(value) = reading.value else { return false };
+        let has_ended = self.disputed.take_if(|disputed| disputed.value != value).is_some();
+        if has_ended || !reading.may_be_cached() {
+            self.last_good = Some(value);
+        }
+        has_ended
+    }
+
+    pub(super) fn mark_if_disputed(&self, reading: &mut Reading) {
+        if let Some(Disputed { value, since }) = self.disputed
+            && reading.value == Some(value)
+        {
+            reading.quality = Quality::Uncertain;
+            reading.note = Some(CACHED.to_owned());
+            reading.cached_since = Some(since);
+            reading.queued_s = None;
+        }
+    }
+
+    /// What is wrong with this device, if it has failed.
+    pub(super) fn describe(&self, device: &str) -> Option<String> {
+        (self.cached_changes >= CHANGES_MAX).then(|| {
+            format!(
+                "{device} has stopped sending linkquality, so its reports cannot be told from zigbee2mqtt's cache; \
+                 remove linkquality from filtered_attributes there"
+            )
+        })
+    }
+}
+
+fn is_zero(count: &u8) -> bool {
+    *count == 0
+}
+
+/// Whether a message is from the cache.
 #[derive(Clone, Copy)]
 pub(super) struct Doubt {
-    /// The bridge may not have heard its device since it has started.
+    /// It lacks the link quality that its device has sent before, so it is.
+    pub is_cache: bool,
+    /// It is the first on its topic since its bridge has started, so it may be.
     pub is_after_start: bool,
-    /// Its device is reported offline.
+    /// Its device is reported offline, so it may be.
     pub is_offline: bool,
     /// It has a `linkquality`, so the bridge has heard the device since its start.
     pub is_heard: bool,
+}
+
+impl Doubt {
+    pub(super) fn may_be_cached(self) -> bool {
+        self.is_cache || self.is_after_start || self.is_offline
+    }
 }
 
 /// Whether a message has the link quality of a radio transmission.
@@ -85,47 +194,43 @@ pub(super) fn has_link_quality(message: &Value) -> bool {
     message.get("linkquality").is_some_and(Value::is_number)
 }
 
-/// Whether a message's device has ever sent a link quality, and has not since its bridge may last have started. A
-/// gateway that starts or reconnects may have missed that start.
-pub(super) fn awaits_link_quality(origin: &Origin<'_>, message: &Value, feed: &Feed) -> bool {
-    // With `output: attribute`, no value comes together with the link quality.
-    if origin.bridge.is_none() || !message.is_object() {
-        return false;
-    }
-
-    let mut has_link_quality = false;
-    for (_, known) in feed.tracker().sensors_mut().filter(|(_, known)| is_of_device(known, origin)) {
-        if known.connection.is_heard {
-            return false;
-        }
-        has_link_quality |= known.has_link_quality;
-    }
-    has_link_quality
+/// Whether a message is JSON without a link quality, of a device that has sent one.
+pub(super) fn is_cache(origin: &Origin<'_>, message: &Value, tracker: &mut Tracker) -> bool {
+    message.is_object() && !has_link_quality(message) && states_of(origin, tracker).any(|state| state.has_link_quality)
 }
 
-/// Takes note of a message with a link quality.
-pub(super) fn on_heard(origin: &Origin<'_>, feed: &Feed) {
-    let mut tracker = feed.tracker();
+/// Takes note of a message with a link quality, once its device's sensors are known.
+pub(super) fn on_heard(origin: &Origin<'_>, tracker: &mut Tracker) {
     let mut is_new = false;
-    for (_, known) in tracker.sensors_mut().filter(|(_, known)| is_of_device(known, origin)) {
-        is_new |= !known.has_link_quality;
-        known.has_link_quality = true;
-        known.connection.is_heard = true;
+    for state in states_of(origin, tracker) {
+        is_new |= !state.has_link_quality || state.cached_changes > 0;
+        state.has_link_quality = true;
+        state.cached_changes = 0;
     }
     if is_new {
         tracker.mark_changed();
     }
 }
 
-/// Takes note that a bridge has started or stopped, at a time that a retained message does not tell.
-pub(super) fn on_bridge_state(bridge: &str, feed: &Feed) {
-    for (_, known) in feed.tracker().sensors_mut().filter(|(_, known)| known.device.bridge.as_deref() == Some(bridge)) {
-        known.connection.is_heard = false;
+/// Disputes the on/off values in which a message from the cache contradicts the last good ones.
+pub(super) fn dispute_switches(message: &Decoded, tracker: &mut Tracker, now: Wall) {
+    for switch in message.values.iter().filter(|value| value.is_switch) {
+        if let Some(value) = switch.reading.value
+            && let Some((_, known)) = tracker.sensor_of(switch)
+            && known.cache.disputed.is_none()
+            && known.cache.last_good.is_some_and(|good| good != value)
+        {
+            known.cache.disputed = Some(Disputed { value, since: now });
+            tracker.mark_changed();
+        }
     }
 }
 
-fn is_of_device(known: &TrackedSensor, origin: &Origin<'_>) -> bool {
-    known.device.name == origin.device && known.device.bridge == origin.bridge
+/// The states of all sensors of a message's device.
+fn states_of<'a>(origin: &'a Origin<'_>, tracker: &'a mut Tracker) -> impl Iterator<Item = &'a mut CacheState> {
+    let (device, bridge) = (&origin.device, &origin.bridge);
+    let sensors = tracker.sensors_mut().map(|(_, known)| known);
+    sensors.filter(move |known| known.device.name == *device && known.device.bridge == *bridge).map(|it| &mut it.cache)
 }
 
 /// What a message shows about its device.
@@ -137,14 +242,66 @@ pub(super) enum Liveness {
     Unknown,
 }
 
-/// Filters a message that may be from the cache: skips the values that are known already, and marks those as uncertain
-/// that may be old.
-pub(super) fn filter_cached(message: &mut Decoded, doubt: Doubt, feed: &Feed) -> Liveness {
-    if message.has_time {
-        filter_by_time(message, doubt, feed.now())
+/// Filters a message that is or may be from the cache: skips the values that are known already, and marks those as
+/// uncertain that may be old.
+pub(super) fn filter_cached(
+    origin: &Origin<'_>,
+    message: &mut Decoded,
+    doubt: Doubt,
+    tracker: &mut Tracker,
+    now: Wall,
+) -> Liveness {
+    if doubt.is_cache {
+        filter_certain_cache(origin, message, tracker);
+        Liveness::Unknown
+    } else if !doubt.may_be_cached() {
+        Liveness::Alive
+    } else if message.has_time {
+        filter_by_time(message, doubt, now)
     } else {
-        filter_by_last_values(message, doubt, &feed.tracker())
+        filter_by_last_values(message, doubt, tracker)
     }
+}
+
+/// For a message that lacks its device's link quality. Its `last_seen` is stored apart from its values, so it may be
+/// later than they are.
+fn filter_certain_cache(origin: &Origin<'_>, message: &mut Decoded, tracker: &mut Tracker) {
+    if message.has_time {
+        message.skip(REPEATED, |value| tracker.known_of(value).is_some_and(|it| value.reading.time <= it.times.newest));
+    }
+
+    let is_changed =
+        |value: &Measured| value.reading.value.is_some() && Comparison::of(value, tracker) == Comparison::Changed;
+    let has_changed = message.values.iter().any(is_changed);
+    if count_change(origin, has_changed, tracker) >= CHANGES_MAX {
+        for Measured { reading, .. } in &mut message.values {
+            reading.value = None;
+            reading.quality = Quality::Bad;
+            reading.note = Some("its device has stopped sending linkquality".to_owned());
+        }
+        return;
+    }
+
+    message.skip(REPEATED, |value| Comparison::of(value, tracker) == Comparison::Same);
+    mark_uncertain(&mut message.values, CACHED);
+}
+
+/// Counts a message from the cache, and returns how many in a row have changed a value. A device that has failed stays so.
+fn count_change(origin: &Origin<'_>, has_changed: bool, tracker: &mut Tracker) -> u8 {
+    let before = states_of(origin, tracker).map(|state| state.cached_changes).max().unwrap_or(0);
+    let count = match before {
+        CHANGES_MAX.. => before,
+        _ if has_changed => before + 1,
+        _ => 0,
+    };
+
+    if count != before {
+        for state in states_of(origin, tracker) {
+            state.cached_changes = count;
+        }
+        tracker.mark_changed();
+    }
+    count
 }
 
 /// For a message that states when it was measured.
@@ -171,7 +328,7 @@ fn filter_by_last_values(message: &mut Decoded, doubt: Doubt, tracker: &Tracker)
         return Liveness::Alive;
     }
 
-    message.skip("its bridge repeats it from its cache", |value| compare(value) == Comparison::Same);
+    message.skip(REPEATED, |value| compare(value) == Comparison::Same);
 
     // Only a changed value that comes with a link quality is known to be new.
     let is_new = |value: &Measured| doubt.is_heard && compare(value) == Comparison::Changed;
@@ -190,7 +347,7 @@ enum Comparison {
 
 impl Comparison {
     fn of(value: &Measured, tracker: &Tracker) -> Self {
-        match tracker.held_of(value) {
+        match tracker.known_of(value).and_then(|known| known.held.as_ref()) {
             None => Self::NoLastValue,
             Some(last) if Some(last.value) == value.reading.value => Self::Same,
             Some(_) => Self::Changed,

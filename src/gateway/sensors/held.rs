@@ -17,6 +17,8 @@ pub(super) struct Held {
     pub is_suspended: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queued_s: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cached_since: Option<Wall>,
 }
 
 impl Held {
@@ -25,7 +27,7 @@ impl Held {
         if held.as_ref().is_some_and(|held| held.is_suspended && reading.time < held.time) {
             return;
         }
-        let Reading { value, sigma, quality, time, queued_s, .. } = *reading;
+        let Reading { value, sigma, quality, time, queued_s, cached_since, .. } = *reading;
         *held = value.map(|value| Self {
             value,
             sigma,
@@ -34,6 +36,7 @@ impl Held {
             time,
             is_suspended: false,
             queued_s,
+            cached_since,
         });
     }
 
@@ -43,7 +46,7 @@ impl Held {
     }
 
     pub(super) fn reading(&self) -> Reading {
-        let Self { value, sigma, quality, time, queued_s, .. } = *self;
-        Reading { sigma, quality, note: self.note.clone(), queued_s, ..Reading::new(value, time) }
+        let Self { value, sigma, quality, time, queued_s, cached_since, .. } = *self;
+        Reading { sigma, quality, note: self.note.clone(), queued_s, cached_since, ..Reading::new(value, time) }
     }
 }

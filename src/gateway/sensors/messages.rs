@@ -16,7 +16,7 @@ use crate::formats::payload::{Decoded, Measured, mark_uncertain};
 use crate::formats::profile::{Availability, Content, Envelope, Origin, Profiles, Transport};
 use crate::formats::topics::Pick;
 use crate::formats::{payload, topics};
-use crate::sensors::bridge_cache::{BridgeCache, Liveness};
+use crate::sensors::bridge_cache::{BRIDGE_STATE, BridgeCache, Doubt, Liveness};
 use crate::sensors::delivery::Delivery;
 use crate::sensors::feed::Feed;
 use crate::sensors::presence::{Presence, State, Subject};
@@ -87,6 +87,12 @@ impl Messages {
     /// Topics outside the source's filters that say whether its sensors are online.
     pub(crate) fn availability_topics(&self) -> &BTreeSet<String> {
         &self.availability_topics
+    }
+
+    /// Whether the filters name devices of zigbee2mqtt, and not the topic on which it says that it has started.
+    pub(super) fn lacks_bridge_state(&self) -> bool {
+        let is_of_bridge = |filter: &String| filter.starts_with("zigbee2mqtt/") || filter.starts_with("+/");
+        self.filters.iter().any(is_of_bridge) && self.matched(BRIDGE_STATE).is_none()
     }
 
     /// Whether announced units are used. Picks specify their own units.
@@ -193,7 +199,7 @@ impl Messages {
             return feed.skip("homeassistant/#", "no announcement names it as a state topic");
         }
         let open = self.matched(topic);
-        if open.is_none() && !self.availability_topics.contains(topic) {
+        if open.is_none() && !self.availability_topics.contains(topic) && topic != BRIDGE_STATE {
             return feed.skip(topic, "`topics` does not name it");
         }
 
@@ -203,7 +209,7 @@ impl Messages {
         let (availability, content) = profiles.classify(&envelope, json);
         let is_about_presence = is_availability || availability.is_some();
         if let Some(availability) = availability {
-            self.on_availability(availability, message, now, feed);
+            self.on_availability(availability, message, now);
             if !self.picks.is_empty() && self.picks.iter().all(|pick| !pick.path.is_empty()) {
                 return;
             }
@@ -219,6 +225,13 @@ impl Messages {
             Content::Ignored(why, _) if self.picks.is_empty() => return feed.skip(topic, why),
             Content::Data(origin) | Content::Ignored(_, origin) => origin,
         };
+        let arrived = match naming {
+            Naming::Open { arrived } => arrived,
+            Naming::Decided { .. } => feed.clocks().mono,
+        };
+        if let Some(device) = self.cache.copied_topic(topic, json, arrived) {
+            return feed.skip(&format!("{device}/+"), "it is a copy of a value in the device's JSON");
+        }
         let may_hold_states = parsed.is_ok() && (origin.on_change || origin.bridge.is_some());
         if message.is_retained && !may_hold_states {
             return feed.skip(topic, RETAINED);
@@ -226,7 +239,7 @@ impl Messages {
 
         match naming {
             Naming::Decided { untagged_as } => origin.untagged_as = untagged_as.map(str::to_owned),
-            Naming::Open { arrived } => {
+            Naming::Open { .. } => {
                 if self.picks.is_empty()
                     && self.series.take((message, json), &origin, delivery, &mut feed.tracker(), arrived)
                 {
@@ -235,14 +248,13 @@ impl Messages {
             }
         }
 
-        let is_offline = origin.bridge.is_some() && self.presence.is_offline(&origin.device);
-        let is_heard = origin.bridge.is_some() && bridge_cache::has_link_quality(json);
-        let lacks_link_quality = !is_heard && bridge_cache::awaits_link_quality(&origin, json, feed);
-        let is_after_start =
-            !message.is_retained && (self.cache.is_first_since_start(&origin, now) || lacks_link_quality);
-        let may_be_cached = is_after_start || is_offline;
-        let doubt = bridge_cache::Doubt { is_after_start, is_offline, is_heard };
-        let parsed = if may_be_cached { parsed.map(bridge_cache::without_nulls) } else { parsed };
+        let doubt = Doubt {
+            is_cache: bridge_cache::is_cache(&origin, json, &mut feed.tracker()),
+            is_after_start: !message.is_retained && self.cache.is_first_since_start(&origin, now),
+            is_offline: origin.bridge.is_some() && self.presence.is_offline(&origin.device),
+            is_heard: bridge_cache::has_link_quality(json),
+        };
+        let parsed = if doubt.may_be_cached() { parsed.map(bridge_cache::without_nulls) } else { parsed };
         let mut decoded = match parsed {
             Ok(json) if self.picks.is_empty() => payload::measurements(&origin, &json, now, feed),
             Ok(json) => payload::pick(&self.picks, &open, &origin, topic, &json, now),
@@ -258,16 +270,24 @@ impl Messages {
         decoded.is_relayed |= delivery.is_relayed;
         decoded.is_at_most_once = delivery.is_at_most_once;
 
+        if (doubt.is_heard || doubt.is_cache) && !decoded.values.is_empty() {
+            self.cache.on_json(topic, arrived);
+        }
         if message.is_retained {
             retained::keep_states(&mut decoded, feed);
+        }
+        if doubt.is_cache {
+            bridge_cache::dispute_switches(&decoded, &mut feed.tracker(), now);
+        }
+
+        if message.is_retained {
             if decoded.values.iter().all(|value| !value.on_change) {
                 feed.skip(topic, RETAINED);
             }
             return self.presence.on_retained(decoded);
         }
 
-        let liveness =
-            if may_be_cached { bridge_cache::filter_cached(&mut decoded, doubt, feed) } else { Liveness::Alive };
+        let liveness = bridge_cache::filter_cached(&origin, &mut decoded, doubt, &mut feed.tracker(), now);
         if self.has_returning_ids(&origin) {
             mark_uncertain(
                 &mut decoded.values,
@@ -279,13 +299,14 @@ impl Messages {
         }
 
         // Even a repeat shows that its bridge is online.
-        let shows_presence = liveness == Liveness::Alive || !is_offline;
+        let shows_presence = liveness == Liveness::Alive || !doubt.is_offline;
         if shows_presence && !is_about_presence {
             self.presence.on_message(&decoded);
         }
-        feed.send_message_with(decoded, times_of(&origin, delivery), now).await;
-        if is_heard {
-            bridge_cache::on_heard(&origin, feed);
+        let times_of = if doubt.is_cache { TimesOf::DelayedMessage } else { times_of(&origin, delivery) };
+        feed.send_message_with(decoded, times_of, now).await;
+        if doubt.is_heard {
+            bridge_cache::on_heard(&origin, &mut feed.tracker());
         }
     }
 
@@ -368,12 +389,11 @@ impl Messages {
         }
     }
 
-    fn on_availability(&mut self, availability: Availability, message: &IncomingMessage, now: Wall, feed: &Feed) {
+    fn on_availability(&mut self, availability: Availability, message: &IncomingMessage, now: Wall) {
         let Availability { name, is_bridge, is_online } = availability;
         let except = (!message.is_retained).then(|| message.topic.clone());
         let state = if is_online { State::Online } else { State::Offline { except } };
         if is_bridge {
-            bridge_cache::on_bridge_state(&name, feed);
             if is_online && !message.is_retained {
                 self.cache.on_start(&name, now);
             }

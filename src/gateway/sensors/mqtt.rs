@@ -12,6 +12,7 @@ use crate::config::sources::MqttSource;
 use crate::connect::mqtt::{Incoming, Receipt, Subscriber};
 use crate::formats::announced;
 use crate::formats::description::Identity;
+use crate::sensors::bridge_cache::BRIDGE_STATE;
 use crate::sensors::delivery::Delivery;
 use crate::sensors::feed::Feed;
 use crate::sensors::file::positions::Positions;
@@ -48,7 +49,7 @@ pub(super) async fn run(config: MqttSource, node: &NodeId, feed: &Feed, position
 
     let identity = Identity::of_server(&broker.host, broker.port).or_configured(&config.broker_name);
     let messages = Messages::new(&config.topics, config.pick.clone(), config.profiles.loaded.clone(), identity);
-    let mut source = Source { topics: &config.topics, feed, messages, asks_for_units: config.pick.is_empty() };
+    let mut source = Source { topics: &config.topics, feed, messages, subscribes_to_more: true };
 
     let _undrained = feed.undrained.lock().await;
     feed.stopping.run_until_cancelled(stay_connected(&mut source, &config, node, positions)).await;
@@ -113,8 +114,8 @@ struct Source<'a> {
     topics: &'a [String],
     feed: &'a Feed,
     messages: Messages,
-    /// Whether to subscribe to the topics on which devices announce their units.
-    asks_for_units: bool,
+    /// Whether to subscribe also to the topics on which devices and bridges announce their units and their states.
+    subscribes_to_more: bool,
 }
 
 impl Source<'_> {
@@ -126,9 +127,12 @@ impl Source<'_> {
 
         // Subscribe to announcements first, so that the first readings have their units.
         let mut unanswered = BTreeSet::new();
-        if self.asks_for_units {
+        if self.subscribes_to_more && self.messages.reads_units() {
             let announcements = announced::TOPICS.into_iter().chain(announced::MORE_TOPICS);
             unanswered.extend(announcements.filter(|filter| !self.topics.iter().any(|own| own == filter)));
+        }
+        if self.subscribes_to_more && self.messages.lacks_bridge_state() {
+            unanswered.insert(BRIDGE_STATE);
         }
         for filter in &unanswered {
             link.subscribe(filter, false);
@@ -145,7 +149,7 @@ impl Source<'_> {
         let mut followed = BTreeSet::new();
         let mut drained_at = opened + QUEUE_GAP;
         loop {
-            if self.asks_for_units && followed.len() < self.messages.availability_topics().len() {
+            if self.subscribes_to_more && followed.len() < self.messages.availability_topics().len() {
                 for topic in self.messages.availability_topics().difference(&followed) {
                     link.subscribe(topic, false);
                 }
@@ -193,7 +197,7 @@ impl Source<'_> {
                         unanswered.remove(&*filter);
                         if !is_granted {
                             self.feed
-                                .skip(&filter, "the broker refuses the subscription, so announced units are missed");
+                                .skip(&filter, "the broker refuses the subscription, so its announcements are missed");
                         }
                     }
                     Incoming::Subscribed { filter, is_granted: false } if followed.contains(&filter) => {
@@ -226,7 +230,7 @@ impl Source<'_> {
         for filter in &unanswered {
             self.feed.skip(filter, "the broker closed the connection on subscribing");
         }
-        self.asks_for_units = unanswered.is_empty() && self.messages.reads_units();
+        self.subscribes_to_more = unanswered.is_empty();
     }
 }
 

@@ -57,6 +57,9 @@ impl Tracker {
     pub(super) fn restore(mut known: BTreeMap<Channel, TrackedSensor>, claims: Claims, now: Wall) -> Self {
         for (channel, known) in &mut known {
             known.times.heard = Wall::from_millis(now.as_millis().saturating_sub(1));
+            if let Some(suspended) = known.held.as_ref().map(Held::reading) {
+                known.cache.restore(&suspended);
+            }
             // The files of version 0.1.5 lack this flag.
             known.telegraf.is_telegraf |= known.identity.profile.as_deref() == Some("telegraf");
             claims.claim(channel, known.metadata.reading_device.as_ref(), known.identity.key.as_ref());
@@ -101,12 +104,11 @@ impl Tracker {
         self.known.iter_mut().find(|(_, known)| known.identity.has_key_of(value))
     }
 
-    /// The last value of the sensor that a value is of.
-    pub(super) fn held_of(&self, value: &Measured) -> Option<&Held> {
+    /// The same, without its channel and to read only.
+    pub(super) fn known_of(&self, value: &Measured) -> Option<&TrackedSensor> {
         // Most sensors have the channel that their values name, which spares the search.
         let by_channel = self.known.get(&value.channel).filter(|known| known.identity.has_key_of(value));
-        let known = by_channel.or_else(|| self.known.values().find(|known| known.identity.has_key_of(value)))?;
-        known.held.as_ref()
+        by_channel.or_else(|| self.known.values().find(|known| known.identity.has_key_of(value)))
     }
 
     /// What is wrong with a device whose messages keep arriving, and give no usable readings.
@@ -114,7 +116,7 @@ impl Tracker {
         self.fed().find_map(|(channel, known)| {
             let name = if known.device.name.is_empty() { channel.written() } else { known.device.name.as_str().into() };
             let clock = known.device.bridge.as_deref().unwrap_or(&name);
-            let fault = known.lag.describe(clock)?;
+            let fault = known.lag.describe(clock).or_else(|| known.cache.describe(&name))?;
 
             // A device that was removed must not fail its source for ever.
             let heard = known.lag.heard.max(known.times.heard);
@@ -137,7 +139,6 @@ impl Tracker {
     pub(super) fn on_connected(&mut self, client: Option<&str>, is_resumed: bool) {
         for known in self.known.values_mut().filter(|known| known.connection.client.as_deref() == client) {
             known.connection.is_live = false;
-            known.connection.is_heard = false;
             if known.changes.on_change && !is_resumed {
                 known.changes.may_lose_changes = true;
                 self.is_changed = true;
@@ -266,6 +267,7 @@ impl Tracker {
             reading.unit.clone_from(&known.metadata.unit);
         }
         known.keep_valve_quantity(&mut reading);
+        known.cache.mark_if_disputed(&mut reading);
         if (reading.value.is_none() || reading.may_be_error_code()) && !message.is_offline {
             let stated = reading.interval_s.map(|seconds| Duration::from_secs(seconds.into()));
             reading.retry_s = known.retry_s(interval.or(stated), now);

@@ -27,6 +27,8 @@ struct Reader {
     is_retained: bool,
     /// How far the time of reviews is ahead of the clock.
     waited: Duration,
+    /// How far the arrival of messages is ahead of the monotonic clock.
+    ahead: Duration,
 }
 
 impl Reader {
@@ -34,7 +36,15 @@ impl Reader {
         let (out, sensed) = mpsc::channel(2048);
         let messages = Messages::new(&["#".to_owned()], Vec::new(), Profiles::default(), Identity::worldwide("broker"));
         let feed = Feed::new("mqtt", "mqtt", Clock::default(), out);
-        Self { messages, feed, sensed, delivery: Delivery::default(), is_retained: false, waited: Duration::ZERO }
+        Self {
+            messages,
+            feed,
+            sensed,
+            delivery: Delivery::default(),
+            is_retained: false,
+            waited: Duration::ZERO,
+            ahead: Duration::ZERO,
+        }
     }
 
     /// A new reader with the stored channels of this one.
@@ -57,7 +67,7 @@ impl Reader {
 
     async fn readings(&mut self, topic: &str, payload: &str) -> Readings {
         let message = IncomingMessage { topic: topic.into(), payload: payload.into(), is_retained: self.is_retained };
-        self.messages.take(&message, self.delivery, &self.feed).await;
+        self.messages.take_at(&message, self.delivery, self.now(self.ahead).mono, &self.feed).await;
         for message in self.messages.presence.take_retained(self.now(self.waited).mono) {
             retained::send(message, &self.feed).await;
         }
@@ -207,8 +217,9 @@ async fn after_the_start_of_a_bridge_a_changed_value_is_good_only_with_a_link_qu
 
     reader.expect(&[(bridge, "online", "")]).await;
     let seen = reader.feed.now();
-    let readings = reader.readings(freezer, &format!(r#"{{"t":-19,"last_seen":{}}}"#, seen.as_millis())).await;
-    assert_eq!((readings[0].1.usable_value(), readings[0].1.time), (Some(-19.0), seen));
+    let report = format!(r#"{{"linkquality":9,"t":-19,"last_seen":{}}}"#, seen.as_millis());
+    let (_, reading) = reader.readings(freezer, &report).await.remove(1);
+    assert_eq!((reading.usable_value(), reading.time), (Some(-19.0), seen));
 }
 
 #[tokio::test]

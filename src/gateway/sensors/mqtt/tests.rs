@@ -58,6 +58,20 @@ async fn after_a_restart_the_session_goes_on_and_known_devices_can_go_offline() 
 }
 
 #[tokio::test]
+async fn a_source_of_one_zigbee_device_hears_that_its_bridge_has_started() {
+    let (dir, (listener, addr)) = (tempdir().unwrap(), port().await);
+    let pick = "pick = [{ path = 't', channel = 't' }]";
+    let mut source = Running::start(&dir, &(settings(&addr, &["zigbee2mqtt/freezer"]) + pick));
+    let (mut broker, _) = MqttPeer::accept(&listener, false).await;
+    broker.grant("zigbee2mqtt/bridge/state", "").await;
+    broker.grant("zigbee2mqtt/freezer", "").await;
+
+    broker.publish("zigbee2mqtt/bridge/state", "online", QoS::AtMostOnce).await;
+    broker.publish("zigbee2mqtt/freezer", r#"{"t":-19}"#, QoS::AtMostOnce).await;
+    source.expect(&["t uncertain"]).await;
+}
+
+#[tokio::test]
 async fn discovery_topics_are_omitted_if_the_broker_disconnects_on_them() {
     let (dir, (listener, addr)) = (tempdir().unwrap(), port().await);
     let _source = Running::start(&dir, &settings(&addr, &["hall/#"]));

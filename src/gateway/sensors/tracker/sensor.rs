@@ -11,6 +11,7 @@ use super::lag::Lag;
 use super::{LOCAL, TEMPERATURE, is_within};
 use crate::formats::description::bad;
 use crate::formats::payload::{Decoded, Measured};
+use crate::sensors::bridge_cache::CacheState;
 use crate::sensors::held::Held;
 use crate::sensors::succession::Succession;
 use crate::sensors::timestamps::Timestamps;
@@ -30,9 +31,8 @@ pub(in crate::sensors) struct TrackedSensor {
     pub changes: ChangeReporting,
     #[serde(flatten)]
     pub(super) telegraf: TelegrafState,
-    /// Whether its device has ever sent a Zigbee link quality. See `bridge_cache`.
-    #[serde(skip_serializing_if = "is_false")]
-    pub has_link_quality: bool,
+    #[serde(flatten)]
+    pub cache: CacheState,
     #[serde(flatten)]
     pub(super) identity: SensorIdentity,
     #[serde(flatten)]
@@ -153,8 +153,6 @@ pub(in crate::sensors) struct Connection {
     pub is_relayed: bool,
     /// Whether its device and this gateway have been connected ever since its last message.
     pub is_live: bool,
-    /// Whether its device has sent a link quality since its bridge may last have started.
-    pub is_heard: bool,
 }
 
 /// What a source has sent for a sensor since it started.
@@ -221,16 +219,23 @@ impl TrackedSensor {
             Held::update(&mut self.held, reading);
         }
 
+        let has_ended_dispute = self.times.newest <= reading.time && self.cache.record(reading);
         self.times.newest = self.times.newest.max(reading.time);
-        has_new_unit
+        has_new_unit || has_ended_dispute
     }
 
     /// Takes note of the latest reading that the gateway has of the sensor when the source starts.
     pub(super) fn restore(&mut self, latest: &Reading) {
         self.times.newest = latest.time;
-        if let Some(value) = latest.usable_value() {
-            Held::update(&mut self.held, &Reading { sigma: latest.sigma, ..Reading::new(value, latest.time) });
-        }
+        let held = if latest.may_be_cached() {
+            latest.clone()
+        } else if let Some(value) = latest.usable_value() {
+            Reading { sigma: latest.sigma, ..Reading::new(value, latest.time) }
+        } else {
+            return;
+        };
+        Held::update(&mut self.held, &held);
+        self.cache.restore(&held);
     }
 
     /// Takes note of what a message says about the sensor, whose value in it is `value`. Returns whether the sensor must

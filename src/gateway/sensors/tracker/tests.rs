@@ -8,12 +8,12 @@ const EVERY_FIELD: &str = concat!(
     r#""on_change":true,"may_lose_changes":true,"is_contradicted":true,"#,
     r#""is_telegraf":true,"#,
     r#""succession":{"heir":"b","sensor":"s","interval":{"secs":10,"nanos":5},"has_ended":true},"#,
-    r#""has_link_quality":true,"#,
+    r#""has_link_quality":true,"cached_changes":2,"disputed":{"value":0.0,"since":1700000000000},"#,
     r#""named":"hall/temp","sensor":"key","entry_id":"id","profile":"telegraf","shape":[2,18446744073709551615],"#,
     r#""vote":"probe","unit":"°C","quantity":"temperature","meaning":"total","interval_s":600,"#,
     r#""is_listed":true,"came_with":18446744073709551614,"#,
     r#""held":{"value":21.3,"sigma":0.1,"quality":"uncertain","note":"late","time":1700000000000,"#,
-    r#""is_suspended":true,"queued_s":30}}}"#,
+    r#""is_suspended":true,"queued_s":30,"cached_since":1700000000000}}}"#,
 );
 
 /// A sensor of which nothing is known: only the fields that are always written.

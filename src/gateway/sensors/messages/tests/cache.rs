@@ -9,17 +9,147 @@ const DRY: &str = r#"{"linkquality":8,"water_leak":false}"#;
 const CACHED_DRY: &str = r#"{"linkquality":null,"water_leak":false}"#;
 
 #[tokio::test]
-async fn a_cached_value_stays_doubtful_until_its_device_sends_a_link_quality() {
+async fn a_switch_that_the_cache_has_changed_stays_current_and_uncertain_until_it_changes() {
+    for (good, cached) in [(true, false), (false, true)] {
+        let report = |value: bool| format!(r#"{{"linkquality":9,"water_leak":{value}}}"#);
+        let cache = format!(r#"{{"linkquality":null,"water_leak":{cached}}}"#);
+        let mut reader = Reader::new();
+        reader.readings(SINK, &report(good)).await;
+        reader.readings(BRIDGE, "online").await;
+        let (_, first) = reader.readings(SINK, &cache).await.remove(0);
+        assert!(first.may_be_cached() && first.cached_since.is_some());
+        reader.expect(&[(SINK, &cache, "")]).await;
+
+        for mut reader in [reader.restarted(), reader] {
+            let (_, merged) = reader.readings(SINK, &report(cached)).await.remove(1);
+            assert!(merged.may_be_cached() && merged.cached_since == first.cached_since, "{merged:?}");
+            assert_eq!(merged.value, first.value);
+
+            reader.expect(&[(BRIDGE, "offline", "")]).await;
+            reader.wait(31);
+            let (_, resumed) = reader.readings(BRIDGE, "online").await.remove(1);
+            assert!(resumed.may_be_cached() && resumed.cached_since == first.cached_since, "{resumed:?}");
+
+            for value in [good, cached] {
+                let (_, changed) = reader.readings(SINK, &report(value)).await.pop().unwrap();
+                assert_eq!(changed.usable_value(), Some(f64::from(value)));
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_cache_that_agrees_disputes_nothing_and_a_number_is_good_with_its_next_report() {
+    let report = r#"{"linkquality":9,"t":5,"water_leak":true}"#;
     let steps = [
-        (SINK, WET, "sink/linkquality 9, sink/water_leak 1"),
-        (BRIDGE, "online", ""),
-        (SINK, CACHED_DRY, "sink/water_leak uncertain"),
-        (SINK, CACHED_DRY, ""),
-        (SINK, r#"{"water_leak":false}"#, ""),
-        (SINK, DRY, "sink/linkquality 8, sink/water_leak 0"),
-        (SINK, r#"{"water_leak":true}"#, "sink/water_leak 1"),
+        (SINK, report, "sink/linkquality 9, sink/t 5, sink/water_leak 1"),
+        (SINK, r#"{"t":4,"water_leak":true}"#, "sink/t uncertain"),
+        (SINK, r#"{"linkquality":9,"t":4,"water_leak":true}"#, "sink/linkquality 9, sink/t 4, sink/water_leak 1"),
     ];
     Reader::new().expect(&steps).await;
+}
+
+#[tokio::test]
+async fn the_cache_is_known_without_the_start_of_its_bridge_with_any_base_topic_and_with_picks() {
+    let pick = Pick { path: "t".into(), channel: "t".into(), unit: String::new() };
+    for (topic, picks) in [("zigbee2mqtt/Kühl/Truhe", vec![]), ("haus/truhe", vec![]), (SINK, vec![pick])] {
+        let mut reader = Reader::new();
+        reader.messages = Messages::new(&[topic.to_owned()], picks, Profiles::default(), Identity::default());
+        reader.readings(topic, r#"{"linkquality":9,"t":-9.5}"#).await;
+
+        assert!(reader.readings(topic, r#"{"t":-9.5}"#).await.is_empty());
+        assert!(reader.readings(topic, r#"{"t":-19.5}"#).await[0].1.may_be_cached(), "{topic}");
+        let (_, reported) = reader.readings(topic, r#"{"linkquality":9,"t":-18}"#).await.pop().unwrap();
+        assert_eq!(reported.usable_value(), Some(-18.0));
+    }
+}
+
+#[tokio::test]
+async fn last_seen_does_not_make_the_cache_a_report() {
+    for (cache_ms, expected) in [(-60_000, ""), (0, ""), (5000, "sink/water_leak uncertain")] {
+        let mut reader = Reader::new();
+        let wet_at = reader.feed.now().as_millis() as i64 - 20_000;
+        let seen = |message: &str, ms: i64| message.replacen('{', &format!(r#"{{"last_seen":{},"#, wet_at + ms), 1);
+        reader.readings(SINK, &seen(WET, 0)).await;
+
+        let cache = seen(CACHED_DRY, cache_ms);
+        reader.expect(&[(SINK, &cache, expected), (SINK, &cache, ""), (SINK, &cache, ""), (SINK, &cache, "")]).await;
+        reader.expect(&[(SINK, &seen(DRY, 10_000), "sink/linkquality 8, sink/water_leak uncertain")]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_retained_cache_is_disputed_too() {
+    let mut reader = Reader::new();
+    reader.readings(SINK, WET).await;
+    reader.feed.tracker().on_connected(None, false);
+    reader.is_retained = true;
+    reader.expect(&[(SINK, CACHED_DRY, "sink/water_leak bad")]).await;
+    reader.is_retained = false;
+    reader.expect(&[(SINK, DRY, "sink/linkquality 8, sink/water_leak uncertain")]).await;
+}
+
+#[tokio::test]
+async fn a_single_value_is_a_copy_for_five_seconds_after_json_of_a_device_that_sends_a_link_quality() {
+    let single = "zigbee2mqtt/sink/water_leak";
+    let mut reader = Reader::new();
+    reader.readings(SINK, WET).await;
+    let steps = [
+        (single, "true", ""),
+        ("zigbee2mqtt/sink/below", r#"{"t":1}"#, "sink/below/t 1"),
+        (SINK, CACHED_DRY, "sink/water_leak uncertain"),
+        (single, "false", ""),
+        ("zigbee2mqtt/sink/linkquality", "", ""),
+    ];
+    reader.expect(&steps).await;
+
+    // The bridge has changed to `output: attribute`.
+    reader.ahead = Duration::from_secs(6);
+    reader.expect(&[(single, "true", "sink/water_leak 1"), (single, "false", "sink/water_leak 0")]).await;
+
+    let steps = [(SINK, r#"{"water_leak":true}"#, "sink/water_leak 1"), (single, "true", "sink/water_leak 1")];
+    Reader::new().expect(&steps).await;
+}
+
+#[tokio::test]
+async fn a_device_fails_after_three_changes_in_a_row_without_a_link_quality_until_it_sends_one() {
+    let mut reader = Reader::new();
+    let steps = [
+        (SINK, r#"{"h":1,"linkquality":9,"t":1}"#, "sink/h 1, sink/linkquality 9, sink/t 1"),
+        (SINK, r#"{"h":1,"t":2}"#, "sink/t uncertain"),
+        (SINK, r#"{"h":1,"t":3}"#, "sink/t uncertain"),
+        (SINK, r#"{"h":1,"t":3}"#, ""),
+        (SINK, r#"{"h":1,"t":4}"#, "sink/t uncertain"),
+        (SINK, r#"{"h":1,"t":5}"#, "sink/t uncertain"),
+    ];
+    reader.expect(&steps).await;
+    assert!(reader.feed.status().ok);
+    reader.expect(&[(SINK, r#"{"h":1,"t":6}"#, "sink/h bad, sink/t bad")]).await;
+
+    for mut reader in [reader.restarted(), reader] {
+        reader.expect(&[(SINK, r#"{"t":6}"#, "sink/t bad"), ("other", "1", "other 1")]).await;
+        let status = reader.feed.status();
+        assert!(!status.ok && status.error.unwrap().starts_with("sink has stopped sending linkquality"));
+
+        reader.expect(&[(SINK, r#"{"linkquality":9,"t":6}"#, "sink/linkquality 9, sink/t 6")]).await;
+        assert!(reader.feed.status().ok);
+    }
+}
+
+#[tokio::test]
+async fn restarts_of_the_bridge_give_no_reading_and_fail_nothing() {
+    let mut reader = Reader::new();
+    reader.messages = Messages::new(&[SINK.to_owned()], Vec::new(), Profiles::default(), Identity::default());
+    reader.readings(SINK, DRY).await;
+    for _ in 0..5 {
+        reader
+            .expect(&[(BRIDGE, "offline", ""), (WAIT, "20", ""), (BRIDGE, "online", ""), (SINK, CACHED_DRY, "")])
+            .await;
+    }
+    reader.expect(&[(SINK, DRY, "sink/linkquality 8, sink/water_leak 0")]).await;
+    assert!(reader.feed.status().ok);
+
+    reader.expect(&[(BRIDGE, "offline", ""), (WAIT, "30", "sink/linkquality bad, sink/water_leak bad")]).await;
 }
 
 #[tokio::test]
