@@ -1,7 +1,9 @@
 //! The fusion rules in effect, and the intervals that sensors state, for tasks that cannot wait for the node.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::{Channel, NodeId};
@@ -22,25 +24,25 @@ impl LiveRules {
 
     /// The current rules. Compare two results with [`Arc::ptr_eq`] to detect a change.
     pub fn get(&self) -> Arc<Rules> {
-        self.rules.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.rules.read().clone()
     }
 
     pub(crate) fn set(&self, rules: Arc<Rules>) {
-        *self.rules.write().unwrap_or_else(PoisonError::into_inner) = rules;
+        *self.rules.write() = rules;
     }
 
     /// Replaces the intervals of the sensors that state one, in seconds.
     pub fn set_intervals(&self, intervals: BTreeMap<Key, u32>) {
-        *self.intervals.write().unwrap_or_else(PoisonError::into_inner) = intervals;
+        *self.intervals.write() = intervals;
     }
 
     /// The longest interval that any sensor states.
     pub fn longest_interval_s(&self) -> Option<u32> {
-        self.intervals.read().unwrap_or_else(PoisonError::into_inner).values().copied().max()
+        self.intervals.read().values().copied().max()
     }
 
     pub(crate) fn interval_s(&self, node: &NodeId, channel: &Channel) -> Option<u32> {
         let key = Key::new(node.clone(), channel.clone());
-        self.intervals.read().unwrap_or_else(PoisonError::into_inner).get(&key).copied()
+        self.intervals.read().get(&key).copied()
     }
 }

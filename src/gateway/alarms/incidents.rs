@@ -3,9 +3,9 @@
 //! Sources: PagerDuty's Events API v2, "Send an Alert Event"; Alertmanager's Alerts API, version 2.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
 use jiff::{SignedDuration, Timestamp};
+use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 
 use crate::alarms::message::{Kind, Message};
@@ -71,7 +71,7 @@ pub(super) struct LabelledAlerts(Mutex<BTreeSet<String>>);
 impl LabelledAlerts {
     /// Takes note of a message, and returns whether its alarm was among these.
     fn record(&self, message: &Message) -> bool {
-        let mut keys = self.0.lock().expect("the lock is not poisoned");
+        let mut keys = self.0.lock();
         if message.kind == Kind::Resolved || message.fields["limit"].is_null() {
             return keys.remove(&message.key);
         }

@@ -20,11 +20,12 @@ mod web;
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use jiff::tz::TimeZone;
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -199,7 +200,7 @@ impl Notifier {
 
     /// The names of the targets whose problems end when this notifier replaces the one that has reported them.
     pub(crate) fn stopped_targets(&self) -> Vec<String> {
-        let reported = self.0.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let reported = self.0.reported.lock();
         reported.iter().filter(|target| !self.inherits(target)).map(Target::to_string).collect()
     }
 
@@ -322,7 +323,7 @@ impl Notifier {
     fn report(&self, target: Target, outcome: Result<(), String>) {
         let Some(report) = self.0.report.get() else { return };
         let name = target.to_string();
-        self.0.reported.lock().unwrap_or_else(PoisonError::into_inner).insert(target);
+        self.0.reported.lock().insert(target);
         report(&name, outcome);
     }
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Mutex;
 
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
@@ -37,7 +37,7 @@ async fn mock(answer: fn(&Request, usize) -> Answer) -> (String, Requests) {
     let (url, requests) = (format!("http://{}", listener.local_addr().unwrap()), Requests::default());
     let recorded = requests.clone();
     let handler = move |uri: Uri, headers: HeaderMap, body: String| async move {
-        let mut all = recorded.lock().unwrap();
+        let mut all = recorded.lock();
         all.push(Request { uri: uri.to_string(), headers, body });
         let (status, wait, body) = answer(&all[all.len() - 1], all.len());
         (StatusCode::from_u16(status).unwrap(), [("retry-after", wait)], body)
@@ -73,7 +73,7 @@ async fn sent(settings: &str) -> (Request, Value) {
     std::fs::write(&file, "12:secret\n").unwrap();
     let settings = format!("webhook = '{url}/'\n{}", settings.replace("TOKEN", &format!("{file:?}")));
     notifier(&settings).send(&notification(1, NAME)).await.unwrap();
-    let request = requests.lock().unwrap()[0].clone();
+    let request = requests.lock()[0].clone();
     let json = serde_json::from_str(&request.body).unwrap_or_default();
     (request, json)
 }
@@ -131,7 +131,7 @@ async fn a_storm_is_bundled_within_the_limit_and_sent_again_after_a_rate_limit()
     let storm: Vec<_> =
         (0..100).map(|number| notification(number, if number < 99 { "shelf" } else { "boiler" })).collect();
     assert!(join_all(storm.iter().map(|one| notifier.send(one))).await.iter().all(Result::is_ok));
-    let requests = requests.lock().unwrap();
+    let requests = requests.lock();
     assert_eq!((requests.len(), requests[0].uri.as_str()), (4, "/api/v10/webhooks/1/a?wait=true"));
     assert!(requests[1].body.contains(r#""content":"boiler"#), "the single alarm goes first");
     assert_eq!(requests[1..].iter().map(|request| request.body.matches("limit").count()).sum::<usize>(), 100);
@@ -144,7 +144,7 @@ async fn no_request_is_made_before_a_long_retry_after_has_passed() {
     for number in 0..5 {
         assert!(notifier.send(&notification(number, "warm")).await.unwrap_err().ends_with("slow down"));
     }
-    assert_eq!(requests.lock().unwrap().len(), 1);
+    assert_eq!(requests.lock().len(), 1);
 }
 
 #[tokio::test]
@@ -207,7 +207,7 @@ async fn a_phone_gets_the_title_of_the_ringing_alarm_and_no_end_of_a_replaced_on
         let notifier = notifier(&format!("{kind}\nwebhook = '{url}'"));
         join_all(all.iter().map(|one| notifier.send(one))).await;
     }
-    let requests = requests.lock().unwrap();
+    let requests = requests.lock();
     assert_eq!(requests[0].headers["title"], "freezer: 9 (limit 5) (and 1 more)");
     assert_eq!(requests.len(), 1 + all.len());
 }
@@ -220,9 +220,9 @@ async fn a_permanent_refusal_fails_without_requests_but_an_outage_and_a_new_alar
         for _ in 0..40 {
             assert!(notifier.send(&notification(1, "warm")).await.is_err());
         }
-        assert!(expected.contains(&requests.lock().unwrap().drain(..).count()));
+        assert!(expected.contains(&requests.lock().drain(..).count()));
         assert!(notifier.send(&notification(2, "cold")).await.is_err());
-        assert_eq!(requests.lock().unwrap().drain(..).count(), 1);
+        assert_eq!(requests.lock().drain(..).count(), 1);
     }
 }
 
@@ -232,7 +232,7 @@ async fn firing_and_resolved(settings: &str) -> (String, Vec<Value>) {
     let notifier = notifier(&format!("webhook = '{url}'\n{settings}"));
     notifier.send(&notification(1, "warm")).await.unwrap();
     notifier.send(&resolved(notification(1, "warm"))).await.unwrap();
-    let requests = requests.lock().unwrap();
+    let requests = requests.lock();
     (requests[0].uri.clone(), requests.iter().map(|request| serde_json::from_str(&request.body).unwrap()).collect())
 }
 
@@ -276,7 +276,7 @@ async fn an_all_clear_ends_each_alert_that_may_fire_in_alertmanager_and_no_other
             assert!(client.post(&receiver, &[&message]).await.is_ok());
         }
 
-        let ends: Vec<Value> = serde_json::from_str(&requests.lock().unwrap().last().unwrap().body).unwrap();
+        let ends: Vec<Value> = serde_json::from_str(&requests.lock().last().unwrap().body).unwrap();
         assert_eq!(Value::from_iter(ends.iter().map(|alert| alert["labels"]["cause"].clone())), expected);
     }
 }
@@ -295,10 +295,10 @@ async fn a_proxy_gets_the_requests_with_its_login_but_none_for_this_machine() {
     for url in ["http://chat.invalid/hook", &local] {
         notifier(&format!("webhook = '{url}'\nproxy = '{proxy}'")).send(&notification(1, "warm")).await.unwrap();
     }
-    let proxied = proxied.lock().unwrap();
+    let proxied = proxied.lock();
     assert_eq!((proxied.len(), proxied[0].uri.as_str()), (1, "http://chat.invalid/hook"));
     assert!(proxied[0].headers.contains_key("proxy-authorization"));
-    assert!(!direct.lock().unwrap()[0].headers.contains_key("proxy-authorization"));
+    assert!(!direct.lock()[0].headers.contains_key("proxy-authorization"));
 }
 
 #[tokio::test]
@@ -314,7 +314,7 @@ async fn a_gateway_that_stops_again_and_again_notifies_once() {
     for _ in 0..3 {
         notifier(&format!("webhook = '{url}'")).notify_stop("gw-1", "the disk is full", Some(dir.path())).await;
     }
-    let requests = requests.lock().unwrap();
+    let requests = requests.lock();
     assert!(requests.len() == 1 && requests[0].body.contains("the disk is full"));
 }
 
@@ -338,20 +338,18 @@ async fn mail_server() -> (u16, Arc<Mutex<Vec<String>>>) {
                     "DATA" => "354 go on\r\n",
                     _ if in_data => "",
                     "MAIL FROM:<limited@example.org>"
-                        if received.lock().unwrap().iter().filter(|it| **it == line).count() == 1 =>
+                        if received.lock().iter().filter(|it| **it == line).count() == 1 =>
                     {
                         "550 daily limit exceeded\r\n"
                     }
                     "RCPT TO:<closed@example.org>" => "550 no such user\r\n",
-                    "RCPT TO:<grey@example.org>" if !received.lock().unwrap().contains(&line) => "450 later\r\n",
-                    "RCPT TO:<full@example.org>"
-                        if received.lock().unwrap().iter().filter(|it| **it == line).count() < 3 =>
-                    {
+                    "RCPT TO:<grey@example.org>" if !received.lock().contains(&line) => "450 later\r\n",
+                    "RCPT TO:<full@example.org>" if received.lock().iter().filter(|it| **it == line).count() < 3 => {
                         "452 full\r\n"
                     }
                     _ => "250 ok\r\n",
                 };
-                received.lock().unwrap().push(line);
+                received.lock().push(line);
                 let _ = write.write_all(answer.as_bytes()).await;
             }
         }
@@ -366,7 +364,7 @@ async fn each_address_gets_a_mail_once_whatever_happens_to_the_others() {
     let notifier = notifier(&format!(
         "kind = 'email'\nserver = 'smtp+plain://127.0.0.1:{port}'\nfrom = 'a@example.org'\nto = {to:?}"
     ));
-    let mails = || received.lock().unwrap().iter().filter(|line| *line == "DATA").count();
+    let mails = || received.lock().iter().filter(|line| *line == "DATA").count();
     assert_eq!((notifier.send(&notification(1, "warm")).await.is_ok(), mails()), (true, 1));
     notifier.send_deferred_mail().await;
     assert_eq!(mails(), 2);
@@ -389,7 +387,7 @@ async fn an_address_that_is_refused_for_long_gets_its_mails_later_and_holds_up_n
     assert!(!receiver.mailer.send_deferred(&receiver.send).await);
     assert!(receiver.mailer.send_deferred(&receiver.send).await);
     assert_eq!(receiver.mailer.check_addresses(&receiver.send).await, Ok(()));
-    let lines = received.lock().unwrap();
+    let lines = received.lock();
     let subjects = lines.iter().filter(|line| line.starts_with("Subject:"));
     assert_eq!(subjects.map(|line| line.contains("warm")).collect::<Vec<_>>(), [true, false, true, false]);
 }
@@ -434,7 +432,7 @@ fn problems_of(notifier: &Notifier) -> Arc<Mutex<BTreeMap<String, String>>> {
     let problems = Arc::new(Mutex::new(BTreeMap::new()));
     let reported = problems.clone();
     let report = move |name: &str, outcome: Result<(), String>| {
-        let mut reported = reported.lock().unwrap();
+        let mut reported = reported.lock();
         match outcome {
             Ok(()) => reported.remove(name),
             Err(why) => reported.insert(name.to_owned(), why),
@@ -446,7 +444,7 @@ fn problems_of(notifier: &Notifier) -> Arc<Mutex<BTreeMap<String, String>>> {
 
 /// The envelope's recipient of each mail that the mock has taken.
 fn recipients(lines: &Mutex<Vec<String>>) -> Vec<String> {
-    let lines = lines.lock().unwrap();
+    let lines = lines.lock();
     let accepted = lines.windows(2).filter(|pair| pair[1] == "DATA");
     accepted.map(|pair| pair[0].trim_start_matches("RCPT TO:<").trim_end_matches('>').to_owned()).collect()
 }
@@ -462,14 +460,14 @@ async fn deferred_mail_and_its_refusal_survive_a_restart_and_it_is_sent_once() {
     assert!(receiver.mailer.check_addresses(&receiver.send).await.is_err(), "the refusal is known before any attempt");
     let problems = problems_of(&restarted);
     restarted.send_deferred_mail().await;
-    let (_, why) = problems.lock().unwrap().pop_first().unwrap();
+    let (_, why) = problems.lock().pop_first().unwrap();
     assert!(why.starts_with("full@example.org: ") && why.contains("452"), "{why}");
 
     restarted.send_deferred_mail().await;
-    assert!(problems.lock().unwrap().is_empty());
+    assert!(problems.lock().is_empty());
     start_mailing(dir.path(), port).send_deferred_mail().await;
     assert_eq!(recipients(&lines), ["b@example.org", "full@example.org"]);
-    assert_eq!(lines.lock().unwrap().iter().filter(|line| line.starts_with("Subject: warm")).count(), 2);
+    assert_eq!(lines.lock().iter().filter(|line| line.starts_with("Subject: warm")).count(), 2);
 }
 
 #[tokio::test]
@@ -485,7 +483,7 @@ async fn a_permanent_refusal_lasts_until_the_address_takes_a_mail_or_is_removed(
     for notifier in [first.with_receivers(&sends), start()] {
         let problems = problems_of(&notifier);
         notifier.send_deferred_mail().await;
-        let (name, why) = problems.lock().unwrap().pop_first().unwrap();
+        let (name, why) = problems.lock().pop_first().unwrap();
         assert!(why.starts_with("closed@example.org: ") && !why.contains("b@"), "{why}");
         assert!(!notifier.stopped_targets().contains(&name));
     }
@@ -500,7 +498,7 @@ async fn a_notification_that_no_address_took_stays_due_and_leaves_no_refusal_beh
     assert!(notifier.send(&notification(1, "warm")).await.unwrap_err().starts_with("full@example.org: "));
     let problems = problems_of(&notifier);
     notifier.send_deferred_mail().await;
-    assert!(problems.lock().unwrap().is_empty());
+    assert!(problems.lock().is_empty());
 }
 
 #[tokio::test]
@@ -514,7 +512,7 @@ async fn deferred_mail_follows_its_address_through_a_reload() {
         let reloaded = notifier.with_receivers(&[mail_receiver(name, port, &[to])]);
         let problems = problems_of(&reloaded);
         reloaded.send_deferred_mail().await;
-        assert!(problems.lock().unwrap().contains_key(&format!("{RECEIVER} {name:?} {ADDRESS}")));
+        assert!(problems.lock().contains_key(&format!("{RECEIVER} {name:?} {ADDRESS}")));
         reloaded.send_deferred_mail().await;
         assert_eq!(recipients(&lines), ["b@example.org", "full@example.org"]);
     }
@@ -530,7 +528,7 @@ async fn deferred_mail_is_dropped_with_its_address() {
     let reloaded = notifier.with_receivers(&[mail_receiver("duty", port, &["b@example.org"])]);
     let problems = problems_of(&reloaded);
     reloaded.send_deferred_mail().await;
-    assert!(problems.lock().unwrap().is_empty());
+    assert!(problems.lock().is_empty());
     assert!(Backlog::open(dir.path()).is_empty().await);
     assert_eq!(recipients(&lines), ["b@example.org"]);
 }
@@ -558,11 +556,11 @@ async fn a_damaged_backlog_is_reported_until_its_file_is_deleted() {
     let notifier = start_mailing(dir.path(), port);
     let problems = problems_of(&notifier);
     notifier.send_deferred_mail().await;
-    assert!(problems.lock().unwrap()[BACKLOG].contains("mail-backlog.damaged"));
+    assert!(problems.lock()[BACKLOG].contains("mail-backlog.damaged"));
 
     std::fs::remove_file(dir.path().join("mail-backlog.damaged")).unwrap();
     notifier.send_deferred_mail().await;
-    assert!(problems.lock().unwrap().is_empty());
+    assert!(problems.lock().is_empty());
 }
 
 #[tokio::test]
@@ -574,7 +572,7 @@ async fn mail_is_plain_text_and_never_sent_in_the_clear_unless_that_is_asked_for
     };
     let (port, received) = mail_server().await;
     mail("smtp+plain", port).send(&notification(1, "warm\r\nBcc: c@example.org")).await.unwrap();
-    let received = received.lock().unwrap().clone();
+    let received = received.lock().clone();
     let starting = |start: &str| received.iter().filter(|line| line.starts_with(start)).count();
     let starts = [
         "RCPT TO:<b@example.org>",

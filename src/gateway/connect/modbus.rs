@@ -10,9 +10,10 @@ use std::fmt;
 use std::fs::File;
 use std::io::Read as _;
 use std::os::fd::{AsFd as _, OwnedFd};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use tokio::net::TcpStream;
@@ -171,7 +172,7 @@ impl Server {
             Endpoint::Network { host, port, .. } => (host.clone(), *port),
             Endpoint::Serial { path, .. } => (path.clone(), 0),
         };
-        let mut servers = SERVERS.lock().expect("the lock is not poisoned");
+        let mut servers = SERVERS.lock();
         servers.retain(|_, server| server.strong_count() > 0);
         let known = servers.entry(key).or_default();
         known.upgrade().unwrap_or_else(|| {
@@ -363,7 +364,7 @@ impl Link {
 
     /// Empties the input. In RTU, returns the answers that have come since the last call.
     fn take_answers(&mut self) -> Vec<Header> {
-        let mut bytes = std::mem::take(&mut *self.received.lock().expect("the lock is not poisoned"));
+        let mut bytes = std::mem::take(&mut *self.received.lock());
         // The descriptor does not block.
         let _ = (&self.input).take(64 * RECEIVED_BYTES_MAX as u64).read_to_end(&mut bytes);
         if self.endpoint.is_rtu() { rtu_line::answers(&bytes) } else { Vec::new() }

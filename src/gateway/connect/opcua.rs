@@ -4,7 +4,7 @@
 //! the gateway is behind. Channels are not encrypted.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use opcua::client::{ClientBuilder, DataChangeCallback, IdentityToken, Password, Session, SessionDropGuard};
@@ -12,6 +12,7 @@ use opcua::types::{
     BrowsePath, DataValue, EUInformation, MessageSecurityMode, MonitoredItemCreateRequest, MonitoringMode,
     MonitoringParameters, NodeId, ReadValueId, StatusCode, TimestampsToReturn, UserTokenPolicy, Variant,
 };
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::task::{JoinError, JoinHandle};
@@ -125,7 +126,7 @@ impl Link {
         let note = DataChangeCallback::new(move |value, item| {
             // Client handles start at 1, since the library treats 0 as unset.
             let index = item.client_handle() as usize - 1;
-            news.values.lock().unwrap_or_else(PoisonError::into_inner).insert(index, value);
+            news.values.lock().insert(index, value);
             news.has_some.notify_one();
         });
 
@@ -157,7 +158,7 @@ impl Link {
     /// The changes since the last call, by item index.
     pub async fn hear(&mut self) -> Result<Vec<(usize, DataChange)>, String> {
         loop {
-            let values = std::mem::take(&mut *self.news.values.lock().unwrap_or_else(PoisonError::into_inner));
+            let values = std::mem::take(&mut *self.news.values.lock());
             if !values.is_empty() {
                 return Ok(values.into_iter().map(|(index, value)| (index, data_change(value))).collect());
             }

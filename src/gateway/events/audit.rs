@@ -3,9 +3,10 @@
 //! It follows from the roster and the history of the rules, so every gateway has the same trail, also of the time before it joined or while it was off.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tracing::{info, warn};
 
 use crate::api::events::Event;
@@ -98,7 +99,7 @@ impl Audit {
 
     /// Notes the changes that are new in this roster.
     pub(crate) fn catch_up(&self, roster: &Arc<Roster>, now: Wall) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if state.done.as_ref().is_some_and(|done| Arc::ptr_eq(done, roster)) {
             return;
         }
@@ -150,7 +151,7 @@ impl Audit {
 
     /// Notes the changes that are new in the history of these rules.
     pub(crate) fn note_rules(&self, rules: &RuleSet) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         for change in &rules.history {
             let id = ChangeId::new(change.at, &format!("rules {}: {}", change.number, change.what));
             if state.insert(&id) {

@@ -17,13 +17,14 @@ mod alarms;
 mod watch;
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use crate::api::events::Event;
 use crate::api::rfc3339;
 use sensorctl_core::time::Wall;
 
 use log::Log;
+use parking_lot::Mutex;
 
 pub(crate) use alarms::ringing;
 pub(crate) use audit::{Audit, token_name, token_role};
@@ -49,7 +50,7 @@ impl Events {
     pub fn note(&self, event: Event, now: Wall) -> u64 {
         tracing::debug!(kind = event.kind, "{}", event.text);
         let mut event = Event { time: rfc3339(now), ..event };
-        let mut log = self.0.lock().expect("the lock is not poisoned");
+        let mut log = self.0.lock();
         if let Some(start) = conditions::start_of_outage(&event, log.events()) {
             conditions::set_duration(&mut event, start);
         }
@@ -58,18 +59,18 @@ impl Events {
 
     /// The data directory; `None` if the events stay in memory.
     fn dir(&self) -> Option<PathBuf> {
-        self.0.lock().expect("the lock is not poisoned").dir().map(Path::to_owned)
+        self.0.lock().dir().map(Path::to_owned)
     }
 
     /// The events that match `wanted`, oldest first.
     pub fn list(&self, wanted: impl Fn(&Event) -> bool) -> Vec<Event> {
-        let log = self.0.lock().expect("the lock is not poisoned");
+        let log = self.0.lock();
         log.events().filter(|event| wanted(event)).cloned().collect()
     }
 
     /// The latest matching events, newest first. Events that were noted late take their place by time, not by number.
     pub fn newest(&self, most: usize, wanted: impl Fn(&Event) -> bool) -> Vec<Event> {
-        let log = self.0.lock().expect("the lock is not poisoned");
+        let log = self.0.lock();
         let mut events: Vec<&Event> = log.events().filter(|event| wanted(event)).collect();
         events.sort_by(|a, b| a.time.cmp(&b.time));
         events.into_iter().rev().take(most).cloned().collect()

@@ -4,9 +4,10 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 use std::{fs, io};
 
+use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 
 use sensorctl_core::coverage::Checkpointed;
@@ -73,13 +74,13 @@ pub(crate) struct SharedRecord {
 impl SharedRecord {
     pub(crate) fn publish(&self, record: &Record) {
         if self.published().as_deref() != Some(record) {
-            *self.published.write().expect("the lock is not poisoned") = Some(Arc::new(record.clone()));
+            *self.published.write() = Some(Arc::new(record.clone()));
         }
     }
 
     /// `None` until the ledger has been read once.
     pub(crate) fn published(&self) -> Option<Arc<Record>> {
-        self.published.read().expect("the lock is not poisoned").clone()
+        self.published.read().clone()
     }
 }
 

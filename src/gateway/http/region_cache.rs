@@ -1,8 +1,9 @@
 //! What the page's polls remember, so that they seldom cross a site's uplink.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::time::Mono;
@@ -52,19 +53,19 @@ struct ChartState {
 impl<T: Clone> RegionCache<T> {
     /// The gateway that has answered and its answer, if that still counts.
     pub(in crate::http) fn get(&self, key: &(RegionId, String), revision: u64, now: Mono) -> Option<(NodeId, T)> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.lock();
         let cached = all.get(key).filter(|cached| cached.revision == revision && now < cached.expires)?;
         Some((cached.gateway.clone(), cached.answer.clone()))
     }
 
     /// Forgets all answers of a region.
     pub(in crate::http) fn forget(&self, region: &RegionId) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|(known, _), _| known != region);
+        self.0.lock().retain(|(known, _), _| known != region);
     }
 
     /// Replaces an answer, or forgets it.
     pub(in crate::http) fn set(&self, key: (RegionId, String), answer: Option<Cached<T>>, now: Mono) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|known, cached| *known != key && now < cached.expires);
         if let Some(answer) = answer {
             all.insert(key, answer);
@@ -82,7 +83,7 @@ impl ChartThrottle {
     /// Notes a poll. Returns true if its charts are to be computed now.
     pub(in crate::http) fn admits(&self, poll: ChartPoll, now: Mono) -> bool {
         let key = (poll.span, poll.rooms);
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|_, state| now < state.computed + CHARTS_INTERVAL);
 
         if let Some(state) = all.get_mut(&key) {

@@ -3,7 +3,8 @@
 //! The page polls the alarms beside the overview. Those of other regions are taken from that list, and cost no request.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::api::alarms::AlarmList;
 use sensorctl_core::alarm::state::State;
@@ -38,13 +39,13 @@ impl RingingGroups {
 
 impl LastListed {
     pub(in crate::http) fn get(&self) -> RingingGroups {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     pub(in crate::http) fn note(&self, list: &AlarmList) {
         let ringing = list.alarms.iter().filter(|alarm| alarm.state == State::Ringing);
         let groups = ringing.filter_map(|alarm| Some((alarm.region.as_str(), alarm.about.group.as_deref()?)));
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).update(groups.collect(), &list.silent);
+        self.0.lock().update(groups.collect(), &list.silent);
     }
 }
 

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -80,7 +81,7 @@ impl Tls {
 
     /// The TLS configuration for a client that connected to this local address.
     fn config_at(&self, addr: IpAddr) -> Arc<ServerConfig> {
-        let mut certificate = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut certificate = self.current.lock();
         if certificate.0.len() < ADDRS_MAX && certificate.0.insert(addr) {
             certificate.1 = config(&self.keyring, &self.node, &self.names, &certificate.0, self.certificate.clone());
         }

@@ -9,9 +9,10 @@ mod store;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Mutex as AsyncMutex;
 
 use crate::config::fusion::FusionConfig;
@@ -386,11 +387,11 @@ impl Sensor {
 
 impl Shared {
     fn sensors(&self) -> MutexGuard<'_, Sensors> {
-        self.sensors.lock().expect("the lock is not poisoned")
+        self.sensors.lock()
     }
 
     fn levels(&self) -> MutexGuard<'_, Levels> {
-        self.levels.lock().expect("the lock is not poisoned")
+        self.levels.lock()
     }
 
     /// Sets all sensors up again if the rules have changed since the last batch.

@@ -9,9 +9,10 @@ pub mod diagnosis;
 mod intervals;
 pub mod recording;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::formats::description::Identity;
@@ -140,7 +141,7 @@ impl Intake {
     pub(crate) async fn assign_times(&self, readings: &mut Readings, arrived: Wall) {
         loop {
             let (now, until, is_assigned) = {
-                let mut arrivals = self.arrivals.lock().expect("the lock is not poisoned");
+                let mut arrivals = self.arrivals.lock();
                 let now = self.node.clock().now().wall.max(arrived);
                 arrivals.advance(now);
                 arrivals.note_stated(readings, arrived);
@@ -183,14 +184,14 @@ impl Intake {
                 continue;
             }
             let now = self.node.clock().now().mono;
-            *self.last_sensed.lock().expect("the lock is not poisoned") = Some((now, now.since(at)));
+            *self.last_sensed.lock() = Some((now, now.since(at)));
         }
     }
 
     /// How long readings of the sources take to the node; zero if there are none.
     pub fn delay(&self) -> Duration {
         let now = self.node.clock().now().mono;
-        let last = *self.last_sensed.lock().expect("the lock is not poisoned");
+        let last = *self.last_sensed.lock();
         last.filter(|(at, _)| now.since(*at) < DELAY_REPORTED_FOR).map_or(Duration::ZERO, |(_, delay)| delay)
     }
 

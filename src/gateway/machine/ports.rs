@@ -8,7 +8,8 @@ use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::process::CommandExt;
 use std::process::{self, Command};
-use std::sync::Mutex;
+
+use parking_lot::Mutex;
 
 /// The first descriptor that is handed over.
 const FIRST: RawFd = 3;
@@ -23,7 +24,7 @@ static GIVEN: Mutex<Option<Vec<TcpListener>>> = Mutex::new(None);
 /// The listener at `addr` that this process was given, if it was.
 pub fn take(addr: &str) -> Option<TcpListener> {
     let wanted: Vec<SocketAddr> = addr.to_socket_addrs().ok()?.collect();
-    let mut given = GIVEN.lock().expect("the lock is not poisoned");
+    let mut given = GIVEN.lock();
     let given = given.get_or_insert_with(given_by_environment);
     let found = given.iter().position(|one| one.local_addr().is_ok_and(|own| wanted.contains(&own)))?;
     let listener = given.swap_remove(found);
@@ -34,7 +35,7 @@ pub fn take(addr: &str) -> Option<TcpListener> {
 /// Closes the inherited listeners that are not at `api`. They date from earlier settings, and may block the new addresses.
 pub(crate) fn close_outdated(listen: &str, api: Option<&str>) {
     let resolve = |addr: &str| addr.to_socket_addrs().into_iter().flatten();
-    let mut given = GIVEN.lock().expect("the lock is not poisoned");
+    let mut given = GIVEN.lock();
     given.get_or_insert_with(given_by_environment).retain(|listener| {
         let Ok(own) = listener.local_addr() else { return true };
         let api: Vec<SocketAddr> = api.into_iter().flat_map(resolve).collect();

@@ -1,7 +1,8 @@
 //! The lease by which the removals of a region take turns. A command holds it at a majority of some gateways.
 
-use std::sync::Mutex;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use sensorctl_core::time::Mono;
 
@@ -15,7 +16,7 @@ pub(crate) struct RemovalTurn(Mutex<Option<(String, Mono)>>);
 impl RemovalTurn {
     /// Takes or renews the turn. Returns false if another command has it.
     pub(crate) fn take(&self, id: &str, now: Mono) -> bool {
-        let mut turn = self.0.lock().expect("the lock is not poisoned");
+        let mut turn = self.0.lock();
         let is_free = turn.as_ref().is_none_or(|(holder, until)| holder == id || *until <= now);
         if is_free {
             *turn = Some((id.to_owned(), now + EXPIRES_AFTER));
@@ -24,7 +25,7 @@ impl RemovalTurn {
     }
 
     pub(crate) fn end(&self, id: &str) {
-        self.0.lock().expect("the lock is not poisoned").take_if(|(holder, _)| holder == id);
+        self.0.lock().take_if(|(holder, _)| holder == id);
     }
 }
 

@@ -1,8 +1,9 @@
 //! The state of one output, as `sensorctl outputs` lists it and `status` reports its problems.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tracing::warn;
 
 use crate::api::outputs::{OutputState, OutputStatus};
@@ -47,7 +48,7 @@ impl Monitor {
     }
 
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut OutputStatus) -> T) -> T {
-        change(&mut self.status.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.status.lock())
     }
 
     /// The target has answered as it should.

@@ -1,9 +1,10 @@
 //! The task of one output: sends what [`Delivery`] plans, backs off while the target is down, and reports problems.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 use crate::outputs::monitor::{Monitor, Problem};
@@ -107,7 +108,7 @@ impl Sender {
     }
 
     pub(super) fn delivery(&self) -> MutexGuard<'_, Delivery> {
-        self.delivery.lock().unwrap_or_else(PoisonError::into_inner)
+        self.delivery.lock()
     }
 
     async fn plan(&self) -> Result<Plan, AskError> {

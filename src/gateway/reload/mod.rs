@@ -6,8 +6,9 @@ mod changes;
 mod receivers;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing::info;
@@ -228,7 +229,7 @@ impl Tasks {
     }
 
     fn running(&self) -> MutexGuard<'_, Running> {
-        self.running.lock().expect("the lock is not poisoned")
+        self.running.lock()
     }
 }
 

@@ -1,8 +1,9 @@
 //! The receivers of a gateway, which a reload replaces.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 
 use crate::alarms::Notifier;
 use sensorctl_core::alarm::notification::Notification;
@@ -18,11 +19,11 @@ impl Receivers {
     }
 
     pub(crate) fn current(&self) -> Notifier {
-        self.0.lock().expect("the lock is not poisoned").clone()
+        self.0.lock().clone()
     }
 
     pub(super) fn replace(&self, notifier: Notifier) {
-        *self.0.lock().expect("the lock is not poisoned") = notifier;
+        *self.0.lock() = notifier;
     }
 }
 

@@ -1,9 +1,10 @@
 //! The interface through which a source sends readings, reports failures and exposes its status.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -145,11 +146,11 @@ impl Feed {
     }
 
     pub(super) fn tracker(&self) -> MutexGuard<'_, Tracker> {
-        self.tracker.lock().expect("the lock is not poisoned")
+        self.tracker.lock()
     }
 
     pub(super) fn announced(&self) -> MutexGuard<'_, Announced> {
-        self.announced.lock().expect("the lock is not poisoned")
+        self.announced.lock()
     }
 
     /// The wall clock, for readings that bring no time of their own.
@@ -252,7 +253,7 @@ impl Feed {
         let behind = self.record(&readings, stated);
         let at = self.clock.now().mono;
         {
-            let mut state = self.state.lock().expect("the lock is not poisoned");
+            let mut state = self.state.lock();
             state.is_refusing &= !is_complete;
             if state.error.take().is_some() {
                 info!("works again");
@@ -269,7 +270,7 @@ impl Feed {
     /// Applies the source-wide settings to the readings. Of several failed ones in a row, only the first says when the
     /// next is due, since alarms wait for one retry.
     fn complete(&self, readings: &mut Readings) {
-        let failed = &mut self.state.lock().expect("the lock is not poisoned").failed;
+        let failed = &mut self.state.lock().failed;
         for (channel, reading) in readings {
             self.defaults.apply(reading);
             reading.interval_s = self.interval.map_or(reading.interval_s, stated_interval);
@@ -372,7 +373,7 @@ impl Feed {
     pub async fn fail(&self, channel: &str, why: impl Into<String>) {
         let why = why.into();
         {
-            let mut state = self.state.lock().expect("the lock is not poisoned");
+            let mut state = self.state.lock();
             state.failures += 1;
             if state.error.as_ref() != Some(&why) {
                 warn!(err = %why, "fails");
@@ -388,7 +389,7 @@ impl Feed {
 
     /// Records that the source's upstream is unreachable. Earlier readings stay valid meanwhile.
     pub fn lose(&self, why: &str) {
-        let mut state = self.state.lock().expect("the lock is not poisoned");
+        let mut state = self.state.lock();
         state.failures += 1;
         if state.error.is_none() {
             warn!(err = %why, "cannot be reached, and is tried again and again");
@@ -398,7 +399,7 @@ impl Feed {
 
     /// Records that the upstream is reachable again.
     pub fn find(&self) {
-        if self.state.lock().expect("the lock is not poisoned").error.take().is_some() {
+        if self.state.lock().error.take().is_some() {
             info!("works again");
         }
     }
@@ -435,7 +436,7 @@ impl Feed {
 
     /// Takes note of input that is no measurement. Status shows it, and the source counts as working.
     pub(super) fn skip(&self, what: &str, why: &str) {
-        let skipped = &mut self.state.lock().expect("the lock is not poisoned").skipped;
+        let skipped = &mut self.state.lock().skipped;
         let what = clip(what);
         let has_room = skipped.len() < SKIPPED_MAX || skipped.contains_key(&what);
         let (reason, count) = skipped.entry(if has_room { what } else { OTHERS.to_owned() }).or_default();
@@ -445,7 +446,7 @@ impl Feed {
 
     /// Sets or clears a fault that blocks part of the input. Readings from the rest do not clear it.
     pub(super) fn set_fault(&self, fault: Option<String>) {
-        let mut state = self.state.lock().expect("the lock is not poisoned");
+        let mut state = self.state.lock();
         if state.fault != fault
             && let Some(why) = fault.as_ref()
         {
@@ -457,7 +458,7 @@ impl Feed {
 
     /// Takes note of something wrong in one item of the input; the source goes on, and status keeps showing it.
     pub fn complain(&self, why: String) {
-        let mut state = self.state.lock().expect("the lock is not poisoned");
+        let mut state = self.state.lock();
         state.failures += 1;
         state.refusals += 1;
         state.is_refusing = true;
@@ -470,7 +471,7 @@ impl Feed {
     pub fn status(&self) -> SourceStatus {
         let to_entry = |(channel, quantity): (&Channel, &str)| (channel.to_string(), quantity.to_owned());
         let mut quantities: BTreeMap<_, _> = self.announced().quantities().take(CHANNELS_MAX).map(to_entry).collect();
-        let state = self.state.lock().expect("the lock is not poisoned");
+        let state = self.state.lock();
         let tracker = self.tracker();
         let stated = tracker.fed().filter_map(|(channel, known)| Some((channel, known.metadata.quantity.as_deref()?)));
         quantities.extend(stated.map(to_entry));

@@ -1,7 +1,9 @@
 //! Which of a gateway's sources owns each device-named channel. Two brokers may each have a `fridge`.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 use sensorctl_core::id::Channel;
 
@@ -32,7 +34,7 @@ impl Claims {
 
     /// Takes a channel, unless another source feeds it from another sensor.
     pub(super) fn claim(&self, channel: &Channel, reading_device: Option<&Arc<str>>, key: Option<&Arc<str>>) -> bool {
-        let mut owners = self.owners.0.lock().expect("the lock is not poisoned");
+        let mut owners = self.owners.0.lock();
         match owners.get(channel) {
             Some(owner) if self.is_other(owner) => owner.reading_device.as_ref() == reading_device,
             _ => {
@@ -51,12 +53,12 @@ impl Claims {
 
     /// The key of the sensor that had this channel in a stopped source, which may be this source under a former name.
     pub(crate) fn former_key(&self, channel: &Channel) -> Option<Arc<str>> {
-        let owners = self.owners.0.lock().expect("the lock is not poisoned");
+        let owners = self.owners.0.lock();
         owners.get(channel).filter(|owner| owner.source.strong_count() == 0)?.key.clone()
     }
 
     pub(super) fn release(&self, channel: &Channel) {
-        let mut owners = self.owners.0.lock().expect("the lock is not poisoned");
+        let mut owners = self.owners.0.lock();
         if !owners.get(channel).is_some_and(|owner| self.is_other(owner)) {
             owners.remove(channel);
         }

@@ -1,9 +1,10 @@
 //! What a source keeps across restarts, in the folder `sources` of the gateway's data.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tracing::warn;
@@ -96,7 +97,7 @@ impl Drop for Writer {
 }
 
 fn write_changes(files: &Mutex<Files>, feed: &Feed) {
-    let files = files.lock().expect("the lock is not poisoned");
+    let files = files.lock();
     let channels = feed.tracker().take_changed();
     let announced = feed.announced().take_changed();
     for (file, changed) in [(&files.channels, channels), (&files.announced, announced)] {

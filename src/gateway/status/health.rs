@@ -2,8 +2,10 @@
 //!
 //! Its own `status` shows it, and it is published, so that `status` on every other gateway shows it too.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::api::model::SourceStatus;
 use crate::intake::Intake;
@@ -201,7 +203,7 @@ impl Health {
     /// Its subject is left out: the refusals are counted together, and name only the last origin.
     fn future_readings(&self, condition: &Condition, now: Now) -> Option<Problem> {
         let (_, count, origin) = condition.refused_entries.iter().find(|(why, ..)| *why == "future")?;
-        let mut known = self.future_refusals.lock().expect("the lock is not poisoned");
+        let mut known = self.future_refusals.lock();
         if known.0 != *count {
             *known = (*count, now.mono);
         }

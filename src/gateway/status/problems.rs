@@ -1,8 +1,10 @@
 //! Unreachable outputs, for status reports.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use sensorctl_core::time::Mono;
 use sensorctl_core::vec_map::VecMap;
@@ -78,7 +80,7 @@ impl Problems {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecMap<String, Problem>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -6,9 +6,10 @@
 use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
+use parking_lot::Mutex;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     PKCS_ECDSA_P256_SHA256, SanType, SerialNumber, date_time_ymd,
@@ -60,7 +61,7 @@ impl CertificateFile {
     /// The current certificate, or the previous one while the file is invalid.
     pub(crate) fn get(&self) -> Option<Arc<CertifiedKey>> {
         let written = fs::metadata(&self.path).and_then(|file| file.modified()).ok();
-        let mut current = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.cached.lock();
         if current.0 != written || current.1.is_none() {
             match read(&self.path) {
                 Ok(read) => current.1 = Some(Arc::new(read)),

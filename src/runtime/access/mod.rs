@@ -11,7 +11,9 @@ mod identity;
 mod signer;
 mod token;
 
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 use sensorctl_core::id::Hash;
 use sensorctl_core::roster::{Change, Roster};
@@ -46,12 +48,12 @@ impl Keyring {
 
     /// The roster as it is now.
     pub fn roster(&self) -> Arc<Roster> {
-        self.roster.read().expect("the lock is not poisoned").clone()
+        self.roster.read().clone()
     }
 
     /// Replaces the roster for all later checks.
     pub fn set(&self, roster: Arc<Roster>) {
-        *self.roster.write().expect("the lock is not poisoned") = roster;
+        *self.roster.write() = roster;
     }
 
     /// Merges changes into the roster for all later checks.
@@ -63,6 +65,6 @@ impl Keyring {
 
     /// True if only gateways on the roster belong to the cluster.
     pub fn is_closed(&self) -> bool {
-        self.roster.read().expect("the lock is not poisoned").is_closed()
+        self.roster.read().is_closed()
     }
 }

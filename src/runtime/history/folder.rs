@@ -8,7 +8,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::file;
 use crate::storage::Depth;
@@ -37,9 +39,7 @@ impl Folder {
     pub(super) fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         match self {
             Self::Disk { dir, .. } => fs::read(dir.join(name)),
-            Self::Memory { files, .. } => {
-                files.lock().expect("the lock is not poisoned").get(name).cloned().ok_or_else(missing)
-            }
+            Self::Memory { files, .. } => files.lock().get(name).cloned().ok_or_else(missing),
         }
     }
 
@@ -55,7 +55,7 @@ impl Folder {
                 Ok(bytes)
             }
             Self::Memory { files, .. } => {
-                let files = files.lock().expect("the lock is not poisoned");
+                let files = files.lock();
                 let at = at as usize;
                 files.get(name).and_then(|file| file.get(at..at + length)).map(<[u8]>::to_vec).ok_or_else(missing)
             }
@@ -84,7 +84,7 @@ impl Folder {
                 if is_new { self.sync() } else { Ok(()) }
             }
             Self::Memory { files, .. } => {
-                let mut files = files.lock().expect("the lock is not poisoned");
+                let mut files = files.lock();
                 let at = at as usize;
                 let file = files.entry(name.to_owned()).or_default();
                 file.resize(file.len().max(at + bytes.len()), 0);
@@ -110,7 +110,7 @@ impl Folder {
                 if *depth == Depth::Disk { file.sync_data() } else { Ok(()) }
             }
             Self::Memory { files, .. } => {
-                let mut files = files.lock().expect("the lock is not poisoned");
+                let mut files = files.lock();
                 files.get_mut(name).ok_or_else(missing)?.truncate(length as usize);
                 Ok(())
             }
@@ -133,7 +133,7 @@ impl Folder {
         match self {
             Self::Disk { dir, .. } => fs::remove_file(dir.join(name)),
             Self::Memory { files, .. } => {
-                files.lock().expect("the lock is not poisoned").remove(name);
+                files.lock().remove(name);
                 Ok(())
             }
         }
@@ -147,7 +147,7 @@ impl Folder {
         let dir = match self {
             Self::Disk { dir, .. } => dir,
             Self::Memory { files, .. } => {
-                let files = files.lock().expect("the lock is not poisoned");
+                let files = files.lock();
                 return Ok(files.iter().map(|(name, bytes)| (name.clone(), bytes.len() as u64)).collect());
             }
         };

@@ -81,7 +81,7 @@ impl History {
     /// If their record cannot be deleted.
     pub fn accept_gaps(&self) -> io::Result<bool> {
         // A write would put its own copy of the tracker back.
-        let _writing = self.0.tails.lock().expect("the lock is not poisoned");
+        let _writing = self.0.tails.lock();
         let Some(mut tracker) = self.gap_tracker().filter(|tracker| !tracker.gaps.is_empty()) else { return Ok(false) };
         tracker.gaps = Arc::default();
         tracker.store_gaps()?;
@@ -170,14 +170,14 @@ impl History {
     }
 
     fn gap_tracker(&self) -> Option<GapTracker> {
-        self.0.gaps.lock().expect("the lock is not poisoned").clone()
+        self.0.gaps.lock().clone()
     }
 
     fn set_gap_tracker(&self, tracker: GapTracker, stored: io::Result<()>) {
         if let Err(error) = stored {
             warn!(path = %tracker.dir.display(), err = %error, "cannot record the head or the gaps of the history");
         }
-        *self.0.gaps.lock().expect("the lock is not poisoned") = Some(tracker);
+        *self.0.gaps.lock() = Some(tracker);
     }
 }
 

@@ -50,7 +50,7 @@ mod tests;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
+use std::sync::{Arc, OnceLock};
 
 use crate::clock::Clock;
 use crate::live_rules::LiveRules;
@@ -64,6 +64,7 @@ pub use damage::Damage;
 use folder::Folder;
 pub use index::HEADERS_DIVISOR;
 use index::Index;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 pub use search::ChannelSearch;
 pub use simulated::{BlockPart, SimulatedFolder};
 pub use sums::SummaryQuery;
@@ -132,7 +133,7 @@ impl History {
     /// # Errors
     /// The cause and a hint. Some items may have been stored; storing them again does no harm.
     pub fn keep(&self, items: &[Keep]) -> Result<(), String> {
-        let mut tails = self.0.tails.lock().expect("the lock is not poisoned");
+        let mut tails = self.0.tails.lock();
         self.persist(&mut tails, items).map_err(|error| self.hint(&error))
     }
 
@@ -236,13 +237,13 @@ impl History {
 
     fn now(&self) -> Wall {
         match &self.0.folder {
-            Folder::Memory { simulated_time: Some(time), .. } => *time.lock().expect("the lock is not poisoned"),
+            Folder::Memory { simulated_time: Some(time), .. } => *time.lock(),
             Folder::Memory { .. } | Folder::Disk { .. } => Clock::default().now().wall,
         }
     }
 
     fn index(&self) -> MutexGuard<'_, Index> {
-        self.0.index.lock().expect("the lock is not poisoned")
+        self.0.index.lock()
     }
 
     /// A hint for an I/O error.

@@ -58,7 +58,7 @@ impl History {
 
         while self.index().bytes_within(self.0.size_max) > self.0.size_max {
             let Some(file) = self.next_to_delete()? else { break };
-            if self.postpone(file, rollups.is_err()) {
+            if self.postpone(file, rollups.is_none()) {
                 break;
             }
 
@@ -86,7 +86,7 @@ impl History {
 
         let expendable = self.index().most_expendable(self.0.size_max);
         let closed = self.index().closed_files(Class::Retained);
-        if self.0.profiles.read().expect("the lock is not poisoned").is_none() {
+        if self.0.profiles.read().is_none() {
             return Ok(expendable.or(closed.first().copied()));
         }
 
@@ -140,13 +140,13 @@ impl History {
 
     /// The longest period for which any rule retains readings.
     pub(super) fn longest_keep_ms(&self) -> Option<u64> {
-        let profiles = self.0.profiles.read().expect("the lock is not poisoned");
+        let profiles = self.0.profiles.read();
         profiles.as_ref()?.0.get().longest_keep_ms()
     }
 
     /// True if a rule has a retention period for this channel.
     pub(super) fn retains(&self, (node, channel): &Source) -> bool {
-        let profiles = self.0.profiles.read().expect("the lock is not poisoned");
+        let profiles = self.0.profiles.read();
         profiles.as_ref().is_some_and(|(rules, region)| rules.get().keep_ms(region, node, channel).is_some())
     }
 
@@ -162,7 +162,7 @@ impl History {
             return None;
         }
 
-        let (rules, region) = self.0.profiles.read().expect("the lock is not poisoned").clone()?;
+        let (rules, region) = self.0.profiles.read().clone()?;
         let rules = rules.get();
         let mut longest = None;
         // Only the names are read.

@@ -1,6 +1,8 @@
 //! A history for the simulator: its files are in memory and outlast it, and its time is virtual.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::history::folder::{Files, Folder};
 use crate::history::open::Contents;
@@ -26,12 +28,12 @@ impl SimulatedFolder {
 
     /// Sets the time by which retention rules expire.
     pub fn set_time(&self, now: Wall) {
-        *self.time.lock().expect("the lock is not poisoned") = now;
+        *self.time.lock() = now;
     }
 
     /// A folder with the present content of this one.
     pub fn snapshot(&self) -> Self {
-        let files = self.files.lock().expect("the lock is not poisoned").clone();
+        let files = self.files.lock().clone();
         Self { files: Arc::new(Mutex::new(files)), time: Arc::default() }
     }
 }
@@ -58,7 +60,7 @@ impl History {
 
     /// The segments that are stored in the copies, each with its chain.
     pub fn stored_copies(&self) -> Vec<(ChainId, Arc<Segment>)> {
-        let tails = self.0.tails.lock().expect("the lock is not poisoned");
+        let tails = self.0.tails.lock();
         tails.copies.segments().map(|(chain, segment)| (chain.clone(), Arc::clone(segment))).collect()
     }
 
@@ -77,7 +79,7 @@ impl History {
 
     /// The segments that are stored in the own tail, and those in the copies.
     pub fn stored_segments(&self) -> [Vec<Arc<Segment>>; 2] {
-        let tails = self.0.tails.lock().expect("the lock is not poisoned");
+        let tails = self.0.tails.lock();
         let own = tails.own.segments().map(|(_, segment)| Arc::clone(segment)).collect();
         [own, tails.copies.segments().map(|(_, segment)| Arc::clone(segment)).collect()]
     }

@@ -55,12 +55,12 @@ impl Stretch {
 impl History {
     /// Makes rollups follow the live rules as they apply to this region.
     pub fn follow(&self, rules: LiveRules, region: RegionId) {
-        *self.0.profiles.write().expect("the lock is not poisoned") = Some((rules, region));
+        *self.0.profiles.write() = Some((rules, region));
     }
 
     /// The rollup profile of a channel with this unit.
     pub fn profile(&self, (node, channel): &Source, unit: Option<&str>) -> Profile {
-        let profiles = self.0.profiles.read().expect("the lock is not poisoned");
+        let profiles = self.0.profiles.read();
         let Some((rules, region)) = &*profiles else { return Profile::default() };
         let interval_s = rules.interval_s(node, channel);
         let rules = rules.get();
@@ -88,7 +88,7 @@ impl History {
     /// Computes the rollups that are due in this gateway's own chain.
     pub fn sum_up(&self, now: Wall) -> Option<Sealed> {
         let me = &self.0.me;
-        let mut pending = self.0.due.lock().expect("the lock is not poisoned");
+        let mut pending = self.0.due.lock();
         let postponed = self.index().postponed_file;
         if let Some(due) = postponed.and_then(|file| self.index().missing_rollup(me, file)) {
             *pending = vec![due];

@@ -1,8 +1,10 @@
 //! Notifies watchers of changed entries. Each has its own queue and is woken only for matching keys.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use sensorctl_core::state::entry::{Entry, Key};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -139,7 +141,7 @@ impl Queue {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("the lock is not poisoned")
+    mutex.lock()
 }
 
 #[cfg(test)]

@@ -5,8 +5,9 @@
 //! node does it for all.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
+use parking_lot::{Mutex, MutexGuard};
 use xxhash_rust::xxh3::xxh3_64;
 
 use sensorctl_core::state::entry::{KeyedEntry, Value};
@@ -54,7 +55,7 @@ impl SharedCache {
             entries.iter_mut().map(|entry| &mut entry.value).filter(|value| value.as_str().len() <= VALUE_BYTES_MAX)
         {
             let slot = &slots[xxh3_64(value.as_str().as_bytes()) as usize % VALUES_CACHED];
-            match &mut *slot.lock().expect("the lock is not poisoned") {
+            match &mut *slot.lock() {
                 Some(existing) if existing == value => *value = existing.clone(),
                 slot => *slot = Some(value.clone()),
             }
@@ -77,7 +78,7 @@ impl SharedCache {
     }
 
     fn results(&self) -> MutexGuard<'_, VecDeque<(Work, Done)>> {
-        self.0.results.lock().expect("the lock is not poisoned")
+        self.0.results.lock()
     }
 }
 

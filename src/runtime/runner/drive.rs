@@ -7,10 +7,11 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Sleep;
 
@@ -63,7 +64,7 @@ pub(super) async fn submit(
     if is_short(&input)
         && queue.capacity() == queue.max_capacity()
         && let Some(driver) = driver.upgrade()
-        && let Ok(mut driver) = driver.try_lock()
+        && let Some(mut driver) = driver.try_lock()
         && driver.task.is_some()
         && driver.end.is_none()
     {
@@ -86,7 +87,7 @@ fn is_short(input: &Input) -> bool {
 
 /// The node's task: feeds it until it stops.
 pub(super) async fn drive(driver: Arc<Mutex<Driver>>) -> Result<StopReason, StopError> {
-    let lock = || driver.lock().expect("the lock is not poisoned");
+    let lock = || driver.lock();
     let clock = lock().clock;
     lock().handle(Event::Wake);
     let end = loop {

@@ -1,8 +1,9 @@
 //! Queries between gateways: outgoing ones that await a response, and incoming ones that await this gateway's API.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc, oneshot};
 
@@ -83,7 +84,7 @@ impl Queries {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("the lock is not poisoned")
+        self.0.lock()
     }
 }
 

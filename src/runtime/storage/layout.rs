@@ -39,13 +39,13 @@ impl Storage {
 
     /// Whether the version that made this store can open it.
     pub fn can_go_back(&self) -> bool {
-        self.dir.is_some() && self.writing.lock().expect("the lock is not poisoned").layout < tables::FORMAT_VERSION
+        self.dir.is_some() && self.writing.lock().layout < tables::FORMAT_VERSION
     }
 
     /// Replays the journal, or creates one in a new store.
     pub(super) fn load_layout(&self, dir: &Path, depth: Depth) -> Result<(), OpenFailure> {
         let layout = self.meta(dir, tables::FORMAT)?.unwrap_or(PLAIN);
-        let writing = &mut *self.writing.lock().expect("the lock is not poisoned");
+        let writing = &mut *self.writing.lock();
         writing.depth = depth;
         writing.layout = layout;
 

@@ -30,9 +30,10 @@ mod unsynced;
 mod write;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use redb::Database;
 
 use journal::Journal;
@@ -116,7 +117,7 @@ impl Storage {
     /// The records, if the store is in memory.
     fn memory(&self) -> Option<MutexGuard<'_, Memory>> {
         let Medium::Memory(memory) = &*self.medium else { return None };
-        Some(memory.lock().expect("the lock is not poisoned"))
+        Some(memory.lock())
     }
 
     /// The database of a store that is not in memory.
@@ -129,7 +130,7 @@ impl Storage {
 
     /// Enables pruning of documents older than this.
     pub fn thin_after(&self, retention: Duration) {
-        self.writing.lock().expect("the lock is not poisoned").documents_kept = Some(retention);
+        self.writing.lock().documents_kept = Some(retention);
     }
 
     /// The data directory; `None` in memory.

@@ -185,7 +185,7 @@ mod tests {
         }
         for _ in 0..=ledger.len() as u64 / SCANNED_MAX {
             let changes = opened.storage.pruning_changes(Duration::from_millis(kept_hours * HOUR_MS)).unwrap();
-            let mut writing = opened.storage.writing.lock().unwrap();
+            let mut writing = opened.storage.writing.lock();
             opened.storage.apply_and_restart(writing.journal.as_mut().unwrap(), changes).unwrap();
         }
         let positions = opened.storage.positions(&group, Index(0), Index(u64::MAX)).unwrap();
@@ -221,7 +221,7 @@ mod tests {
         }
         storage.commit(vec![(PersistSeq(1), records)]).unwrap();
         let changes = storage.pruning_changes(Duration::from_millis(48 * HOUR_MS)).unwrap();
-        storage.apply_and_restart(storage.writing.lock().unwrap().journal.as_mut().unwrap(), changes).unwrap();
+        storage.apply_and_restart(storage.writing.lock().journal.as_mut().unwrap(), changes).unwrap();
         assert_eq!(storage.position(&GroupId::Top, Index(6)).unwrap(), None);
         drop(storage);
         assert_eq!(Storage::open(dir.path()).unwrap().set_aside, None);

@@ -92,7 +92,7 @@ impl Storage {
         let mut records = batches.iter().flat_map(|(_, records)| records);
         let changes_roster = records.any(|record| matches!(record, Record::Roster(..)));
         // Hundreds of gateways in one process would each rewrite the file for every newcomer.
-        if changes_roster && self.writing.lock().expect("the lock is not poisoned").depth == Depth::Disk {
+        if changes_roster && self.writing.lock().depth == Depth::Disk {
             self.update_seed();
         }
         Ok(())
@@ -100,7 +100,7 @@ impl Storage {
 
     /// Moves the journal's batches into the main file, where damage cannot be taken for a torn write. For a clean stop.
     pub(crate) fn seal_journal(&self) -> Result<(), WriteError> {
-        let Some(journal) = &mut self.writing.lock().expect("the lock is not poisoned").journal else { return Ok(()) };
+        let Some(journal) = &mut self.writing.lock().journal else { return Ok(()) };
         journal.seal();
         self.apply_and_restart(journal, Vec::new()).map_err(|error| self.write_error(&error))
     }
@@ -113,7 +113,7 @@ impl Storage {
     }
 
     fn persist(&self, batches: &[(PersistSeq, Vec<Record>)]) -> Result<(), redb::Error> {
-        let writing = &mut *self.writing.lock().expect("the lock is not poisoned");
+        let writing = &mut *self.writing.lock();
         if batches.iter().flat_map(|(_, records)| records).any(|record| *record == Record::UpgradeFinished) {
             self.finish_upgrade(writing)?;
         }

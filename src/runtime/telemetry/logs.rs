@@ -3,8 +3,8 @@
 //! Invariant: a failed write loses the log line and has no other effect.
 
 use std::io::{self, Write};
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
@@ -94,7 +94,7 @@ impl Write for Line<'_> {
         // Ignore write errors: the library would report them on this same stderr, and panic if that failed too.
         let _ = match std::str::from_utf8(line) {
             Ok(text) if !self.is_detail => {
-                let mut repeats = self.log.0.lock().expect("the lock is not poisoned");
+                let mut repeats = self.log.0.lock();
                 let text = repeats.take(Clock::default().now().mono, text);
                 io::stderr().write_all(text.as_bytes())
             }

@@ -3,9 +3,9 @@
 //! Each registry metric is a separate allocation, and touching a few costs as much as merging an entry. So these
 //! counters are contiguous, and are copied to the registry on a scrape.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
 use sensorctl_core::message::Message;
@@ -76,7 +76,7 @@ impl Default for Lags {
 impl Lags {
     /// Notes an arrival.
     pub(super) fn add(&self, millis: u64) {
-        let mut last = self.last.lock().expect("the lock is not poisoned");
+        let mut last = self.last.lock();
         let at = last.noted as usize % LAGS_RETAINED;
         last.millis[at] = millis.try_into().unwrap_or(u32::MAX);
         last.noted += 1;
@@ -87,12 +87,12 @@ impl Lags {
 
     /// Adds the pending arrivals to the histogram.
     pub(super) fn catch_up(&self) {
-        self.last.lock().expect("the lock is not poisoned").flush(&self.histogram);
+        self.last.lock().flush(&self.histogram);
     }
 
     /// Median of the last arrivals, in milliseconds.
     pub(super) fn median(&self) -> Option<u32> {
-        let last = self.last.lock().expect("the lock is not poisoned");
+        let last = self.last.lock();
         let mut millis = last.millis[..last.noted.min(LAGS_RETAINED as u64) as usize].to_vec();
         drop(last);
         millis.sort_unstable();

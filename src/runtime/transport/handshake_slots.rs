@@ -4,9 +4,10 @@
 //! while an attacker must hold its slot for long.
 
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -82,7 +83,7 @@ impl HandshakeSlots {
     }
 
     fn taken(&self) -> MutexGuard<'_, Occupied> {
-        self.taken.lock().expect("the lock is not poisoned")
+        self.taken.lock()
     }
 }
 
@@ -106,7 +107,7 @@ pub(super) struct WrongTokens(Mutex<VecMap<Origin, (Instant, u32)>>);
 impl WrongTokens {
     /// Takes note of a wrong token.
     pub(super) fn count(&self, origin: Origin, now: Instant) {
-        let mut seen = self.0.lock().expect("the lock is not poisoned");
+        let mut seen = self.0.lock();
         seen.retain(|_, (since, _)| now < *since + WRONG_WINDOW);
         if seen.len() < WRONG_ADDRS_MAX || seen.contains_key(&origin) {
             seen.entry(origin).or_insert((now, 0)).1 += 1;
@@ -115,7 +116,7 @@ impl WrongTokens {
 
     /// True if this origin recently sent too many wrong tokens.
     pub(crate) fn is_too_many(&self, origin: Origin, now: Instant) -> bool {
-        let seen = self.0.lock().expect("the lock is not poisoned");
+        let seen = self.0.lock();
         seen.get(&origin).is_some_and(|(since, count)| *count >= WRONG_MAX && now < *since + WRONG_WINDOW)
     }
 }

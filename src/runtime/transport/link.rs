@@ -5,8 +5,9 @@
 //! Bytes that the socket does not accept, and all later frames, are queued for the writer.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustls::Connection;
 use tokio::io::{AsyncRead, AsyncWriteExt, DuplexStream, WriteHalf};
 use tokio::net::TcpStream;
@@ -94,7 +95,7 @@ impl LinkHandle {
 
 impl Outgoing {
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().expect("the lock is not poisoned")
+        self.waiting.lock()
     }
 }
 

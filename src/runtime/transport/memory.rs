@@ -1,8 +1,9 @@
 //! Connections within one process: the same frames, without sockets and without the kernel.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc;
 
@@ -48,7 +49,7 @@ impl MemoryNet {
 
     /// The number of addresses that are bound.
     pub fn listeners(&self) -> usize {
-        self.ports.lock().expect("the lock is not poisoned").len()
+        self.ports.lock().len()
     }
 
     /// Binds an address, replacing any previous listener.
@@ -59,14 +60,14 @@ impl MemoryNet {
     /// Like `listen`, for a gateway with this key.
     pub fn listen_as(&self, addr: Addr, key: Option<Hash>) -> MemoryListener {
         let (port, accepted) = mpsc::unbounded_channel();
-        self.ports.lock().expect("the lock is not poisoned").insert(addr, Port { key, accepted: port });
+        self.ports.lock().insert(addr, Port { key, accepted: port });
         MemoryListener { net: self.clone(), accepted }
     }
 
     /// Connects as the gateway with the key `own`; `None` if nobody listens there.
     pub fn connect(&self, addr: &Addr, own: Option<Hash>) -> Option<Met> {
         let (near, far) = duplex(PIPE_BYTES);
-        let ports = self.ports.lock().expect("the lock is not poisoned");
+        let ports = self.ports.lock();
         let port = ports.get(addr)?;
         port.accepted.send((far, own)).ok()?;
         Some((near, port.key))

@@ -7,9 +7,10 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::{Mutex, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::clock::machine_micros;
@@ -42,7 +43,7 @@ struct Switch {
 
 impl Switch {
     fn separates(&self, me: &str, peer: &str) -> bool {
-        let (partition, expires_us) = &mut *self.cached.lock().expect("the lock is not poisoned");
+        let (partition, expires_us) = &mut *self.cached.lock();
         let now_us = machine_micros();
         if *expires_us <= now_us {
             let bytes = std::fs::read(&self.file).unwrap_or_default();

@@ -5,8 +5,9 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::server::Acceptor;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -159,7 +160,7 @@ impl<S: Sink> PeerPort<S> {
 
 impl Keys {
     fn take_slot(&self, origin: Origin) -> HandshakeSlot {
-        let is_known = self.known.lock().expect("the lock is not poisoned").contains_key(&origin);
+        let is_known = self.known.lock().contains_key(&origin);
         if is_known { self.neighbours.take(origin) } else { self.strangers.take(origin) }
     }
 
@@ -215,14 +216,14 @@ struct LinkGuard(Arc<Mutex<VecMap<Origin, usize>>>, Origin);
 
 impl LinkGuard {
     fn new(known: &Arc<Mutex<VecMap<Origin, usize>>>, origin: Origin) -> Self {
-        *known.lock().expect("the lock is not poisoned").entry(origin).or_default() += 1;
+        *known.lock().entry(origin).or_default() += 1;
         Self(known.clone(), origin)
     }
 }
 
 impl Drop for LinkGuard {
     fn drop(&mut self) {
-        let mut known = self.0.lock().expect("the lock is not poisoned");
+        let mut known = self.0.lock();
         if let Some(links) = known.get_mut(&self.1) {
             *links -= 1;
             if *links == 0 {

@@ -4,9 +4,10 @@
 
 use std::io::{self, BufRead, IoSlice, Read, Write};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use parking_lot::{Mutex, MutexGuard};
 use rustls::Connection;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
@@ -46,7 +47,7 @@ pub(super) fn halves(stream: TcpStream, session: Option<Connection>) -> (SocketR
 }
 
 fn lock(session: &Session) -> MutexGuard<'_, Connection> {
-    session.lock().expect("the lock is not poisoned")
+    session.lock()
 }
 
 impl SocketWriter {

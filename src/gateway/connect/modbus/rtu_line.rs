@@ -2,9 +2,10 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Maximum received bytes that are retained.
@@ -80,7 +81,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for RtuLine<S> {
         let count = pending.len().min(out.remaining());
         out.put_slice(&pending[..count]);
 
-        let mut received = received.lock().expect("the lock is not poisoned");
+        let mut received = received.lock();
         received.extend(pending.drain(..count));
         received.truncate(RECEIVED_BYTES_MAX);
         Poll::Ready(Ok(()))

@@ -6,12 +6,13 @@
 //! elsewhere: a web server among them may pass on anybody's requests.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
+use parking_lot::Mutex;
 
 use crate::api::{OWNER_DIR, OWNER_PROOF};
 use crate::config::AccessConfig;
@@ -159,7 +160,7 @@ impl Access {
 
     /// Who used the open API within a day, and would be refused if it were closed.
     pub(crate) fn callers(&self, now: Mono) -> Vec<(IpAddr, Duration, u64)> {
-        self.callers.lock().unwrap_or_else(PoisonError::into_inner).recent(now)
+        self.callers.lock().recent(now)
     }
 }
 
@@ -200,7 +201,7 @@ impl Caller {
                 Ok(())
             }
             Err(_) if !roster.closed().api && self.forwarded.is_none() => {
-                let mut callers = self.access.callers.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut callers = self.access.callers.lock();
                 if let Some(peer) = self.peer
                     && (!self.is_local() || needs < Role::Admin)
                 {
@@ -364,7 +365,7 @@ impl Caller {
     /// Counts a wrong token or link against the caller's address. Returns false if there were too many.
     pub(crate) fn may_try_again(&self) -> bool {
         let Some(peer) = self.peer else { return true };
-        self.access.tries.lock().unwrap_or_else(PoisonError::into_inner).record_failure(peer, self.at.mono)
+        self.access.tries.lock().record_failure(peer, self.at.mono)
     }
 }
 

@@ -1,10 +1,10 @@
 //! Login links and session cookies of browsers.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::http::HeaderMap;
 use axum::http::header::COOKIE;
+use parking_lot::Mutex;
 
 use sensorctl_core::id::Hash;
 use sensorctl_core::time::Mono;
@@ -32,7 +32,7 @@ pub(crate) struct Links(Mutex<VecMap<Hash, (Mono, Permission)>>);
 impl Links {
     /// Adds a link; false if too many links are open.
     pub(crate) fn add(&self, link: Hash, permission: Permission, now: Mono) -> bool {
-        let mut links = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.0.lock();
         links.retain(|_, (until, _)| now < *until);
         let has_room = links.len() < LINKS_MAX;
         if has_room {
@@ -43,7 +43,7 @@ impl Links {
 
     /// Consumes a link. `None` if it is unknown or expired.
     pub(crate) fn take(&self, link: &Hash, now: Mono) -> Option<Permission> {
-        let mut links = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.0.lock();
         let (until, permission) = links.remove(link)?;
         (now < until).then_some(permission)
     }

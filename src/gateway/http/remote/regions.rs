@@ -340,9 +340,9 @@ mod tests {
             pays_for_traffic,
             hosted: None,
         };
-        let asked = std::sync::Mutex::new(Vec::new());
+        let asked = parking_lot::Mutex::new(Vec::new());
         let ask = |gateway: &NodeId| {
-            asked.lock().unwrap().push(gateway.to_string());
+            asked.lock().push(gateway.to_string());
             let delay = if gateway.as_str() == "slow" { 2 * HEDGE_DELAY } else { Duration::ZERO };
             async move {
                 tokio::time::sleep(delay).await;
@@ -351,7 +351,7 @@ mod tests {
         };
 
         region.first_answer(may_repeat, ask).await.unwrap();
-        asked.into_inner().unwrap()
+        asked.into_inner()
     }
 
     #[tokio::test]

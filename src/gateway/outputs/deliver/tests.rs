@@ -1,6 +1,5 @@
-use std::sync::Mutex;
-
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::*;
 use crate::outputs::points::Field;
@@ -62,15 +61,15 @@ impl State {
 
 impl Output for Database {
     fn send<'a>(&'a self, points: &'a [Point]) -> BoxFuture<'a, Outcome> {
-        Box::pin(async { self.0.lock().unwrap().write(points) })
+        Box::pin(async { self.0.lock().write(points) })
     }
 
     fn needs_order(&self) -> bool {
-        self.0.lock().unwrap().needs_order
+        self.0.lock().needs_order
     }
 
     fn stored<'a>(&'a self, points: &'a [Point]) -> BoxFuture<'a, Option<Vec<bool>>> {
-        let state = self.0.lock().unwrap();
+        let state = self.0.lock();
         let stored = points.iter().map(|point| state.estimates.contains(&point.at.as_millis()));
         Box::pin(std::future::ready(state.can_be_queried.then(|| stored.collect())))
     }
@@ -92,7 +91,7 @@ async fn deliver_all(state: State, times: Range<u64>, maybe_sent: Range<u64>) ->
         rest = &rest[attempt.done..];
         tally = attempt.tally;
     }
-    (std::mem::take(&mut *database.0.lock().unwrap()), tally, failures)
+    (std::mem::take(&mut *database.0.lock()), tally, failures)
 }
 
 #[tokio::test]

@@ -78,9 +78,9 @@ async fn an_outage_loses_nothing_and_repeats_nothing() {
     let database = Arc::<Database>::default();
     let running = Running::start(&node, &database, "here");
     let problems = running.problems.clone();
-    let has = || database.0.lock().unwrap().estimates.len();
+    let has = || database.0.lock().estimates.len();
     until(|| has() > 0).await;
-    database.0.lock().unwrap().is_down = true;
+    database.0.lock().is_down = true;
     let (before, group) = (has(), GroupId::Region(node.params().region.clone()));
     let newest = || node.storage().newest(&group).unwrap().unwrap().index.get();
     let away = newest();
@@ -90,11 +90,11 @@ async fn an_outage_loses_nothing_and_repeats_nothing() {
     assert!(
         problems.reasons(later)[0].starts_with("output db (here) cannot be reached: it is down; values are queued")
     );
-    database.0.lock().unwrap().is_down = false;
+    database.0.lock().is_down = false;
     until(|| has() > before + 20).await;
     running.stop().await;
 
-    let has = database.0.lock().unwrap().estimates.clone();
+    let has = database.0.lock().estimates.clone();
     let documents = node.storage().positions(&group, Index(1), Index(u64::MAX)).unwrap();
     let times = documents.iter().map(|position| node.storage().document(&position.hash).unwrap().unwrap());
     let times: Vec<u64> = times.map(|document| document.header().taken_at.time.wall().as_millis()).collect();
@@ -107,20 +107,20 @@ async fn readings_arrive_once_across_a_restart_an_outage_and_a_corrected_address
     let gateway = gateway().await;
     let node = &gateway.node;
     let database = Arc::<Database>::default();
-    let received = || database.0.lock().unwrap().readings.clone();
+    let received = || database.0.lock().readings.clone();
     let at = node.clock().now().wall.as_millis();
     measure(node, at..at + 5).await;
     let running = Running::start(node, &database, "old");
     until(|| received().len() == 5).await;
     running.stop().await;
 
-    database.0.lock().unwrap().is_down = true;
+    database.0.lock().is_down = true;
     measure(node, at + 5..at + 20).await;
     let running = Running::start(node, &database, "old");
     until(|| running.sender.monitor.status().state == OutputState::Failing).await;
     running.stop().await;
 
-    database.0.lock().unwrap().is_down = false;
+    database.0.lock().is_down = false;
     let running = Running::start(node, &database, "new");
     until(|| received().contains(&(at + 19))).await;
     assert_eq!(received(), (at..at + 20).collect::<Vec<_>>());
