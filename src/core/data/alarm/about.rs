@@ -120,7 +120,7 @@ impl Cause {
 }
 
 /// An observation of a rule's subject.
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(default, rename = "Sight")]
 pub struct Observation {
@@ -190,20 +190,6 @@ impl Observation {
     /// Whether a measured value is beyond a limit.
     pub(crate) fn is_beyond_limit(&self) -> bool {
         matches!(self.cause, Some(Cause::Above | Cause::Below))
-    }
-}
-
-// The simulator hashes this output, so it has the released name.
-impl fmt::Debug for Observation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sight")
-            .field("value", &self.value)
-            .field("sigma", &self.sigma)
-            .field("unit", &self.unit)
-            .field("cause", &self.cause)
-            .field("limit", &self.limit)
-            .field("detail", &self.detail.as_deref())
-            .finish()
     }
 }
 

@@ -56,18 +56,9 @@ pub struct NodeInfo {
     /// Its region's display label, if configured. Behind a pointer, since most have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region_label: Option<Arc<String>>,
-    /// True if it answers and passes on `QUERY`. An older version does not.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub queries: bool,
-    /// True if it answers probes, and passes `PROBE_ANSWER` on. An older version does not.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub probes: bool,
     /// True if it signs its entries while the cluster has an outpost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub signs: bool,
-    /// True if it passes entries on along the shared tree (P17). An older version does not.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub shares_tree: bool,
     /// True if it keeps a history, and confirms the segments of others.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub confirms: bool,
