@@ -194,11 +194,6 @@ impl Partial {
         }
     }
 
-    /// The shares, by region.
-    pub fn shares(&self) -> impl Iterator<Item = (&RegionId, &Share)> {
-        self.shares.iter().map(|(region, share)| (region, &**share))
-    }
-
     /// All members in order of sensor, each once, if there are at most [`EXACT_MAX`] and no sketch among them.
     ///
     /// A sensor in two regions' shares (its node has moved) counts where its reading is newer.

@@ -176,11 +176,6 @@ impl Moments {
         let scale = conversion.sigma(1.0);
         Self { mean: conversion.value(self.mean), weight: self.weight / (scale * scale), ..*self }
     }
-
-    /// The square root of chi-squared over degrees of freedom: how much more the values disagree than they claim.
-    pub fn birge_ratio(&self) -> Option<f64> {
-        (self.n >= 2).then(|| (self.m2 / (self.n - 1) as f64).sqrt())
-    }
 }
 
 #[cfg(test)]
@@ -222,8 +217,6 @@ mod tests {
         let squares = |value: f64| (value - mean) * (value - mean);
         let m2 = 4.0 * squares(1.0) + 12.0 * squares(2.0) + 0.25 * squares(4.0) + 2.0 * squares(-3.0);
         assert!(near(merged, Moments { n: 7, weight, mean, m2 }), "{merged:?}");
-        assert!((merged.birge_ratio().unwrap() - birge_ratio(&all, mean)).abs() < 1e-9);
-        assert_eq!((Moments::of(&all[0]).birge_ratio(), Moments::default().birge_ratio()), (None, None));
     }
 
     fn any_moments() -> impl Strategy<Value = Moments> {

@@ -6,6 +6,7 @@
 pub mod text;
 pub mod offload;
 mod file_times;
+#[cfg(test)]
 mod test_poll;
 pub mod version;
 // Formats, the machine and the cluster.

@@ -19,11 +19,9 @@ use crate::http::state::{Api, AuthConfig};
 use crate::intake::Intake;
 use crate::intake::diagnosis::Diagnoser;
 use crate::status::health::{Health, SourcesStatus};
-use crate::test_poll::until;
 use sensorctl_core::id::{Hash, NodeId};
 use sensorctl_core::roster::{Assignment, Grant, Line, Role, Roster};
 use sensorctl_core::time::Wall;
-use sensorctl_core::view::View;
 use sensorctl_runtime::access::{Identity, Keyring, Kind, Token};
 use sensorctl_runtime::task;
 
@@ -86,8 +84,9 @@ pub async fn closed(access: &str) -> Closed {
 
 impl Closed {
     /// The gateway's view, once its first write has made it a member.
-    pub async fn view_as_member(&self) -> View {
-        until(async || Some(self.gateway.node.view().await.unwrap()).filter(|view| !view.members.is_empty())).await
+    #[cfg(test)]
+    pub(crate) async fn view_as_member(&self) -> sensorctl_core::view::View {
+        crate::test_poll::until(async || Some(self.gateway.node.view().await.unwrap()).filter(|view| !view.members.is_empty())).await
     }
 
     /// Puts a gateway's key on the roster.

@@ -305,7 +305,7 @@ impl Node {
             }
             Event::LinkDown { link } => {
                 self.access.on_link_down(link);
-                self.sessions.on_link_down_during(cx, link, self.replication.gossip().awaits_first_repair(link));
+                self.sessions.on_link_down(cx, link, self.replication.gossip().awaits_first_repair(link));
                 queries::on_link_down(cx, topology!(self), &mut self.queries, link);
                 self.replication.gossip.on_disconnected(cx.now.mono, link);
             }

@@ -234,7 +234,7 @@ impl Node {
                 self.access.roster().may_vote(region, self.params.initial_voters.contains_key(region))
             });
             let top = hierarchy.group_mut(cx, self.region.lead());
-            top.plan_regions_without(cx, &voting, |node| {
+            top.plan_regions(cx, &voting, |node| {
                 *node != self.me.node
                     && matches!(self.replication.liveness_of(node), Some(Liveness::Dead | Liveness::Left))
             });

@@ -38,7 +38,6 @@ use crate::units::{self, Conversion};
 use sensorctl_values::time::Wall;
 
 pub use crate::diagnosis::baseline::Baseline;
-pub use crate::diagnosis::faults::{ABSOLVED, CONDEMNED};
 pub use crate::diagnosis::peers::{Comparison, Levels};
 pub use sensorctl_values::reading::fault::Fault;
 

@@ -50,7 +50,7 @@ pub use access::AccessConfig;
 pub use cluster::{ClusterConfig, ClusterNode};
 pub use duration::{SignedSpan, Span};
 pub use error::{ConfigError, did_you_mean};
-pub use node::{IN_MEMORY, NodeConfig};
+pub use node::NodeConfig;
 pub(crate) use origin::Origin;
 pub use overrides::Overrides;
 pub use raw::RawNode;

@@ -69,11 +69,6 @@ pub(super) fn resolve(text: &str, folder: &Path) -> Result<PathBuf, ExpandError>
 }
 
 /// Where the file or program of a source is: in the working directory, or else beside the file that names it.
-pub fn of_source(text: &str, folder: &Path) -> Result<PathBuf, String> {
-    find(text, folder).map_err(|error| error.to_string())
-}
-
-/// [`of_source`], with a typed error.
 pub(super) fn find(text: &str, folder: &Path) -> Result<PathBuf, ExpandError> {
     let here = resolve(text, Path::new(""))?;
     if here.exists() {
@@ -136,7 +131,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("readings.ndjson"), "").unwrap();
         std::fs::write(folder.path().join("Cargo.toml"), "").unwrap();
-        let found = |text: &str| of_source(text, folder.path()).unwrap();
+        let found = |text: &str| find(text, folder.path()).unwrap();
         assert_eq!(found("readings.ndjson"), folder.path().join("readings.ndjson"));
         assert_eq!(found("Cargo.toml"), Path::new("Cargo.toml"), "tests run where one is");
         assert_eq!(found("/dev/null"), Path::new("/dev/null"));

@@ -32,7 +32,7 @@ pub use machine::{HwmonSource, SimulatedSource, SystemSource};
 pub(crate) use mqtt::without_share;
 pub use mqtt::{MqttListenerSource, MqttSource};
 pub use profiles::ProfileFiles;
-pub use source::{Finding, ReadingDefaults, Setting, Source, TimeSource, channel, interval, not_negative, path};
+pub use source::{Finding, ReadingDefaults, Setting, Source, TimeSource, channel, interval, path};
 pub use sysfs::{IioSource, W1Source};
 pub use weather::WeatherSource;
 

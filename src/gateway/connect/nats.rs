@@ -61,14 +61,9 @@ pub struct Message {
     pub payload: String,
 }
 
-/// Why messages were not accepted.
+/// A temporary failure, with the index of the first unacknowledged message. The connection is unusable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PublishError {
-    /// A temporary failure, with the index of the first unacknowledged message. The connection is unusable.
-    Later(String, usize),
-    /// At least one message was rejected permanently.
-    Refused(String),
-}
+pub(crate) struct PublishError(pub String, pub usize);
 
 /// What is known of the streams behind a server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -170,13 +165,8 @@ struct Round<'a> {
 }
 
 impl Link {
-    /// Connects as `name`.
-    pub async fn open(server: &Server, login: &Login, name: &str) -> Result<Self, String> {
-        Self::open_any(std::slice::from_ref(server), login, None, name).await.map_err(|error| error.to_string())
-    }
-
-    /// Connects to one of several servers. `credentials` is the text of a credentials file.
-    pub(crate) async fn open_any(
+    /// Connects as `name` to one of several servers. `credentials` is the text of a credentials file.
+    pub(crate) async fn open(
         servers: &[Server],
         login: &Login,
         credentials: Option<&str>,
@@ -227,16 +217,8 @@ impl Link {
         if is_first && self.client.connection_state() == State::Connected { Ok(()) } else { Err(RoundError::Closed) }
     }
 
-    /// Publishes messages in order, and waits until they are accepted.
-    ///
-    /// # Errors
-    /// If a message was not accepted.
-    pub async fn publish(&mut self, messages: &[Message]) -> Result<(), PublishError> {
-        self.publish_each(messages).await?.into_iter().next().map_or(Ok(()), |why| Err(PublishError::Refused(why)))
-    }
-
-    /// Like `publish`, and returns the reason for each permanently rejected message.
-    pub(crate) async fn publish_each(&mut self, messages: &[Message]) -> Result<Vec<String>, PublishError> {
+    /// Publishes messages in order, and waits until they are accepted. Returns the reason for each permanently rejected message.
+    pub(crate) async fn publish(&mut self, messages: &[Message]) -> Result<Vec<String>, PublishError> {
         let mut refused = Vec::new();
         for (part, index) in messages.chunks(IN_FLIGHT).zip((0..).step_by(IN_FLIGHT)) {
             let mut round = Round::default();
@@ -245,7 +227,7 @@ impl Link {
 
             if let Err(error) = published.unwrap_or(Err(RoundError::Timeout)) {
                 let open = round.unacked.keys().next().map_or(0, |number| number - first);
-                return Err(PublishError::Later(error.to_string(), index + open as usize));
+                return Err(PublishError(error.to_string(), index + open as usize));
             }
             refused.append(&mut round.refused);
         }

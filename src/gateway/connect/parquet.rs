@@ -63,13 +63,8 @@ pub(crate) struct EstimateRow<'a> {
     pub quality: Quality,
 }
 
-/// Writes the readings of a region as a file, ordered by gateway, channel and time. With one version of this program, the
+/// Writes readings as a file, ordered by gateway, channel and time. With one version of this program, the
 /// same readings make the same bytes.
-pub fn write(region: &str, samples: &Series) -> Vec<u8> {
-    write_readings(&|_| region, samples, &|_, _| Extras::default())
-}
-
-/// Like `write`, with all columns and a region for each sensor.
 pub(crate) fn write_readings<'a>(
     region: &dyn Fn(&Source) -> &'a str,
     samples: &Series,
@@ -181,8 +176,9 @@ mod tests {
         };
         let source = ("gw-1".parse().unwrap(), "küche/temp".parse().unwrap());
         let samples = Series::from([(source, (0..5000).map(sample).collect())]);
-        let bytes = write("main", &samples);
-        assert_eq!(bytes, write("main", &samples));
+        let write = || write_readings(&|_| "main", &samples, &|_, _| Extras::default());
+        let bytes = write();
+        assert_eq!(bytes, write());
         let file = SerializedFileReader::new(axum::body::Bytes::from(bytes)).unwrap();
         let mut encodings = file.metadata().row_group(0).columns().iter().flat_map(|column| column.encodings());
         assert!(encodings.all(|it| [Encoding::PLAIN, Encoding::RLE, Encoding::RLE_DICTIONARY].contains(&it)));

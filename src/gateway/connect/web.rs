@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use reqwest::header::{HeaderMap, RETRY_AFTER};
-use reqwest::{Client, Method, RequestBuilder, Url};
+use reqwest::{Client, RequestBuilder, Url};
 
 use crate::config::credentials::SecretError;
 use crate::config::outputs::{OutputConfig, OutputKind};
@@ -39,11 +39,6 @@ impl Target {
         let url: Url = config.url.parse().map_err(|_| TargetError::InvalidUrl)?;
         let client = http::client_through(&config.proxy, url.as_str(), &config.ca_file, TIMEOUT)?;
         Ok(Self { client, url, config })
-    }
-
-    /// An unauthenticated request to the target.
-    pub fn request(&self, method: Method, url: Url) -> RequestBuilder {
-        self.client.request(method, url)
     }
 
     /// An authenticated request to the target.

@@ -52,7 +52,7 @@ impl Nats {
 
         let file = Some(&self.config.credentials_file).filter(|file| !file.is_empty());
         let credentials = file.map(|file| SecretFormat::Whole.read(file)).transpose()?;
-        Link::open_any(&self.servers, &Login::from_config(&self.config)?, credentials.as_deref(), &self.name).await
+        Link::open(&self.servers, &Login::from_config(&self.config)?, credentials.as_deref(), &self.name).await
     }
 
     async fn publish(&self, points: &[Point]) -> Outcome {
@@ -67,14 +67,14 @@ impl Nats {
             (Some(true), _) | (None, true) => Streams::Expected,
             (None, false) => Streams::Unknown,
         };
-        let published = link.publish_each(&points.iter().filter_map(message).collect::<Vec<_>>()).await;
+        let published = link.publish(&points.iter().filter_map(message).collect::<Vec<_>>()).await;
         if link.streams == Streams::Expected {
             self.expect_acks();
         }
 
         let refused = match published {
             Ok(refused) => refused,
-            Err(PublishError::Later(why, _) | PublishError::Refused(why)) => return Outcome::RetryLater(why.into()),
+            Err(PublishError(why, _)) => return Outcome::RetryLater(why.into()),
         };
 
         // A mere connectivity test does not keep the connection.

@@ -170,7 +170,8 @@ impl History {
     }
 
     /// The hours in this range whose samples were pruned.
-    pub fn thinned(&self, time: Due) -> Vec<Due> {
+    #[cfg(test)]
+    pub(super) fn thinned(&self, time: Due) -> Vec<Due> {
         let time = Due { kind: Kind::Minute, ..time };
         let nothing = SummaryQuery { wanted: &|_, _| false, recent: &Series::new() };
         let all = stretches(&self.index(), time, None, &nothing).into_iter();

@@ -10,9 +10,8 @@ mod rules;
 mod show;
 mod verify;
 
-pub use recompute::{EstimateError, RegionCheckpointError};
 pub(crate) use rules::{RuleSets, fetch_rules};
-pub use verify::{CheckpointId, Ledger, LedgerError, ledger};
+pub use verify::{CheckpointId, Ledger, ledger};
 
 use std::time::Duration;
 

@@ -154,14 +154,6 @@ impl Notification {
         let since = (self.alarm.ended == Some(Ending::Past)).then_some(self.alarm.since);
         Receipt { region, number: number.unwrap_or_default(), news, to, at, failed, fired: self.alarm.rang, since }
     }
-
-    /// Whether both notifications are for the same alarm and receiver.
-    pub fn is_like(&self, other: &Self) -> bool {
-        self.alarm.number == other.alarm.number
-            && self.region == other.region
-            && self.to == other.to
-            && self.unconfirmed == other.unconfirmed
-    }
 }
 
 impl Receipt {
@@ -379,7 +371,7 @@ mod tests {
         let receipt = notification.receipt(at(3), Ok(()));
         assert!(receipt.covers(&notification));
         let remote = Notification { region: Some(RegionId::new("bremen").unwrap()), ..notification.clone() };
-        assert!(!receipt.covers(&remote) && !notification.is_like(&remote), "each region has an alarm 1");
+        assert!(!receipt.covers(&remote), "each region has an alarm 1");
         alarms.apply_receipts(&[receipt]);
         assert_eq!(to(&alarms, "b"), [""; 0]);
         assert!(alarms.has_updates_for(&before) && !alarms.has_updates_for(&alarms.clone()));

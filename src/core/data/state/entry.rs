@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 use triomphe::{Arc, HeaderSlice};
 
-use crate::data::hlc::{Hlc, Stamp};
+use crate::data::hlc::Hlc;
 use crate::id::{Channel, NodeId};
 use crate::reading::Reading;
 use crate::reading::json::write_part;
@@ -340,11 +340,6 @@ impl KeyedEntry {
     pub fn into_parts(self) -> (Key, Entry) {
         let entry = Entry { value: self.value, stamp: self.stamp, scope: self.scope };
         (Key::new(self.origin, self.channel), entry)
-    }
-
-    /// The stamp with its writer.
-    pub fn stamp(&self) -> Stamp {
-        Stamp { time: self.stamp, node: self.origin.clone() }
     }
 }
 

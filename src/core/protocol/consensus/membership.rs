@@ -82,13 +82,8 @@ impl Group {
 
     /// At the top: plans the next change of voters, so that they follow those of the regions (H9). A document changes
     /// at most one voter of each region, and adds or removes at most one region. `wanted` has all regions with their
-    /// voters.
-    pub fn plan_regions(&mut self, cx: &mut Cx<'_>, wanted: &BTreeMap<RegionId, BTreeSet<Voter>>) {
-        self.plan_regions_without(cx, wanted, |_| false);
-    }
-
-    /// Like [`Group::plan_regions`], and relies on no voter that `is_down`, however recent its last answer is.
-    pub(crate) fn plan_regions_without(
+    /// voters. It relies on no voter that `is_down`, however recent its last answer is.
+    pub(crate) fn plan_regions(
         &mut self,
         cx: &mut Cx<'_>,
         wanted: &BTreeMap<RegionId, BTreeSet<Voter>>,

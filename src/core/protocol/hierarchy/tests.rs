@@ -496,7 +496,7 @@ fn a_region_comes_once_most_of_its_voters_hold_what_is_committed() {
                 let ack = HeartbeatAck { group: GroupId::Top, term, round: Round(1), voter: voter(9, n), holds };
                 top.group_mut(cx, LEADS).on_message(cx, archive, &AgreementMessage::HeartbeatAck(ack));
             }
-            top.group_mut(cx, LEADS).plan_regions(cx, &wanted);
+            top.group_mut(cx, LEADS).plan_regions(cx, &wanted, |_| false);
             let is_change = |fx: &Effect| matches!(fx, Effect::Notice(Notice::VotersChanging { .. }));
             comes = cx.fx.iter().any(is_change);
         });
@@ -590,7 +590,7 @@ fn a_regions_only_voter_stays_until_another_is_there() {
             let (term, holds) = (top.group().hard().term, top.group().hard().committed);
             let ack = HeartbeatAck { group: GroupId::Top, term, round: Round(1), voter: voter(4, 3), holds };
             top.group_mut(cx, LEADS).on_message(cx, archive, &AgreementMessage::HeartbeatAck(ack));
-            top.group_mut(cx, LEADS).plan_regions(cx, &wanted);
+            top.group_mut(cx, LEADS).plan_regions(cx, &wanted, |_| false);
         });
         leader.propose(5, 0);
         leader.act(|top, archive, cx| {

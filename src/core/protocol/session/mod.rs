@@ -277,11 +277,6 @@ impl Sessions {
         self.links.len()
     }
 
-    /// True if there are no links.
-    pub fn is_empty(&self) -> bool {
-        self.links.is_empty()
-    }
-
     /// When the last frame came from `node` on a link in use.
     pub fn heard(&self, node: &NodeId) -> Option<Mono> {
         self.links.get(self.in_use.get(node)?).map(|link| link.last_seen)
@@ -363,13 +358,8 @@ impl Sessions {
         cx.send(link, SessionMessage::Hello(hello.with_restore(self.restore.as_ref()).with_used_time(cx.now.wall)));
     }
 
-    /// A connection is gone.
-    pub fn on_link_down(&mut self, cx: &mut Cx<'_>, link: LinkId) {
-        self.on_link_down_during(cx, link, false);
-    }
-
-    /// Like [`Sessions::on_link_down`], and says whether the link's `first_repair` had not ended.
-    pub(crate) fn on_link_down_during(&mut self, cx: &mut Cx<'_>, link: LinkId, first_repair: bool) {
+    /// A connection is gone. `first_repair` is true if its first repair had not ended.
+    pub(crate) fn on_link_down(&mut self, cx: &mut Cx<'_>, link: LinkId, first_repair: bool) {
         let Some(gone) = self.links.remove(&link) else { return };
         self.deadlines.remove(&(gone.queued, link));
         self.trials.remove(&link);

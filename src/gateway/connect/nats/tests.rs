@@ -77,33 +77,33 @@ fn messages(subjects: &[&str]) -> Vec<Message> {
 async fn publishing_is_confirmed_with_and_without_a_stream() {
     let server = server().await;
     let login = Login::Token("open".into());
-    let mut link = Link::open(&server, &login, "gw-1").await.unwrap();
-    assert_eq!(link.publish(&messages(&["kept.a"; 1200])).await, Ok(()));
+    let mut link = Link::open(std::slice::from_ref(&server), &login, None, "gw-1").await.unwrap();
+    assert_eq!(link.publish(&messages(&["kept.a"; 1200])).await, Ok(vec![]));
     assert_eq!(link.plain.len(), 0, "nobody was asked about it");
-    assert_eq!(link.publish(&messages(&["heard.a", "kept.a", "none.a", "none.b"])).await, Ok(()));
+    assert_eq!(link.publish(&messages(&["heard.a", "kept.a", "none.a", "none.b"])).await, Ok(vec![]));
     assert_eq!(link.plain.iter().collect::<Vec<_>>(), ["heard.a", "none.a", "none.b"]);
     let refused = link.publish(&messages(&["kept.a", "wrong.a", "kept.b"])).await;
-    assert_eq!(refused, Err(PublishError::Refused("its stream says: it is wrong".into())));
+    assert_eq!(refused, Ok(vec!["its stream says: it is wrong".into()]));
     assert_eq!(link.publish_each(&messages(&["denied.a", "kept.a", "denied.a"])).await.unwrap().len(), 2);
     let unreachable = link.publish(&messages(&["leaf.a"])).await;
-    assert!(matches!(unreachable, Err(PublishError::Later(why, _)) if why.contains("JetStream does not answer")));
+    assert!(matches!(unreachable, Err(PublishError(why, _)) if why.contains("JetStream does not answer")));
     let long = Message { payload: "x".repeat(200), ..messages(&["kept.a"])[0].clone() };
-    assert!(matches!(link.publish(&[long]).await, Err(PublishError::Refused(why)) if why.contains("max_payload")));
-    assert_eq!(link.publish(&messages(&["kept.a"])).await, Ok(()), "the connection is still good");
+    assert!(matches!(link.publish(&[long]).await, Ok(refused) if refused[0].contains("max_payload")));
+    assert_eq!(link.publish(&messages(&["kept.a"])).await, Ok(vec![]), "the connection is still good");
     let full = link.publish(&messages(&["kept.a", "full.a", "kept.a"])).await;
-    assert_eq!(full, Err(PublishError::Later("its stream says: it is full".into(), 1)));
+    assert_eq!(full, Err(PublishError("its stream says: it is full".into(), 1)));
     drop(link);
-    let mut link = Link::open(&server, &login, "gw-1").await.unwrap();
+    let mut link = Link::open(std::slice::from_ref(&server), &login, None, "gw-1").await.unwrap();
     let lost = link.publish(&messages(&["lost.a"])).await;
-    assert!(matches!(lost, Err(PublishError::Later(why, 0)) if why.contains("lost.a does not answer")));
+    assert!(matches!(lost, Err(PublishError(why, 0)) if why.contains("lost.a does not answer")));
 }
 
 #[tokio::test]
 async fn a_refused_login_reports_the_reason() {
     let mut server = server().await;
-    let why = Link::open(&server, &Login::Nobody, "gw-1").await.err().unwrap();
+    let why = Link::open(std::slice::from_ref(&server), &Login::Nobody, None, "gw-1").await.err().unwrap().to_string();
     assert!(why.contains("authorization violation"), "{why}");
     server.port = 1;
     let both = [server, self::server().await];
-    assert!(Link::open_any(&both, &Login::Token("open".into()), None, "gw-1").await.is_ok(), "one of two is enough");
+    assert!(Link::open(&both, &Login::Token("open".into()), None, "gw-1").await.is_ok(), "one of two is enough");
 }
