@@ -27,7 +27,7 @@ use sensorctl_gateway::api::fleet::RosterBackup;
 
 /// Why a backup cannot be read or restored.
 #[derive(Debug, thiserror::Error)]
-pub enum BackupError {
+pub(crate) enum BackupError {
     #[error("it cannot be read: {0}")]
     Io(io::Error),
     #[error("{0}")]
@@ -53,7 +53,7 @@ pub enum BackupError {
 }
 
 /// Parses a checkpoint's document, and its readings if they follow it.
-pub fn read(text: &str) -> Result<(Document, Option<Body>), BackupError> {
+pub(crate) fn read(text: &str) -> Result<(Document, Option<Body>), BackupError> {
     let (first, readings) = text.split_once('\n').unwrap_or((text, ""));
     if text.ends_with('\n')
         && readings.is_empty()
@@ -125,20 +125,20 @@ fn chained(sum: Hash, line: &str) -> Hash {
 }
 
 /// Writes the lines of the history.
-pub struct HistoryWriter<W> {
+pub(crate) struct HistoryWriter<W> {
     file: W,
     sum: Hash,
 }
 
 impl<W: Write> HistoryWriter<W> {
     /// Continues the file after the readings.
-    pub fn new(file: W) -> Self {
+    pub(crate) fn new(file: W) -> Self {
         Self { file, sum: Hash::of(&[]) }
     }
 
     /// # Errors
     /// If the file cannot be written.
-    pub fn block(&mut self, header: Header, payload: Option<&[u8]>) -> io::Result<()> {
+    pub(crate) fn block(&mut self, header: Header, payload: Option<&[u8]>) -> io::Result<()> {
         self.write(&Line::Block { header, payload: payload.map(|payload| BASE64.encode(payload)), lost: false })
     }
 
@@ -149,7 +149,7 @@ impl<W: Write> HistoryWriter<W> {
 
     /// # Errors
     /// If the file cannot be written.
-    pub fn tail(&mut self, tail: HistoryReturn) -> io::Result<()> {
+    pub(crate) fn tail(&mut self, tail: HistoryReturn) -> io::Result<()> {
         self.write(&Line::Tail { chain: tail.chain, segments: tail.pieces, until: None, former: false })
     }
 
@@ -173,7 +173,7 @@ impl<W: Write> HistoryWriter<W> {
 
     /// # Errors
     /// If the file cannot be written.
-    pub fn finish(mut self) -> io::Result<()> {
+    pub(crate) fn finish(mut self) -> io::Result<()> {
         self.write(&Line::End { sum: self.sum })
     }
 

@@ -15,7 +15,7 @@ use sensorctl_gateway::api::request::Call;
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Gateway names, from the local cluster or else from a remote gateway.
-pub fn gateways(current: &OsStr) -> Vec<CompletionCandidate> {
+pub(crate) fn gateways(current: &OsStr) -> Vec<CompletionCandidate> {
     let local = Home::find().and_then(|home| home.cluster(&home.selected_cluster(context().as_deref())?));
     let names = match local {
         Ok(cluster) => cluster.nodes.into_iter().map(|node| node.id).collect(),
@@ -27,7 +27,7 @@ pub fn gateways(current: &OsStr) -> Vec<CompletionCandidate> {
 }
 
 /// Names of channels that have a reading.
-pub fn channels(current: &OsStr) -> Vec<CompletionCandidate> {
+pub(crate) fn channels(current: &OsStr) -> Vec<CompletionCandidate> {
     let readings = ask(&endpoints::READINGS).map(|answer| answer.readings).unwrap_or_default();
     with_prefix(current, readings.into_iter().map(|reading| reading.channel).collect())
 }

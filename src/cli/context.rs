@@ -108,7 +108,7 @@ impl Context {
 
     /// Whether the selected cluster is remote, or consists of standalone gateways unknown to this machine's contexts.
     /// `name` is that of a local cluster, if given.
-    pub fn is_remote(&self, name: Option<&str>) -> Result<bool, CliError> {
+    pub(crate) fn is_remote(&self, name: Option<&str>) -> Result<bool, CliError> {
         if name.is_some() {
             return Ok(false);
         }
@@ -121,7 +121,7 @@ impl Context {
     }
 
     /// The local cluster selected by `name`, by the context or by default.
-    pub fn local_cluster(&self, name: Option<&str>) -> Result<home::LocalCluster, CliError> {
+    pub(crate) fn local_cluster(&self, name: Option<&str>) -> Result<home::LocalCluster, CliError> {
         let cluster = self.home.cluster(&self.home.selected_cluster(name.or(self.context.as_deref()))?)?;
         if name.is_none() && self.knows_several() {
             announce(&cluster.name);

@@ -107,4 +107,4 @@ impl From<OpenError> for CliError {
 }
 
 /// The message of [`Kind::BrokenPipe`].
-pub const BROKEN_PIPE: &str = "broken pipe";
+pub(crate) const BROKEN_PIPE: &str = "broken pipe";

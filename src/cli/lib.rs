@@ -6,9 +6,9 @@
 #[macro_use(eprint, eprintln, println)]
 extern crate anstream;
 
-pub mod backup_file;
+pub(crate) mod backup_file;
 pub mod client;
-pub mod complete;
+pub(crate) mod complete;
 pub mod context;
 pub mod error;
 pub mod local;

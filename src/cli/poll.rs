@@ -12,7 +12,7 @@ pub async fn until<T>(limit: Duration, condition: impl AsyncFnMut() -> Option<T>
 }
 
 /// Like [`until`], with this time between the starts of two attempts.
-pub async fn until_every<T>(
+pub(crate) async fn until_every<T>(
     period: Duration,
     limit: Duration,
     mut condition: impl AsyncFnMut() -> Option<T>,

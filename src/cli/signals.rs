@@ -63,7 +63,7 @@ fn ignores_hangup() -> bool {
 }
 
 /// Runs an async client command until it ends or Ctrl-C is pressed.
-pub fn wait_for(verb: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
+pub(crate) fn wait_for(verb: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
     // The runtime is compiled once, and not for each verb.
     block_on(Builder::new_current_thread(), Box::pin(verb))
 }

@@ -22,7 +22,7 @@ pub fn escape_negative_number(argument: OsString) -> OsString {
 
 /// A number with an optional unit suffix.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Measured {
+pub(crate) struct Measured {
     /// The number.
     pub value: f64,
     /// The unit, if there is one.
@@ -31,7 +31,7 @@ pub struct Measured {
 
 /// Why an argument is not a sensor value.
 #[derive(Debug, PartialEq, thiserror::Error)]
-pub enum ValueError {
+pub(crate) enum ValueError {
     /// The text has a comma, and the parser's own reason explains how to write it.
     #[error(transparent)]
     WithComma(NumberError),
@@ -45,7 +45,7 @@ pub enum ValueError {
 ///
 /// # Errors
 /// If the text is not a finite number. The message shows the expected format.
-pub fn measured(text: &str) -> Result<Measured, ValueError> {
+pub(crate) fn measured(text: &str) -> Result<Measured, ValueError> {
     if let Some(value) = text.parse().ok().filter(|value: &f64| value.is_finite()) {
         return Ok(Measured { value, unit: None });
     }
@@ -67,7 +67,7 @@ pub(crate) fn cluster_name(text: &str) -> Result<String, String> {
 }
 
 /// Reads a number that has no unit of its own.
-pub fn number(text: &str) -> Result<f64, ValueError> {
+pub(crate) fn number(text: &str) -> Result<f64, ValueError> {
     match measured(text)? {
         Measured { value, unit: None } => Ok(value),
         Measured { value, unit: Some(unit) } => Err(ValueError::UnexpectedUnit { value, unit }),

@@ -15,7 +15,7 @@ use sensorctl_values::reading::Quality;
 
 /// The column roles derived from a header.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Columns {
+pub(crate) struct Columns {
     /// The column of times, or those of date and time of day.
     pub times: Vec<usize>,
     /// The zone that the header of the times names.
@@ -36,7 +36,7 @@ pub struct Columns {
 
 /// A column of names.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Key {
+pub(crate) struct Key {
     /// The index of the column.
     pub column: usize,
     /// The column's description as a value column, in case it turns out to hold numbers.
@@ -169,13 +169,13 @@ const ELECTRIC: &[&str] = &["voltage", "current", "power", "energy", "factor", "
 const ELECTRIC_UNITS: &[&str] = &["V", "W", "kW", "Wh", "kWh", "VA", "kVA", "var", "kvar", "Hz"];
 
 /// Parses a header. `requested` lists the time columns that the user has named, if any.
-pub fn find(header: &[Cow<'_, str>], requested: &[String]) -> Option<Columns> {
+pub(crate) fn find(header: &[Cow<'_, str>], requested: &[String]) -> Option<Columns> {
     let header: Vec<String> = header.iter().map(|field| field.to_string()).collect();
     classify(&header, find_times(&header, requested, &[])?, &[], &[])
 }
 
 /// The column that the user means.
-pub fn position(header: &[String], name: &str) -> Option<usize> {
+pub(crate) fn position(header: &[String], name: &str) -> Option<usize> {
     let name = composed(name.trim()).to_lowercase();
     header.iter().position(|field| field.to_lowercase() == name)
 }
@@ -202,7 +202,7 @@ fn date_parts(header: &[String]) -> Option<Vec<usize>> {
 }
 
 /// Parses a cell of a `quality` column.
-pub fn quality(cell: &str) -> Option<Quality> {
+pub(crate) fn quality(cell: &str) -> Option<Quality> {
     match &*cell.to_lowercase() {
         "good" | "ok" | "valid" => Some(Quality::Good),
         "uncertain" | "questionable" | "suspect" => Some(Quality::Uncertain),
@@ -254,7 +254,7 @@ fn names_only(header: &str, allowed: &[&str]) -> bool {
 }
 
 /// Classifies the columns other than the times. `sensors` are those that the user declared to name sensors.
-pub fn classify(header: &[String], times: Vec<usize>, sensors: &[usize], sample: &[String]) -> Option<Columns> {
+pub(crate) fn classify(header: &[String], times: Vec<usize>, sensors: &[usize], sample: &[String]) -> Option<Columns> {
     let words: Vec<String> = header.iter().map(|field| words(field)).collect();
     let is_any_of = |i: &usize, of: &[&str]| of.contains(&words[*i].as_str());
 
@@ -373,13 +373,13 @@ pub(crate) fn is_count(header: &str) -> bool {
 }
 
 /// The words of a header, in small letters.
-pub fn words(header: &str) -> String {
+pub(crate) fn words(header: &str) -> String {
     let words = header.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
     words.map(str::to_lowercase).collect::<Vec<_>>().join(" ")
 }
 
 /// Whether this is the header of a column of times.
-pub fn is_time(header: &str) -> bool {
+pub(crate) fn is_time(header: &str) -> bool {
     let words = &*words(header);
     if TIMES.contains(&words) || words.starts_with("timestamp for ") {
         return true;
@@ -415,7 +415,7 @@ fn case_sensitive_unit(text: &str) -> Option<&'static str> {
 }
 
 /// Takes the unit out of a header: `Inside (°C)`, `Temp, °F`, `Temperatur / °C`, `RH %`.
-pub fn unit_of(header: &str) -> (String, Option<String>) {
+pub(crate) fn unit_of(header: &str) -> (String, Option<String>) {
     let header = header.trim();
     let mut remark = None;
     for (open, close) in [('(', ')'), ('[', ']'), ('{', '}'), ('（', '）')] {
@@ -500,7 +500,7 @@ fn label(remark: &str) -> &str {
 }
 
 /// Converts a name to a channel or channel component. A valid channel name is unchanged.
-pub fn named(text: &str) -> String {
+pub(crate) fn named(text: &str) -> String {
     let text = text.trim();
     let is_channel = Channel::new(text).is_ok_and(|channel| !channel.is_system());
     if is_channel && !text.starts_with('/') && !text.ends_with('/') {

@@ -83,7 +83,7 @@ impl Iterator for Lines {
 }
 
 /// A reader that fails on an overlong line, for consumers that buffer whole lines.
-pub struct LimitLines<R> {
+pub(crate) struct LimitLines<R> {
     input: R,
     /// Bytes of the line so far.
     length: usize,
@@ -91,7 +91,7 @@ pub struct LimitLines<R> {
 
 impl<R> LimitLines<R> {
     /// Limits the lines of `input`.
-    pub fn new(input: R) -> Self {
+    pub(crate) fn new(input: R) -> Self {
         Self { input, length: 0 }
     }
 }

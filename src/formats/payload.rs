@@ -217,7 +217,7 @@ pub fn measurements(origin: &Origin<'_>, message: &Value, now: Wall, known: &dyn
 }
 
 /// Every number of a message, whether it is a measurement or not.
-pub fn numbers(origin: &Origin<'_>, message: &Value, now: Wall, known: &dyn Known) -> Decoded {
+pub(crate) fn numbers(origin: &Origin<'_>, message: &Value, now: Wall, known: &dyn Known) -> Decoded {
     match origin.profile.format {
         Some(Format::Senml) => senml::numbers(origin, message, now),
         Some(Format::Telegraf) => telegraf::numbers(origin, message, now),

@@ -71,7 +71,7 @@ impl Cells<'_> {
     }
 
     /// The texts of all cells.
-    pub fn texts(&self) -> impl Iterator<Item = Cow<'_, str>> {
+    pub(crate) fn texts(&self) -> impl Iterator<Item = Cow<'_, str>> {
         self.record.iter().map(text)
     }
 
@@ -232,7 +232,7 @@ pub fn read<const N: usize>(
 ///
 /// # Errors
 /// If the file cannot be read or has no such header.
-pub fn read_known<T>(
+pub(crate) fn read_known<T>(
     path: &Path,
     find: impl Fn(&[Cow<'_, str>]) -> Option<T>,
     missing: &str,

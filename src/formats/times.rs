@@ -103,7 +103,7 @@ pub(crate) fn is_date(text: &str) -> bool {
 }
 
 /// Whether this begins with a time of day.
-pub fn is_time_of_day(text: &str) -> bool {
+pub(crate) fn is_time_of_day(text: &str) -> bool {
     let text = text.trim();
     text.starts_with(|c: char| c.is_ascii_digit()) && text.find(':').is_some_and(|at| at <= 2)
 }

@@ -59,7 +59,7 @@ pub fn read(topic: &str, payload: &[u8], now: Wall) -> Result<Message, String> {
 ///
 /// # Errors
 /// The missing or non-numeric picks, if no pick yields a value.
-pub fn pick(picks: &[Pick], open: &[&str], topic: &str, payload: &[u8], now: Wall) -> Result<Message, String> {
+pub(crate) fn pick(picks: &[Pick], open: &[&str], topic: &str, payload: &[u8], now: Wall) -> Result<Message, String> {
     let parsed = parse(topic, payload).map_err(|error| error.to_string())?;
     message(payload::pick(picks, open, &Origin::named(topic), topic, &parsed, now))
 }

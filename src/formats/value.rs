@@ -84,7 +84,7 @@ pub fn parse(text: &str) -> Result<ParsedValue, NumberError> {
 }
 
 /// 1 or 0, if the word is the state of a switch.
-pub fn switch(word: &str) -> Option<f64> {
+pub(crate) fn switch(word: &str) -> Option<f64> {
     match word.trim().to_ascii_lowercase().as_str() {
         "on" | "open" | "true" | "yes" | "lock" | "locked" | "enable" | "enabled" => Some(1.0),
         "off" | "close" | "closed" | "false" | "no" | "unlock" | "unlocked" | "disable" | "disabled" => Some(0.0),

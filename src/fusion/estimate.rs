@@ -1,6 +1,6 @@
 //! The result of fusion: a value, its uncertainty, an interval that contains the true value, and the rejected sensors.
 
-pub mod first;
+pub(crate) mod first;
 
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +23,8 @@ use crate::units;
 use sensorctl_values::id::RegionId;
 use sensorctl_values::time::Wall;
 
-pub use crate::rejection::{COPY, OUTLIER};
+pub(crate) use crate::rejection::COPY;
+pub use crate::rejection::OUTLIER;
 pub use crate::small::negligible_shift;
 
 /// The subject of an estimate.
@@ -199,7 +200,7 @@ pub fn estimate(subject: Subject, partial: &Partial, terms: &Terms, at: Wall) ->
 }
 
 /// The estimate with each sensor's contribution, in sensor order. A sketch yields no contributions.
-pub fn explain(subject: Subject, partial: &Partial, terms: &Terms, at: Wall) -> (Estimate, Vec<Contribution>) {
+pub(crate) fn explain(subject: Subject, partial: &Partial, terms: &Terms, at: Wall) -> (Estimate, Vec<Contribution>) {
     let Some(members) = partial.members() else {
         return (sketched(subject, partial, terms, at), Vec::new());
     };

@@ -14,7 +14,7 @@ use crate::units::Conversion;
 use sensorctl_values::vec_map::VecMap;
 
 /// Maximum number of cells occupied.
-pub const CELLS_MAX: usize = 512;
+pub(crate) const CELLS_MAX: usize = 512;
 /// Maximum count in an untrusted cell, so that sums cannot overflow.
 const COUNT_MAX: u64 = 1 << 40;
 
@@ -81,14 +81,14 @@ pub struct Cell {
 
 impl Cell {
     /// The cell's representative value.
-    pub fn middle(&self) -> f64 {
+    pub(crate) fn middle(&self) -> f64 {
         self.range.lo + self.range.width() / 2.0
     }
 }
 
 impl Grid {
     /// Rounds and counts values, given with their standard uncertainties.
-    pub fn of(values: impl IntoIterator<Item = (f64, f64)>) -> Self {
+    pub(crate) fn of(values: impl IntoIterator<Item = (f64, f64)>) -> Self {
         let mut classes: VecMap<u64, Vec<u64>> = VecMap::new();
         for (value, sigma) in values {
             // Negative zero is zero.
@@ -151,7 +151,7 @@ impl Grid {
     }
 
     /// How many values.
-    pub fn n(&self) -> u64 {
+    pub(crate) fn n(&self) -> u64 {
         self.cells.iter().map(|(_, _, count)| count).sum()
     }
 

@@ -208,7 +208,7 @@ impl Groups {
     }
 
     /// How many sensors a group has: in one region, or in all.
-    pub fn len_of(&self, key: &GroupKey, region: Option<&RegionId>) -> usize {
+    pub(crate) fn len_of(&self, key: &GroupKey, region: Option<&RegionId>) -> usize {
         self.regions(key, region).map(|(_, sensors)| sensors.len()).sum()
     }
 

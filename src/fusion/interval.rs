@@ -25,7 +25,7 @@ impl Interval {
     }
 
     /// `center` give or take `half`.
-    pub fn around(center: f64, half: f64) -> Self {
+    pub(crate) fn around(center: f64, half: f64) -> Self {
         Self::new(center - half, center + half)
     }
 
@@ -67,7 +67,7 @@ pub enum Method {
 
 impl Method {
     /// True for the default, which the wire leaves out.
-    pub fn is_default(&self) -> bool {
+    pub(crate) fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
@@ -94,7 +94,7 @@ pub fn faults_tolerated(n: u64) -> u64 {
 ///
 /// Source: F. of Schmid and Schossmaier, How to reconcile fault-tolerant interval intersection with the Lipschitz
 /// condition, Distributed Computing 14 (2001).
-pub fn fault_tolerant(intervals: &[(Interval, u64)], f: u64) -> Option<Interval> {
+pub(crate) fn fault_tolerant(intervals: &[(Interval, u64)], f: u64) -> Option<Interval> {
     let mut lowers: Vec<(f64, u64)> = intervals.iter().map(|(i, count)| (i.lo, *count)).collect();
     let mut uppers: Vec<(f64, u64)> = intervals.iter().map(|(i, count)| (i.hi, *count)).collect();
     lowers.sort_unstable_by(|a, b| b.0.total_cmp(&a.0));
@@ -104,7 +104,7 @@ pub fn fault_tolerant(intervals: &[(Interval, u64)], f: u64) -> Option<Interval>
 
 /// As [`fault_tolerant`], from the largest lower ends, descending, and the smallest upper ends, ascending; `None` also
 /// if these are fewer than `f + 1`.
-pub fn between(lowers: &[(f64, u64)], uppers: &[(f64, u64)], f: u64) -> Option<Interval> {
+pub(crate) fn between(lowers: &[(f64, u64)], uppers: &[(f64, u64)], f: u64) -> Option<Interval> {
     let lo = nth_weighted(lowers, f)?;
     let hi = nth_weighted(uppers, f)?;
     (lo <= hi).then_some(Interval { lo, hi })
@@ -123,7 +123,7 @@ pub(crate) fn nth_weighted(sorted: &[(f64, u64)], at: u64) -> Option<f64> {
 ///
 /// Contains the true value while at most `f` are wrong. Source: Marzullo, Tolerating failures of continuous-valued
 /// sensors, ACM TOCS 8 (1990).
-pub fn marzullo(intervals: &[(Interval, u64)], f: u64) -> Option<Interval> {
+pub(crate) fn marzullo(intervals: &[(Interval, u64)], f: u64) -> Option<Interval> {
     let pieces = covered(intervals, f);
     Some(Interval { lo: pieces.first()?.0.lo, hi: pieces.last()?.0.hi })
 }
@@ -131,7 +131,7 @@ pub fn marzullo(intervals: &[(Interval, u64)], f: u64) -> Option<Interval> {
 /// Marzullo's interval and, within it, the mean of the covered pieces' middles weighted by how many cover each.
 ///
 /// Source: Brooks and Iyengar, Robust distributed computing and sensing algorithm, IEEE Computer 29 (1996).
-pub fn brooks_iyengar(intervals: &[(Interval, u64)], f: u64) -> Option<(f64, Interval)> {
+pub(crate) fn brooks_iyengar(intervals: &[(Interval, u64)], f: u64) -> Option<(f64, Interval)> {
     let pieces = covered(intervals, f);
     let mut weight = 0.0;
     let mut sum = 0.0;
@@ -144,7 +144,7 @@ pub fn brooks_iyengar(intervals: &[(Interval, u64)], f: u64) -> Option<(f64, Int
 }
 
 /// Whether some point lies in at least `n - f` intervals: if not, more than `f` are wrong.
-pub fn is_consistent(intervals: &[(Interval, u64)], f: u64) -> bool {
+pub(crate) fn is_consistent(intervals: &[(Interval, u64)], f: u64) -> bool {
     !covered(intervals, f).is_empty()
 }
 

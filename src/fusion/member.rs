@@ -14,7 +14,7 @@ use sensorctl_values::reading::note::Note;
 use sensorctl_values::time::Wall;
 
 /// Larger values are not real measurements, and their squares would overflow: such a sensor is faulty.
-pub const NUMBER_MAX: f64 = 1e100;
+pub(crate) const NUMBER_MAX: f64 = 1e100;
 
 /// One sensor: its gateway and its channel there.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 use crate::edition::Edition;
 use crate::grid::Grid;
 use crate::interval::Interval;
-pub use crate::member::{Member, NUMBER_MAX, Sensor, Terms};
+pub(crate) use crate::member::NUMBER_MAX;
+pub use crate::member::{Member, Sensor, Terms};
 use crate::rejection::Rejection;
 use crate::robust::{Datum, Moments};
 use crate::uncertainty;
@@ -25,7 +26,7 @@ use sensorctl_values::time::Wall;
 /// Up to this many sensors an estimate is computed from their exact values.
 pub const EXACT_MAX: usize = 512;
 /// Number of interval endpoints stored with a sketch. Results are exact for fewer faults than this.
-pub const ENDS_KEPT: usize = 64;
+pub(crate) const ENDS_KEPT: usize = 64;
 /// Maximum number of faulty sensors that a sketch lists; the rest are counted. Also limits its lowest and its highest
 /// sensors.
 const LISTED_MAX: usize = 16;

@@ -9,7 +9,7 @@ use crate::units;
 /// Rejection reason for a sensor that its gateway considers healthy, but whose value lies too far from the others.
 pub const OUTLIER: &str = "outlier";
 /// Rejection reason for a reading that another gateway has also received from the same device.
-pub const COPY: &str = "copy";
+pub(crate) const COPY: &str = "copy";
 const UNIT: &str = "unit ";
 
 /// The `reason` of a sensor that an estimate does not use.

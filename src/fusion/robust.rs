@@ -10,7 +10,7 @@ use crate::units::Conversion;
 
 /// One value with its standard uncertainty.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Datum {
+pub(crate) struct Datum {
     /// The value.
     pub value: f64,
     /// Its standard uncertainty, positive, in the value's unit.
@@ -20,9 +20,9 @@ pub struct Datum {
 }
 
 /// Standard deviation of a normal distribution over its median absolute deviation.
-pub const MAD_TO_SIGMA: f64 = 1.482_602_218_505_602;
+pub(crate) const MAD_TO_SIGMA: f64 = 1.482_602_218_505_602;
 /// Huber's constant: 95% efficiency where nothing is wrong.
-pub const HUBER_C: f64 = 1.345;
+pub(crate) const HUBER_C: f64 = 1.345;
 const STEPS_MAX: usize = 64;
 
 /// The weighted median: half of the sensors or more are at or below it, and half or more at or above.
@@ -49,7 +49,7 @@ pub fn mad(values: &[(f64, u64)], center: f64) -> Option<f64> {
 /// The Birge ratio of data about `center`: the square root of chi-squared over degrees of freedom, never below 1.
 ///
 /// Source: Birge, The calculation of errors by the method of least squares, Phys. Rev. 40 (1932).
-pub fn birge_ratio(data: &[Datum], center: f64) -> f64 {
+pub(crate) fn birge_ratio(data: &[Datum], center: f64) -> f64 {
     let n: u64 = data.iter().map(|d| d.count).sum();
     if n < 2 {
         return 1.0;
@@ -64,7 +64,7 @@ pub fn birge_ratio(data: &[Datum], center: f64) -> f64 {
 /// last weights.
 ///
 /// Source: Huber, Robust estimation of a location parameter, Ann. Math. Stat. 35 (1964).
-pub fn huber(data: &[Datum], start: f64, scale: f64, bend: f64) -> (f64, f64) {
+pub(crate) fn huber(data: &[Datum], start: f64, scale: f64, bend: f64) -> (f64, f64) {
     let mut center = start;
     let mut total = 0.0;
     for _ in 0..STEPS_MAX {
@@ -97,14 +97,14 @@ pub(super) fn median_of(values: impl Iterator<Item = f64>) -> Option<f64> {
 }
 
 /// The total number of sensors.
-pub fn number(data: &[Datum]) -> u64 {
+pub(crate) fn number(data: &[Datum]) -> u64 {
     data.iter().map(|d| d.count).sum()
 }
 
 /// Student's factor for a standard deviation with `freedom` degrees of freedom, so that two sigma still cover 95.45%.
 ///
 /// Source: Student, The probable error of a mean, Biometrika 6 (1908).
-pub fn student(freedom: u64) -> f64 {
+pub(crate) fn student(freedom: u64) -> f64 {
     const STUDENT_TWO_SIGMA: [f64; 30] = [
         13.968, 4.527, 3.307, 2.869, 2.649, 2.517, 2.429, 2.366, 2.320, 2.284, 2.255, 2.231, 2.212, 2.195, 2.181,
         2.169, 2.158, 2.149, 2.140, 2.133, 2.126, 2.120, 2.115, 2.110, 2.105, 2.101, 2.097, 2.093, 2.090, 2.087,
@@ -117,7 +117,7 @@ pub fn student(freedom: u64) -> f64 {
 }
 
 /// The 97th percentile of reduced chi-squared.
-pub fn chance(freedom: u64) -> f64 {
+pub(crate) fn chance(freedom: u64) -> f64 {
     const CHANCE_RATIOS: [f64; 30] = [
         4.709, 3.507, 2.982, 2.678, 2.475, 2.328, 2.216, 2.126, 2.053, 1.992, 1.940, 1.895, 1.856, 1.821, 1.790, 1.762,
         1.737, 1.714, 1.693, 1.673, 1.655, 1.639, 1.623, 1.609, 1.595, 1.583, 1.571, 1.559, 1.549, 1.539,
@@ -146,7 +146,7 @@ pub struct Moments {
 
 impl Moments {
     /// The moments of one datum.
-    pub fn of(d: &Datum) -> Self {
+    pub(crate) fn of(d: &Datum) -> Self {
         let weight = d.count as f64 / (d.sigma * d.sigma);
         Self { n: d.count, weight, mean: d.value, m2: 0.0 }
     }

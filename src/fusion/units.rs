@@ -101,7 +101,7 @@ impl Unit {
     }
 
     /// One kelvin in this unit, if it is a temperature unit.
-    pub fn kelvin(&self) -> Option<f64> {
+    pub(crate) fn kelvin(&self) -> Option<f64> {
         (self.measures == TEMPERATURE).then(|| 1.0 / self.base.scale)
     }
 }
@@ -109,19 +109,19 @@ impl Unit {
 /// The dimension of temperatures.
 pub const TEMPERATURE: &str = "temperature";
 /// The dimension of angles and directions.
-pub const ANGLE: &str = "angle";
+pub(crate) const ANGLE: &str = "angle";
 /// The dimension of energy, which meters count.
-pub const ENERGY: &str = "energy";
+pub(crate) const ENERGY: &str = "energy";
 /// The dimension of volumes.
-pub const VOLUME: &str = "volume";
+pub(crate) const VOLUME: &str = "volume";
 /// The dimension of lengths, rain among them.
-pub const LENGTH: &str = "length";
+pub(crate) const LENGTH: &str = "length";
 /// The dimension of percent.
-pub const SHARE: &str = "share";
+pub(crate) const SHARE: &str = "share";
 /// The dimension of parts per million.
 pub const TRACE: &str = "trace";
 /// The dimension of mass per volume.
-pub const DENSITY: &str = "density";
+pub(crate) const DENSITY: &str = "density";
 
 /// Units of sensors: usual name, scale and offset to the base unit, and other spellings, normalized by [`plain`].
 type Row = (&'static str, f64, f64, &'static str);

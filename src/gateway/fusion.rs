@@ -70,7 +70,7 @@ pub struct EstimateFilter {
 
 impl EstimateFilter {
     /// Whether a subject is wanted.
-    pub fn takes(&self, subject: &Subject) -> bool {
+    pub(crate) fn takes(&self, subject: &Subject) -> bool {
         self.quantity.as_ref().is_none_or(|wanted| is_meant(wanted, &subject.quantity))
             && self.group.as_ref().is_none_or(|group| *group == subject.group)
             && self.region.as_ref().is_none_or(|region| subject.region.as_ref().is_some_and(|of| of.as_str() == region))
@@ -114,7 +114,11 @@ impl Fuser {
     }
 
     /// The wanted estimates as of now, in order of quantity, unit and group.
-    pub async fn estimates(&self, wanted: &EstimateFilter, explained: bool) -> Result<Vec<EstimateView>, AskError> {
+    pub(crate) async fn estimates(
+        &self,
+        wanted: &EstimateFilter,
+        explained: bool,
+    ) -> Result<Vec<EstimateView>, AskError> {
         self.chosen(
             |_, subjects| subjects.retain(|(key, region)| wanted.takes(&key.subject(region.as_ref(), None))),
             explained,
@@ -123,7 +127,7 @@ impl Fuser {
     }
 
     /// The estimates of the subjects that `choose` selects.
-    pub async fn chosen(
+    pub(crate) async fn chosen(
         &self,
         choose: impl FnOnce(&Groups, &mut Vec<(GroupKey, Option<RegionId>)>),
         explained: bool,
@@ -178,7 +182,7 @@ impl Fuser {
     }
 
     /// The sensors of the wanted estimates.
-    pub async fn sensors(&self, wanted: &EstimateFilter) -> Result<BTreeSet<Sensor>, AskError> {
+    pub(crate) async fn sensors(&self, wanted: &EstimateFilter) -> Result<BTreeSet<Sensor>, AskError> {
         let mut state = ResetOnPanic(self.state.lock().await);
         self.catch_up(&mut state).await?;
         let groups = &state.as_ref().expect("the state was just updated").groups;

@@ -4,7 +4,7 @@
 
 // Helpers.
 pub mod text;
-pub mod offload;
+pub(crate) mod offload;
 mod file_times;
 #[cfg(test)]
 mod test_poll;

@@ -12,7 +12,7 @@ use tracing::Span;
 /// Does work that may take long, such as writing an answer of many megabytes, on another thread.
 ///
 /// The work holds no thread while it waits. If this future is dropped, the work ends where it next waits.
-pub async fn offload<F: Future<Output: Send> + Send + 'static>(work: F) -> F::Output {
+pub(crate) async fn offload<F: Future<Output: Send> + Send + 'static>(work: F) -> F::Output {
     poll_on_other_threads(Box::pin(work)).await
 }
 

@@ -41,7 +41,7 @@ pub enum SpansError {
 
 impl Spans {
     /// Spans of so many milliseconds in UTC.
-    pub fn fixed(millis: u64) -> Self {
+    pub(crate) fn fixed(millis: u64) -> Self {
         Self { length: Length::Millis(millis.max(1)), zone: None }
     }
 

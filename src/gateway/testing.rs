@@ -86,7 +86,10 @@ impl Closed {
     /// The gateway's view, once its first write has made it a member.
     #[cfg(test)]
     pub(crate) async fn view_as_member(&self) -> sensorctl_core::view::View {
-        crate::test_poll::until(async || Some(self.gateway.node.view().await.unwrap()).filter(|view| !view.members.is_empty())).await
+        crate::test_poll::until(async || {
+            Some(self.gateway.node.view().await.unwrap()).filter(|view| !view.members.is_empty())
+        })
+        .await
     }
 
     /// Puts a gateway's key on the roster.

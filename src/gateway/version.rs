@@ -10,6 +10,6 @@ pub fn set(version: &'static str) {
 }
 
 /// The version of the program, or of the library within another program.
-pub fn get() -> &'static str {
+pub(crate) fn get() -> &'static str {
     OF_PROGRAM.get().unwrap_or(&env!("CARGO_PKG_VERSION"))
 }

@@ -96,7 +96,7 @@ impl Clock {
 }
 
 /// Turns a monotonic reading of [`Clock`] into the runtime's.
-pub fn instant(mono: Mono) -> Instant {
+pub(crate) fn instant(mono: Mono) -> Instant {
     let far = std::time::Duration::from_secs(365 * 24 * 3600);
     origin() + mono.since(Mono::ZERO).min(far)
 }

@@ -36,7 +36,7 @@ pub struct Declared {
 
 impl Declared {
     /// What this reading says about its sensor.
-    pub fn of(reading: &Reading) -> Self {
+    pub(crate) fn of(reading: &Reading) -> Self {
         let quantity = reading.quantity.as_deref().and_then(Quantity::new);
         Self { interval_s: reading.interval_s, kind: reading.kind, quantity }
     }

@@ -6,16 +6,16 @@ use std::time::Duration;
 use sensorctl_core::time::{Mono, Now, Wall};
 
 /// Wall time at the beginning of every run: 2025-01-01 00:00:00 UTC.
-pub const EPOCH_MS: u64 = 1_735_689_600_000;
+pub(crate) const EPOCH_MS: u64 = 1_735_689_600_000;
 
 /// The correct wall time at virtual time `at`, in microseconds.
-pub fn truth(at: u64) -> Wall {
+pub(crate) fn truth(at: u64) -> Wall {
     Wall::from_millis(EPOCH_MS + at / 1000)
 }
 
 /// The clocks of a gateway, as functions of virtual time in microseconds.
 #[derive(Clone, Debug)]
-pub struct NodeClock {
+pub(crate) struct NodeClock {
     /// By how much both clocks run too fast, in parts per million. Must be above -1,000,000, or time would run
     /// backwards.
     drift_ppm: i64,
@@ -29,35 +29,35 @@ pub struct NodeClock {
 
 impl NodeClock {
     /// Clocks with this rate, whose wall clock is wrong by `offset_ms` at the start.
-    pub fn new(drift_ppm: i64, offset_ms: i64) -> Self {
+    pub(crate) fn new(drift_ppm: i64, offset_ms: i64) -> Self {
         Self { drift_ppm, origin: 0, anchor: 0, offset_ms }
     }
 
     /// A new process starts, for which the monotonic clock begins at `origin`.
-    pub fn reboot(&mut self, at: u64, origin: u64) {
+    pub(crate) fn reboot(&mut self, at: u64, origin: u64) {
         self.anchor = at;
         self.origin = origin;
     }
 
     /// Moves the wall clock forward, or back if negative.
-    pub fn jump(&mut self, by_ms: i64) {
+    pub(crate) fn jump(&mut self, by_ms: i64) {
         self.offset_ms += by_ms;
     }
 
     /// Corrects the wall clock at virtual time `at`.
-    pub fn correct(&mut self, at: u64) {
+    pub(crate) fn correct(&mut self, at: u64) {
         self.offset_ms = -(self.stretch(at) as i64 - at as i64) / 1000;
     }
 
     /// What both clocks show at virtual time `at`.
-    pub fn now(&self, at: u64) -> Now {
+    pub(crate) fn now(&self, at: u64) -> Now {
         let mono = Mono::from_micros(self.mono(at));
         let wall = (EPOCH_MS + self.stretch(at) / 1000).saturating_add_signed(self.offset_ms);
         Now { mono, wall: Wall::from_millis(wall) }
     }
 
     /// The first virtual time at which the monotonic clock shows `mono` or more.
-    pub fn when(&self, mono: Mono) -> u64 {
+    pub(crate) fn when(&self, mono: Mono) -> u64 {
         let Some(ahead) = mono.as_micros().checked_sub(self.origin) else { return self.anchor };
         if mono == Mono::NEVER {
             return u64::MAX;
@@ -71,7 +71,7 @@ impl NodeClock {
     }
 
     /// Error of the wall clock at virtual time `at`.
-    pub fn error(&self, at: u64) -> Duration {
+    pub(crate) fn error(&self, at: u64) -> Duration {
         Duration::from_millis(self.now(at).wall.millis_after(truth(at)).unsigned_abs())
     }
 

@@ -343,7 +343,7 @@ impl ScaleSim {
     }
 
     /// Takes the answers to commands.
-    pub fn take_replies(&mut self) -> Vec<(RequestId, Reply)> {
+    pub(crate) fn take_replies(&mut self) -> Vec<(RequestId, Reply)> {
         std::mem::take(&mut self.replies)
     }
 

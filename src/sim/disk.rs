@@ -20,7 +20,7 @@ use sensorctl_core::system::Addr;
 
 /// What a disk holds.
 #[derive(Clone, Debug, Default)]
-pub struct Store {
+pub(crate) struct Store {
     pub cluster: Option<ClusterId>,
     /// Hard state (term, vote and newest checkpoints) of each group.
     pub hard: Vec<(GroupId, HardState)>,
@@ -41,12 +41,12 @@ pub struct Store {
 }
 
 impl Store {
-    pub fn hard(&self, group: &GroupId) -> Option<&HardState> {
+    pub(crate) fn hard(&self, group: &GroupId) -> Option<&HardState> {
         self.hard.iter().find(|(of, _)| of == group).map(|(_, hard)| hard)
     }
 
     /// The first gap in the ledger of a group. `None` if the ledger has no gap, or is empty.
-    pub fn lacks_of_ledger(&self, group: &GroupId) -> Option<Index> {
+    pub(crate) fn lacks_of_ledger(&self, group: &GroupId) -> Option<Index> {
         let first = self.hard(group).map_or(Index(0), |hard| hard.accepted.index.epoch_start());
         let stored = self.ledger.range((group.clone(), first)..).take_while(|((of, _), _)| of == group);
         (first.get()..).map(Index).zip(stored).find_map(|(next, ((_, index), _))| (*index != next).then_some(next))
@@ -145,7 +145,7 @@ struct Batch {
 
 /// A disk, with the writes that it has not finished.
 #[derive(Debug)]
-pub struct Disk {
+pub(crate) struct Disk {
     identity: StoreIdentity,
     store: Store,
     pending: VecDeque<Batch>,
@@ -162,7 +162,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    pub fn new(id: StoreId) -> Self {
+    pub(crate) fn new(id: StoreId) -> Self {
         let identity = StoreIdentity { id, fresh: true };
         Self {
             identity,
@@ -177,28 +177,28 @@ impl Disk {
     }
 
     /// Initializes the roster with these entries, as after `init` or `join`.
-    pub fn enroll(&mut self, lines: Vec<Change>) {
+    pub(crate) fn enroll(&mut self, lines: Vec<Change>) {
         self.store.roster.merge(lines);
     }
 
     /// Clears the roster, as if the cluster were unknown.
-    pub fn forget_roster(&mut self) {
+    pub(crate) fn forget_roster(&mut self) {
         self.store.roster = Roster::default();
     }
 
     /// Identity of the store, under which the gateway votes.
-    pub fn id(&self) -> StoreId {
+    pub(crate) fn id(&self) -> StoreId {
         self.identity.id
     }
 
     /// What is durable now.
-    pub fn store(&self) -> &Store {
+    pub(crate) fn store(&self) -> &Store {
         &self.store
     }
 
     /// True if the next start will find a wrong checksum: in a hard state, or in a document or body that it needs. Only
     /// the simulator knows this in advance.
-    pub fn is_damaged(&self) -> bool {
+    pub(crate) fn is_damaged(&self) -> bool {
         let needed = self.store.needed();
         let bodies = self.store.bodies_of(&needed);
         self.flipped || needed.iter().chain(&bodies).any(|hash| self.corrupted.contains(hash))
@@ -206,7 +206,7 @@ impl Disk {
 
     /// Begins to write a batch. Returns when it will be durable: after `latency`, or later if earlier work is not
     /// finished.
-    pub fn write(&mut self, seq: PersistSeq, records: Vec<Record>, now: u64, latency: u64) -> u64 {
+    pub(crate) fn write(&mut self, seq: PersistSeq, records: Vec<Record>, now: u64, latency: u64) -> u64 {
         self.busy_until = (now + latency).max(self.busy_until);
         self.pending.push_back(Batch { seq, due: self.busy_until, records });
         self.busy_until
@@ -221,7 +221,7 @@ impl Disk {
     }
 
     /// Starts a history write. Returns when it will be durable.
-    pub fn keep(&mut self, seq: u64, items: Vec<Keep>, now: u64, latency: u64) -> u64 {
+    pub(crate) fn keep(&mut self, seq: u64, items: Vec<Keep>, now: u64, latency: u64) -> u64 {
         self.pending_history.push_back((seq, items));
         self.read_at(now, latency)
     }
@@ -232,23 +232,23 @@ impl Disk {
     }
 
     /// Number of history writes that are not durable yet.
-    pub fn unkept(&self) -> usize {
+    pub(crate) fn unkept(&self) -> usize {
         self.pending_history.len()
     }
 
     /// Discards the history writes that are not durable.
-    pub fn forget_unkept(&mut self) {
+    pub(crate) fn forget_unkept(&mut self) {
         self.pending_history.clear();
     }
 
     /// Begins a read. Returns when it will be finished, which is after all earlier work.
-    pub fn read_at(&mut self, now: u64, latency: u64) -> u64 {
+    pub(crate) fn read_at(&mut self, now: u64, latency: u64) -> u64 {
         self.busy_until = (now + latency).max(self.busy_until);
         self.busy_until
     }
 
     /// The disk is stuck until then: it finishes nothing.
-    pub fn delay_until(&mut self, until: u64) {
+    pub(crate) fn delay_until(&mut self, until: u64) {
         self.busy_until = self.busy_until.max(until);
         for batch in &mut self.pending {
             batch.due = batch.due.max(until);
@@ -256,7 +256,7 @@ impl Disk {
     }
 
     /// A disk that was slow or stuck works again, and finishes its work within a millisecond.
-    pub fn hurry(&mut self, now: u64) {
+    pub(crate) fn hurry(&mut self, now: u64) {
         let soon = now + 1_000;
         self.busy_until = self.busy_until.min(soon);
         for batch in &mut self.pending {
@@ -265,13 +265,13 @@ impl Disk {
     }
 
     /// When the next batch becomes durable.
-    pub fn next_due(&self) -> Option<u64> {
+    pub(crate) fn next_due(&self) -> Option<u64> {
         self.pending.front().map(|batch| batch.due)
     }
 
     /// Makes all batches durable that are due, and shows each record to `each`. Returns the number of the last batch,
     /// if any.
-    pub fn sync(&mut self, now: u64, mut each: impl FnMut(&Store, &Record)) -> Option<PersistSeq> {
+    pub(crate) fn sync(&mut self, now: u64, mut each: impl FnMut(&Store, &Record)) -> Option<PersistSeq> {
         let mut last = None;
         while self.pending.front().is_some_and(|batch| batch.due <= now) {
             last = self.sync_one(&mut each);
@@ -281,7 +281,7 @@ impl Disk {
 
     /// The process or its host dies. The first `keep` unfinished batches become durable all the same, the others are
     /// lost.
-    pub fn crash(&mut self, keep: usize, mut each: impl FnMut(&Store, &Record)) {
+    pub(crate) fn crash(&mut self, keep: usize, mut each: impl FnMut(&Store, &Record)) {
         for _ in 0..keep.min(self.pending.len()) {
             self.sync_one(&mut each);
         }
@@ -290,12 +290,12 @@ impl Disk {
     }
 
     /// Number of batches that are not durable yet.
-    pub fn unsynced(&self) -> usize {
+    pub(crate) fn unsynced(&self) -> usize {
         self.pending.len()
     }
 
     /// Flips a bit in a hard state, in any document, or in a body that the next start needs.
-    pub fn flip(&mut self, rng: &mut Rng) {
+    pub(crate) fn flip(&mut self, rng: &mut Rng) {
         let bodies = self.store.bodies_of(&self.store.needed());
         let stored: Vec<Hash> = self.store.documents.keys().copied().chain(bodies).collect();
         if let Some(hash) = rng.pick(&stored)
@@ -317,19 +317,19 @@ impl Disk {
     }
 
     /// Replaces the disk by an empty one with another identity.
-    pub fn wipe(&mut self, id: StoreId) {
+    pub(crate) fn wipe(&mut self, id: StoreId) {
         *self = Self::new(id);
     }
 
     /// Identity and content of the store for a gateway that starts now.
-    pub fn recover(&mut self) -> (StoreIdentity, Recovered) {
+    pub(crate) fn recover(&mut self) -> (StoreIdentity, Recovered) {
         let identity = self.identity;
         self.identity.fresh = false;
         (identity, self.store.recovered())
     }
 
     /// Reads a document or a body. `None` if the disk does not hold it, or a bit has flipped in it.
-    pub fn load(&self, content: Content, hash: &Hash) -> Option<Vec<u8>> {
+    pub(crate) fn load(&self, content: Content, hash: &Hash) -> Option<Vec<u8>> {
         if self.corrupted.contains(hash) {
             return None;
         }

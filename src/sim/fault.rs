@@ -129,14 +129,14 @@ faults! {
 }
 
 impl Fault {
-    pub const COUNT: usize = Self::ALL.len();
+    pub(crate) const COUNT: usize = Self::ALL.len();
 
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|fault| fault.as_str() == name)
     }
 
     /// True if the number in a scenario is a rate per virtual second, for the whole cluster.
-    pub const fn is_rate(self) -> bool {
+    pub(crate) const fn is_rate(self) -> bool {
         !matches!(
             self,
             Self::CrashMidStep

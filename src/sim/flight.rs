@@ -7,7 +7,7 @@ use sensorctl_core::state::entry::KeyedEntry;
 
 /// A message in flight, or the end of the connection.
 #[derive(Debug)]
-pub struct Flight(Kind);
+pub(crate) struct Flight(Kind);
 
 #[derive(Debug)]
 enum Kind {
@@ -19,10 +19,10 @@ enum Kind {
 
 impl Flight {
     /// The end of the connection: nothing follows.
-    pub const END: Self = Self(Kind::End);
+    pub(crate) const END: Self = Self(Kind::End);
 
     /// The message that arrives; `None` at the end of the connection.
-    pub fn land(self) -> Option<Box<Message>> {
+    pub(crate) fn land(self) -> Option<Box<Message>> {
         match self.0 {
             Kind::Update(entries) => {
                 Some(Box::new(GossipMessage::SensorUpdate(SensorUpdate { entries: entries.into() }).into()))

@@ -28,7 +28,7 @@ const FRAME_OVERHEAD_BYTES: u64 = 70;
 
 /// One end of a connection.
 #[derive(Clone, Debug)]
-pub struct End {
+pub(crate) struct End {
     /// Number of the gateway at this end.
     pub member: usize,
     /// Incarnation of the process that opened the connection.
@@ -70,7 +70,7 @@ struct Conn {
 
 /// What arrives at the end of a connection.
 #[derive(Debug)]
-pub enum Arrival {
+pub(crate) enum Arrival {
     /// A message for this gateway.
     Message { member: usize, link: LinkId, message: Box<Message> },
     /// The other side has closed.
@@ -81,7 +81,7 @@ pub enum Arrival {
 
 /// Per-message fault probabilities. All but the last apply only to consensus messages.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Mangling {
+pub(crate) struct Mangling {
     /// The message is lost.
     pub loss: f64,
     /// The message arrives twice.
@@ -94,7 +94,7 @@ pub struct Mangling {
 
 /// Counts of the per-message faults.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Mangled {
+pub(crate) struct Mangled {
     /// Messages lost.
     pub lost: u64,
     /// Messages duplicated.
@@ -106,7 +106,7 @@ pub struct Mangled {
 }
 
 #[derive(Debug)]
-pub struct Network {
+pub(crate) struct Network {
     rng: Rng,
     conns: Vec<Conn>,
     /// For each member, its links: connection and side.
@@ -129,7 +129,7 @@ pub struct Network {
 }
 
 impl Network {
-    pub fn new(rng: Rng) -> Self {
+    pub(crate) fn new(rng: Rng) -> Self {
         Self {
             rng,
             conns: Vec::new(),
@@ -147,29 +147,29 @@ impl Network {
 
     /// Adds a member of a region. `near` is its distance to the other gateways of the region; the distance to all
     /// others is that of a WAN.
-    pub fn add(&mut self, region: usize, near: Distance) {
+    pub(crate) fn add(&mut self, region: usize, near: Distance) {
         self.links.push(BTreeMap::new());
         self.slowness.push(1);
         self.locations.push((region, near));
     }
 
     /// True if nothing gets from `from` to `to`.
-    pub fn is_blocked(&self, from: usize, to: usize) -> bool {
+    pub(crate) fn is_blocked(&self, from: usize, to: usize) -> bool {
         !self.blocked.is_empty() && self.blocked.contains_key(&(from, to))
     }
 
     /// All blocked paths, in order.
-    pub fn blocked(&self) -> Vec<(usize, usize)> {
+    pub(crate) fn blocked(&self) -> Vec<(usize, usize)> {
         self.blocked.keys().copied().collect()
     }
 
     /// A fault begins to block this path.
-    pub fn block(&mut self, from: usize, to: usize) {
+    pub(crate) fn block(&mut self, from: usize, to: usize) {
         *self.blocked.entry((from, to)).or_default() += 1;
     }
 
     /// A fault ends that blocked this path. The path opens if no other fault blocks it.
-    pub fn unblock(&mut self, queue: &mut Queue, from: usize, to: usize) {
+    pub(crate) fn unblock(&mut self, queue: &mut Queue, from: usize, to: usize) {
         let left = self.blocked.get(&(from, to)).copied().unwrap_or(0).saturating_sub(1);
         match left {
             0 => {
@@ -189,7 +189,7 @@ impl Network {
     }
 
     /// Multiplies all latencies of a member by this factor.
-    pub fn slow_down(&mut self, member: usize, factor: u64) {
+    pub(crate) fn slow_down(&mut self, member: usize, factor: u64) {
         self.slowness[member] = factor;
     }
 
@@ -239,7 +239,7 @@ impl Network {
     }
 
     /// Draws the latency of one message, in microseconds.
-    pub fn latency(&mut self, from: usize, to: usize) -> u64 {
+    pub(crate) fn latency(&mut self, from: usize, to: usize) -> u64 {
         let (base, tail) = match self.distance(from, to) {
             Distance::Host => (20, 60),
             Distance::Lan => (120, 300),
@@ -255,7 +255,12 @@ impl Network {
     }
 
     /// Opens a connection and returns its number. Side 0 knows of it at once, side 1 when it accepts.
-    pub fn connect(&mut self, queue: &mut Queue, dialer: (usize, u32, LinkId), other: (usize, u32, LinkId)) -> usize {
+    pub(crate) fn connect(
+        &mut self,
+        queue: &mut Queue,
+        dialer: (usize, u32, LinkId),
+        other: (usize, u32, LinkId),
+    ) -> usize {
         let conn = self.conns.len();
         let ends = [(dialer, true), (other, false)].map(|((member, life, link), up)| End {
             member,
@@ -274,7 +279,7 @@ impl Network {
     }
 
     /// Side 1 accepts the connection. Returns the number of the link at that gateway.
-    pub fn accept(&mut self, conn: usize) -> LinkId {
+    pub(crate) fn accept(&mut self, conn: usize) -> LinkId {
         let end = &mut self.conns[conn].ends[1];
         end.up = true;
         self.links[end.member].insert(end.link, (conn, 1));
@@ -282,7 +287,7 @@ impl Network {
     }
 
     /// The links of a gateway.
-    pub fn links_of(&self, member: usize) -> Vec<LinkId> {
+    pub(crate) fn links_of(&self, member: usize) -> Vec<LinkId> {
         self.links[member].keys().copied().collect()
     }
 
@@ -291,12 +296,12 @@ impl Network {
         self.links[member].get(&link).map(|(conn, side)| self.conns[*conn].ends[1 - side].member)
     }
 
-    pub fn end(&self, conn: usize, side: usize) -> &End {
+    pub(crate) fn end(&self, conn: usize, side: usize) -> &End {
         &self.conns[conn].ends[side]
     }
 
     /// Sends a message over a link.
-    pub fn send(&mut self, queue: &mut Queue, member: usize, link: LinkId, message: Message, notify: bool) {
+    pub(crate) fn send(&mut self, queue: &mut Queue, member: usize, link: LinkId, message: Message, notify: bool) {
         let Some(&(conn, side)) = self.links[member].get(&link) else { return };
         let to = self.conns[conn].ends[1 - side].member;
         let now = queue.now();
@@ -334,7 +339,7 @@ impl Network {
     }
 
     /// Delivers the first message in one direction if it is due, and schedules the next delivery.
-    pub fn deliver(&mut self, queue: &mut Queue, conn: usize, side: usize) -> Arrival {
+    pub(crate) fn deliver(&mut self, queue: &mut Queue, conn: usize, side: usize) -> Arrival {
         let now = queue.now();
         let (from, to) = self.pair(conn, side);
         let blocked = self.is_blocked(from, to);
@@ -379,7 +384,7 @@ impl Network {
     }
 
     /// The receiver of an out-of-order message. `None` if the connection or the path does not work any more.
-    pub fn stray(&self, conn: usize, side: usize) -> Option<(usize, LinkId)> {
+    pub(crate) fn stray(&self, conn: usize, side: usize) -> Option<(usize, LinkId)> {
         let (from, to) = self.pair(conn, side);
         let [sender, receiver] = [&self.conns[conn].ends[side], &self.conns[conn].ends[1 - side]];
         (sender.up && receiver.up && !receiver.closing && !self.is_blocked(from, to))
@@ -387,7 +392,7 @@ impl Network {
     }
 
     /// Closes one end of a connection. Returns that end, or `None` if it was closed already.
-    pub fn down(&mut self, conn: usize, side: usize) -> Option<End> {
+    pub(crate) fn down(&mut self, conn: usize, side: usize) -> Option<End> {
         let end = &mut self.conns[conn].ends[side];
         if !std::mem::replace(&mut end.up, false) {
             return None;
@@ -401,13 +406,13 @@ impl Network {
     }
 
     /// The end that may send more now. `None` if it has sent something since, or is closed.
-    pub fn ready(&self, queue: &Queue, conn: usize, side: usize) -> Option<&End> {
+    pub(crate) fn ready(&self, queue: &Queue, conn: usize, side: usize) -> Option<&End> {
         let end = &self.conns[conn].ends[side];
         (end.up && self.conns[conn].directions[side].ready_due <= queue.now()).then_some(end)
     }
 
     /// A gateway closes its end. Everything that it has sent before still arrives.
-    pub fn hang_up(&mut self, queue: &mut Queue, member: usize, link: LinkId) {
+    pub(crate) fn hang_up(&mut self, queue: &mut Queue, member: usize, link: LinkId) {
         let Some(&(conn, side)) = self.links[member].get(&link) else { return };
         let to = self.conns[conn].ends[1 - side].member;
         let latency = self.latency(member, to);
@@ -418,7 +423,7 @@ impl Network {
     }
 
     /// A process has died. With `fin` its host closes all connections; without, the other ends learn nothing.
-    pub fn process_died(&mut self, queue: &mut Queue, member: usize, fin: bool) {
+    pub(crate) fn process_died(&mut self, queue: &mut Queue, member: usize, fin: bool) {
         for (_, (conn, side)) in std::mem::take(&mut self.links[member]) {
             let to = self.conns[conn].ends[1 - side].member;
             self.conns[conn].ends[side].up = false;
@@ -432,7 +437,7 @@ impl Network {
     }
 
     /// Resets a random connection. Returns false if there is none.
-    pub fn reset_one(&mut self, queue: &mut Queue, rng: &mut Rng) -> bool {
+    pub(crate) fn reset_one(&mut self, queue: &mut Queue, rng: &mut Rng) -> bool {
         let Some((conn, _)) = self.random_end(rng) else { return false };
         for side in 0..2 {
             self.conns[conn].directions[side].flights.clear();
@@ -442,7 +447,7 @@ impl Network {
     }
 
     /// Closes one end of a random connection without notifying the other end. Returns false if there is no connection.
-    pub fn half_open_one(&mut self, queue: &mut Queue, rng: &mut Rng) -> bool {
+    pub(crate) fn half_open_one(&mut self, queue: &mut Queue, rng: &mut Rng) -> bool {
         let Some((conn, side)) = self.random_end(rng) else { return false };
         queue.after(0, SimEvent::Down { conn, side });
         for direction in &mut self.conns[conn].directions {
@@ -456,7 +461,7 @@ impl Network {
 
     /// A gateway that keeps a link open although the other end is closed. Returns both gateways, the one with the open
     /// end first.
-    pub fn half_open(&self) -> Option<(usize, usize)> {
+    pub(crate) fn half_open(&self) -> Option<(usize, usize)> {
         let mut ends = self.links.iter().flat_map(BTreeMap::values).copied();
         let (conn, side) = ends.find(|(conn, side)| {
             let Conn { ends, directions } = &self.conns[*conn];
@@ -466,14 +471,14 @@ impl Network {
     }
 
     /// Stops the deliveries in a random direction for a while. Returns false if there is no connection.
-    pub fn stall_one(&mut self, queue: &Queue, rng: &mut Rng, span: u64) -> bool {
+    pub(crate) fn stall_one(&mut self, queue: &Queue, rng: &mut Rng, span: u64) -> bool {
         let Some((conn, side)) = self.random_end(rng) else { return false };
         self.conns[conn].directions[side].stalled_until = queue.now() + span;
         true
     }
 
     /// True if an end gives the connection up: its path is blocked, and nothing was delivered since `moved` messages.
-    pub fn gave_up(&mut self, conn: usize, side: usize, moved: u64) -> bool {
+    pub(crate) fn gave_up(&mut self, conn: usize, side: usize, moved: u64) -> bool {
         let (from, to) = self.pair(conn, side);
         let blocked = self.is_blocked(from, to);
         let direction = &mut self.conns[conn].directions[side];
@@ -482,7 +487,7 @@ impl Network {
     }
 
     /// Heals all connection faults. Messages that were held back arrive.
-    pub fn calm(&mut self, queue: &mut Queue) {
+    pub(crate) fn calm(&mut self, queue: &mut Queue) {
         self.mangling = Mangling::default();
         for direction in self.conns.iter_mut().flat_map(|conn| &mut conn.directions) {
             direction.stalled_until = 0;
@@ -491,7 +496,7 @@ impl Network {
     }
 
     /// Number of messages in flight, including those that are held back.
-    pub fn in_flight(&self) -> usize {
+    pub(crate) fn in_flight(&self) -> usize {
         self.conns.iter().flat_map(|conn| &conn.directions).map(|direction| direction.flights.len()).sum()
     }
 

@@ -17,7 +17,7 @@ use sensorctl_core::work::Done;
 /// An event of the simulation. Members (the simulated gateways) and connections are given by their numbers. `life` is
 /// the number of the process that the event is for: if another process runs by then, the event is dropped.
 #[derive(Debug)]
-pub enum SimEvent {
+pub(crate) enum SimEvent {
     /// The processor has reached a queued event.
     Served(Box<SimEvent>),
     /// The machine of a removed gateway is reinstalled.
@@ -210,7 +210,7 @@ impl<E> Ord for Item<E> {
 
 /// Future events, and the present virtual time in microseconds.
 #[derive(Debug)]
-pub struct Queue<E = SimEvent> {
+pub(crate) struct Queue<E = SimEvent> {
     heap: BinaryHeap<Item<E>>,
     order: u64,
     now: u64,
@@ -224,30 +224,30 @@ impl<E> Default for Queue<E> {
 
 impl<E> Queue<E> {
     /// Virtual time in microseconds since the run began.
-    pub fn now(&self) -> u64 {
+    pub(crate) fn now(&self) -> u64 {
         self.now
     }
 
     /// Adds an event at a time, or now if that time has passed.
-    pub fn at(&mut self, at: u64, event: E) {
+    pub(crate) fn at(&mut self, at: u64, event: E) {
         self.order += 1;
         self.heap.push(Item { at: at.max(self.now), order: self.order, event });
     }
 
     /// Adds an event after a delay in microseconds.
-    pub fn after(&mut self, delay: u64, event: E) {
+    pub(crate) fn after(&mut self, delay: u64, event: E) {
         self.at(self.now + delay, event);
     }
 
     /// Moves time to the next event and returns that.
-    pub fn pop(&mut self) -> Option<E> {
+    pub(crate) fn pop(&mut self) -> Option<E> {
         let item = self.heap.pop()?;
         self.now = item.at;
         Some(item.event)
     }
 
     /// Like [`Self::pop`], for events up to and including a time. Without one, moves time there and returns `None`.
-    pub fn pop_until(&mut self, until: u64) -> Option<E> {
+    pub(crate) fn pop_until(&mut self, until: u64) -> Option<E> {
         if self.heap.peek().is_some_and(|item| item.at <= until) {
             return self.pop();
         }

@@ -40,7 +40,7 @@ impl Trace {
     }
 
     /// Adds something that is neither an event nor an effect, for instance a fault or a new phase.
-    pub fn remark(&mut self, at: u64, who: &str, what: fmt::Arguments<'_>) {
+    pub(crate) fn remark(&mut self, at: u64, who: &str, what: fmt::Arguments<'_>) {
         self.number(at);
         self.bytes(who.as_bytes());
         self.debug(&what);
@@ -87,7 +87,7 @@ impl Trace {
     }
 
     /// Adds an effect that a gateway has asked for.
-    pub fn effect(&mut self, at: u64, who: &str, effect: &Effect) {
+    pub(crate) fn effect(&mut self, at: u64, who: &str, effect: &Effect) {
         match effect {
             Effect::Send { link, message, notify } => {
                 self.numbers(&[1, link.get(), u64::from(*notify)]);

@@ -125,7 +125,7 @@ impl Credentials {
 }
 
 /// Whether a text is meant to be a token.
-pub fn is_token(text: &str) -> bool {
+pub(crate) fn is_token(text: &str) -> bool {
     text.get(..5).is_some_and(|start| start.eq_ignore_ascii_case("sctl_"))
 }
 
@@ -133,7 +133,7 @@ pub fn is_token(text: &str) -> bool {
 ///
 /// # Errors
 /// If the token is invalid, or the cluster rejects it. The token is saved even if no gateway responds.
-pub async fn keep(text: &str, mut addrs: Vec<String>) -> Result<(SavedToken, Vec<String>), CliError> {
+pub(crate) async fn keep(text: &str, mut addrs: Vec<String>) -> Result<(SavedToken, Vec<String>), CliError> {
     let mut saved = SavedToken { token: text.to_owned(), keys: Vec::new() };
     let credentials = Credentials::new(&saved)?;
     saved.token = credentials.token();

@@ -52,14 +52,14 @@ impl<T> Survey<T> {
 
 impl Client {
     /// A client for one gateway of a status that this client fetched.
-    pub fn of_gateway(&self, node: &NodeStatus) -> Self {
+    pub(crate) fn of_gateway(&self, node: &NodeStatus) -> Self {
         // All gateways of a cluster that runs on this machine alone can be asked directly.
         let is_here = self.target.cluster.is_some() && is_loopback(&node.addr) && node.api.is_some();
         if is_here { self.with_addrs(node.api.iter().cloned().collect()) } else { self.via(&node.id) }
     }
 
     /// A client that tries a region's gateways in order: the one that returned `status`, then the live ones.
-    pub fn of_region(&self, status: &Status, region: &str) -> Self {
+    pub(crate) fn of_region(&self, status: &Status, region: &str) -> Self {
         let mut in_region: Vec<_> = status.nodes.iter().filter(|node| node.region == region).collect();
         in_region.sort_by_key(|node| (!node.is_alive(), node.id != status.answered_by));
         self.with_addrs(in_region.into_iter().flat_map(|node| self.of_gateway(node).target.addrs).collect())

@@ -24,7 +24,7 @@ pub struct Home(PathBuf);
 
 /// The known clusters, and the default one.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Contexts {
+pub(crate) struct Contexts {
     /// The default context.
     pub current: Option<String>,
     /// API addresses of remote clusters, by name. Local clusters are found by their directories.
@@ -81,7 +81,7 @@ pub struct LocalNode {
 
 /// The contents of a pid file. The pid alone is not enough, since it may have been reused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProcessRef {
+pub(crate) struct ProcessRef {
     /// Process id.
     pub pid: u32,
     /// Start time in Unix seconds. It changes when the clock is set.
@@ -96,7 +96,7 @@ impl Home {
     ///
     /// # Errors
     /// If there is neither that variable nor a data directory.
-    pub fn find() -> Result<Self, CliError> {
+    pub(crate) fn find() -> Result<Self, CliError> {
         if let Some(home) = std::env::var_os("SENSORCTL_HOME").filter(|home| !home.is_empty()) {
             return paths::given(home.into()).map(Self).map_err(|why| CliError::usage(format!("SENSORCTL_HOME {why}")));
         }
@@ -141,7 +141,7 @@ impl Home {
     ///
     /// # Errors
     /// If there is none, or its file is damaged.
-    pub fn cluster(&self, name: &str) -> Result<LocalCluster, CliError> {
+    pub(crate) fn cluster(&self, name: &str) -> Result<LocalCluster, CliError> {
         let path = self.cluster_dir(name).join("cluster.json");
         read_json(&path)?.map(|cluster: LocalCluster| cluster.with_partition_file(self).with_current_apis()).ok_or_else(
             || {
@@ -217,7 +217,7 @@ impl Home {
     ///
     /// # Errors
     /// If no cluster is selected.
-    pub fn selected_cluster(&self, name: Option<&str>) -> Result<String, CliError> {
+    pub(crate) fn selected_cluster(&self, name: Option<&str>) -> Result<String, CliError> {
         self.selected_if_any(name)?.ok_or_else(|| {
             CliError::failed("there is no local cluster").hint("start one with `sensorctl cluster start`")
         })
@@ -340,7 +340,7 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, C
 }
 
 /// Replaces the file's content atomically.
-pub fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<(), CliError> {
+pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<(), CliError> {
     write_json_as(path, value, PUBLIC_MODE)
 }
 
@@ -356,7 +356,7 @@ fn write_json_as<T: Serialize>(path: &Path, value: &T, mode: u32) -> Result<(), 
 
 /// A context's saved credentials for a closed cluster.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SavedToken {
+pub(crate) struct SavedToken {
     /// The token's text.
     pub token: String,
     /// Keys of gateways other than the issuer.

@@ -1,14 +1,14 @@
 //! The HTTP client of all commands: selects a gateway, sends requests and describes failures.
 
-pub mod credentials;
+pub(crate) mod credentials;
 pub(crate) mod event_stream;
 mod failover;
 pub(crate) mod gateways;
 pub mod home;
 pub(crate) mod identity;
-pub mod refusal;
-pub mod retry;
-pub mod tokens;
+pub(crate) mod refusal;
+pub(crate) mod retry;
+pub(crate) mod tokens;
 
 use std::io;
 use std::path::Path;
@@ -116,7 +116,7 @@ impl Target {
     ///
     /// # Errors
     /// If a name is unknown, or there are several clusters and none is current.
-    pub fn find(home: &Home, node: Option<&str>, context: Option<&str>) -> Result<Self, CliError> {
+    pub(crate) fn find(home: &Home, node: Option<&str>, context: Option<&str>) -> Result<Self, CliError> {
         if let Some(addr) = node.filter(|node| node.contains(':')) {
             return Ok(Self { addrs: vec![address::plain(addr).map_err(CliError::usage)?], cluster: None });
         }
@@ -180,7 +180,7 @@ impl Client {
     ///
     /// # Errors
     /// If a name is unknown, or the token is malformed.
-    pub fn find(home: &Home, node: Option<&str>, context: Option<&str>) -> Result<Self, CliError> {
+    pub(crate) fn find(home: &Home, node: Option<&str>, context: Option<&str>) -> Result<Self, CliError> {
         let stated = Credentials::from_env()?;
         let configured = stated.as_ref().map(Credentials::addrs).filter(|addrs| !addrs.is_empty());
         let has_address = node.is_some_and(|node| node.contains(':'));
@@ -309,7 +309,7 @@ impl Client {
     }
 
     /// Gets JSON; `None` if the gateway answers 404, as one without a history does.
-    pub async fn get_if_known<A: DeserializeOwned>(
+    pub(crate) async fn get_if_known<A: DeserializeOwned>(
         &self,
         call: &Call<A>,
         timeout: Duration,
@@ -376,7 +376,7 @@ impl Client {
     }
 
     /// The web page URL of the first gateway that responds; `None` if it requires a token or has no page.
-    pub async fn page(&self) -> Result<Option<String>, CliError> {
+    pub(crate) async fn page(&self) -> Result<Option<String>, CliError> {
         let page = Request::get("/");
         let answer =
             self.reach(|addr| self.request(addr, &page).header(ACCEPT, "text/html").timeout(CONNECT_TIMEOUT)).await?;

@@ -7,7 +7,7 @@ use sensorctl_gateway::api::model::{ApiError, ApiErrorBody};
 
 /// Why a request failed.
 #[derive(Debug)]
-pub enum RequestError {
+pub(crate) enum RequestError {
     /// The gateway answered with an error of the API.
     Refused(ApiError),
     /// No response, or one that is not from the API.
@@ -16,7 +16,7 @@ pub enum RequestError {
 
 impl RequestError {
     /// Whether the gateway answered with this `kind` of error (see `http.md`).
-    pub fn is(&self, kind: &str) -> bool {
+    pub(crate) fn is(&self, kind: &str) -> bool {
         matches!(self, Self::Refused(error) if error.kind == kind)
     }
 }

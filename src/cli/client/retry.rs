@@ -18,7 +18,7 @@ pub(crate) fn is_transient(error: &CliError) -> bool {
 }
 
 /// Waits for an unavailable gateway.
-pub struct Reconnect {
+pub(crate) struct Reconnect {
     limit: Duration,
     /// Number of waiting requests.
     waiting: Cell<usize>,
@@ -36,7 +36,7 @@ impl Reconnect {
     ///
     /// # Errors
     /// The gateway's refusal, or the last attempt's error if the gateway stays offline.
-    pub async fn retry<T>(
+    pub(crate) async fn retry<T>(
         &self,
         why: &CliError,
         mut attempt: impl AsyncFnMut() -> Result<T, CliError>,

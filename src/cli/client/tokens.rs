@@ -16,11 +16,11 @@ pub(crate) async fn bound_to(client: &Client, name: &NodeId) -> Result<String, C
 }
 
 /// Whether the cluster is closed to unknown gateways.
-pub async fn is_closed(client: &Client) -> Result<bool, CliError> {
+pub(crate) async fn is_closed(client: &Client) -> Result<bool, CliError> {
     Ok(client.get(&endpoints::TOKENS, TIMEOUT).await?.closed)
 }
 
-pub fn wanted(may: &str, name: Option<String>) -> WantedToken {
+pub(crate) fn wanted(may: &str, name: Option<String>) -> WantedToken {
     WantedToken {
         may: may.to_owned(),
         name,
@@ -34,7 +34,7 @@ pub fn wanted(may: &str, name: Option<String>) -> WantedToken {
     }
 }
 
-pub async fn make(client: &Client, wanted: &WantedToken) -> Result<MadeToken, CliError> {
+pub(crate) async fn make(client: &Client, wanted: &WantedToken) -> Result<MadeToken, CliError> {
     client.command(&endpoints::MAKE_TOKEN.body(wanted), TIMEOUT).await
 }
 

@@ -14,7 +14,7 @@ use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::transport;
 
 /// Generates the missing keys of a closed cluster and writes the full roster to each gateway. No gateway is running.
-pub fn enroll(nodes: &[LocalNode], is_new: bool) -> Result<(), CliError> {
+pub(crate) fn enroll(nodes: &[LocalNode], is_new: bool) -> Result<(), CliError> {
     let now = Clock::new(0).now().wall;
     let mut roster = Roster::default();
     for node in nodes {
@@ -90,7 +90,7 @@ fn name_of(node: &LocalNode) -> Result<NodeId, CliError> {
 }
 
 /// Admits a new gateway to the cluster of `client`, if that is closed.
-pub async fn admit(client: &Client, node: &LocalNode) -> Result<(), CliError> {
+pub(crate) async fn admit(client: &Client, node: &LocalNode) -> Result<(), CliError> {
     let name = name_of(node)?;
     if !tokens::is_closed(client).await? {
         return Ok(());
@@ -109,7 +109,7 @@ fn identity(node: &LocalNode) -> Result<Identity, CliError> {
 }
 
 /// Writes the roster with which a gateway begins.
-pub fn write(data: &Path, roster: &Roster) -> Result<(), CliError> {
+pub(crate) fn write(data: &Path, roster: &Roster) -> Result<(), CliError> {
     seed::write(data, roster).map_err(|error| CliError::because(format!("cannot write {}", data.display()), &error))
 }
 

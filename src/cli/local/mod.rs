@@ -2,8 +2,8 @@
 
 pub(crate) mod address;
 pub(crate) mod edit;
-pub mod files;
-pub mod keys;
+pub(crate) mod files;
+pub(crate) mod keys;
 pub(crate) mod losses;
 pub(crate) mod member;
 mod node_file;

@@ -39,7 +39,7 @@ fn arguments(node: &LocalNode) -> [OsString; 3] {
 }
 
 /// Starts a node in its own process group, so that Ctrl-C reaches only this process.
-pub fn spawn(node: &LocalNode, extra: &[String]) -> Result<std::process::Child, CliError> {
+pub(crate) fn spawn(node: &LocalNode, extra: &[String]) -> Result<std::process::Child, CliError> {
     let program = std::env::current_exe()?;
     let log = OpenOptions::new().create(true).append(true).open(node.log_file())?;
     let mut command = Command::new(program);
@@ -96,7 +96,7 @@ pub struct Processes(System);
 
 impl Processes {
     /// Takes a snapshot of these processes.
-    pub fn snapshot(pids: &[u32]) -> Self {
+    pub(crate) fn snapshot(pids: &[u32]) -> Self {
         let mut system = System::new().expect("creating an empty System does not fail");
         let pids: Vec<Pid> = pids.iter().map(|pid| Pid::from_u32(*pid)).collect();
         system.refresh_processes_specifics(ProcessesToUpdate::Some(&pids), true, ProcessRefreshKind::nothing());
@@ -222,7 +222,7 @@ pub(crate) fn client(cluster: &LocalCluster) -> Client {
 }
 
 /// The last lines of a file.
-pub fn tail(path: &Path, lines: usize) -> String {
+pub(crate) fn tail(path: &Path, lines: usize) -> String {
     let text = fs::read_to_string(path).unwrap_or_default();
     let all: Vec<&str> = text.lines().collect();
     all[all.len().saturating_sub(lines)..].join("\n")

@@ -1,7 +1,7 @@
 //! Escapes untrusted text so that terminals and spreadsheets do not interpret it as a command.
 
 /// The text in one line, with control characters written out: they could move the cursor or break a table.
-pub fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     escape_matching(text, is_terminal_control)
 }
 
@@ -11,7 +11,7 @@ pub fn lines(text: &str) -> String {
 }
 
 /// JSON with all control characters escaped. JSON requires this only below U+0020, but terminals interpret others too.
-pub fn json(text: &str) -> String {
+pub(crate) fn json(text: &str) -> String {
     let mut safe = String::with_capacity(text.len());
     for c in text.chars() {
         // Characters below U+0020 occur only between values here, never inside a string.
@@ -25,7 +25,7 @@ pub fn json(text: &str) -> String {
 }
 
 /// Escapes a CSV cell: text that a spreadsheet would evaluate as a formula is prefixed with an apostrophe.
-pub fn cell(text: String) -> String {
+pub(crate) fn cell(text: String) -> String {
     let text = if text.contains(is_terminal_control) { printable(&text) } else { text };
     let formula = text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
     if formula && text.parse::<f64>().is_err() { format!("'{text}") } else { text }

@@ -1,14 +1,14 @@
 //! How results, times and progress are printed.
 
 pub mod escape;
-pub mod fields;
-pub mod flat;
+pub(crate) mod fields;
+pub(crate) mod flat;
 pub(crate) mod hints;
 mod layout;
-pub mod order;
+pub(crate) mod order;
 pub mod output;
-pub mod progress;
-pub mod skipped;
+pub(crate) mod progress;
+pub(crate) mod skipped;
 pub mod time;
 pub mod wrap;
 

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 /// Compares names, and numbers within them by their value.
-pub fn natural(a: &str, b: &str) -> Ordering {
+pub(crate) fn natural(a: &str, b: &str) -> Ordering {
     parts(a).cmp(parts(b)).then_with(|| a.cmp(b))
 }
 

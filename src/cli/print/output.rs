@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::error::CliError;
-pub use crate::print::escape::printable;
+pub(crate) use crate::print::escape::printable;
 use crate::print::hints::in_context;
 use crate::print::layout::{self, Cells};
 use crate::print::{escape, fields, flat, wrap};
@@ -129,7 +129,7 @@ pub(crate) fn print_list<T: Serialize + JsonSchema>(
 }
 
 /// Like `print`, but CSV always has the given fields as columns, even without rows.
-pub fn print_rows<T: Serialize>(
+pub(crate) fn print_rows<T: Serialize>(
     format: Format,
     document: &impl Serialize,
     (fields, items): (&[&str], &[T]),
@@ -205,7 +205,7 @@ pub(crate) fn print_notes(lines: impl IntoIterator<Item = impl AsRef<str>>) {
 }
 
 /// A line of a JSON stream. It has no enclosing document, so it carries its own schema name.
-pub fn json_line<T: Serialize>(schema: &'static str, row: &T) -> String {
+pub(crate) fn json_line<T: Serialize>(schema: &'static str, row: &T) -> String {
     #[derive(Serialize)]
     struct Line<'a, T> {
         schema: &'static str,
@@ -240,7 +240,7 @@ pub fn or_dash<T: ToString>(value: Option<T>) -> String {
 
 /// Formats a value to two significant digits of its uncertainty, or else to six digits. Very small or large values use
 /// scientific notation.
-pub fn value_text(value: f64, sigma: Option<f64>) -> String {
+pub(crate) fn value_text(value: f64, sigma: Option<f64>) -> String {
     let Some(sigma) = sigma.filter(|sigma| *sigma > 0.0 && sigma.is_finite()) else { return without_sigma(value) };
     let digits = decimals(sigma);
     if digits <= DECIMALS_MAX && value.abs().max(sigma) < LARGE {
@@ -258,7 +258,7 @@ pub fn value_text(value: f64, sigma: Option<f64>) -> String {
 }
 
 /// Formats the bounds of a range to the precision of its uncertainty.
-pub fn range_text((lo, hi): (f64, f64), sigma: f64) -> String {
+pub(crate) fn range_text((lo, hi): (f64, f64), sigma: f64) -> String {
     let digits = if sigma > 0.0 { decimals(sigma) } else { 6 };
     if digits <= DECIMALS_MAX && lo.abs().max(hi.abs()) < LARGE {
         let digits = digits.max(0) as usize;
@@ -321,7 +321,7 @@ fn decimals(sigma: f64) -> i32 {
 }
 
 /// A number rounded to two digits.
-pub fn two_digits(value: f64) -> f64 {
+pub(crate) fn two_digits(value: f64) -> f64 {
     format!("{value:.1e}").parse().unwrap_or(value)
 }
 

@@ -3,7 +3,7 @@
 use std::io::{IsTerminal, Write as _};
 
 /// A progress line. It is cleared on drop; without a terminal nothing is written.
-pub struct Progress {
+pub(crate) struct Progress {
     on_terminal: bool,
 }
 
@@ -19,13 +19,13 @@ impl Progress {
     }
 
     /// Replaces the line. What does not fit the terminal is cut off there.
-    pub fn show(&self, text: &str) {
+    pub(crate) fn show(&self, text: &str) {
         // Wrapping is off while the line is written: a second row would not be cleared.
         self.write(&format!("\r\x1b[2K\x1b[?7l{text}\x1b[?7h"));
     }
 
     /// Removes the line, so that something else can be printed.
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.write("\r\x1b[2K");
     }
 
@@ -44,7 +44,7 @@ impl Drop for Progress {
 }
 
 /// `done` of `all` as a bar of thirty characters.
-pub fn bar(done: u64, all: u64) -> String {
+pub(crate) fn bar(done: u64, all: u64) -> String {
     const WIDTH: u64 = 30;
     let filled = (done.min(all) * WIDTH).checked_div(all).unwrap_or(WIDTH) as usize;
     format!("\x1b[32m{}\x1b[0m{}", "█".repeat(filled), "░".repeat(WIDTH as usize - filled))

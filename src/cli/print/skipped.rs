@@ -9,7 +9,7 @@ use sensorctl_gateway::text::first_few;
 const LISTED_MAX: usize = 8;
 
 /// One line for each reason.
-pub fn lines(source: &str, skipped: &[SkippedInput]) -> Vec<String> {
+pub(crate) fn lines(source: &str, skipped: &[SkippedInput]) -> Vec<String> {
     let mut by_reason: VecMap<&str, Vec<&str>> = VecMap::new();
     for input in skipped {
         by_reason.entry(&input.why).or_default().push(&input.what);

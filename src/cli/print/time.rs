@@ -26,7 +26,7 @@ fn zone() -> &'static TimeZone {
 }
 
 /// Formats a gateway's RFC 3339 timestamp as date and time.
-pub fn date_time(time: &str) -> String {
+pub(crate) fn date_time(time: &str) -> String {
     format_time(time, zone(), "%Y-%m-%dT%H:%M:%S%.3f")
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn second(time: &str) -> String {
 }
 
 /// The time of day alone.
-pub fn clock(time: &str) -> String {
+pub(crate) fn clock(time: &str) -> String {
     format_time(time, zone(), "%H:%M:%S%.3f")
 }
 
@@ -72,7 +72,7 @@ fn labels_at<const N: usize>(times: [i64; N], now: &Zoned) -> [String; N] {
 }
 
 /// The day (unless today) and minute, from Unix milliseconds.
-pub fn minute_at(ms: u64) -> String {
+pub(crate) fn minute_at(ms: u64) -> String {
     let Some(time) = i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()) else {
         return "a time out of range".to_owned();
     };
@@ -98,7 +98,7 @@ pub(crate) fn exact_duration(ms: u64) -> String {
 /// An argument that is not a time. The message lists the accepted formats.
 #[derive(Debug, thiserror::Error)]
 #[error("{text:?} is not a time; write 1h, 1mo, yesterday, noon, 14:30, 2026-01, 2026-01-31 or 2026-01-31T14:30")]
-pub struct ParseTimeError {
+pub(crate) struct ParseTimeError {
     text: String,
 }
 
@@ -106,7 +106,7 @@ pub struct ParseTimeError {
 ///
 /// # Errors
 /// If the text has none of these formats.
-pub fn moment(text: &str) -> Result<Timestamp, ParseTimeError> {
+pub(crate) fn moment(text: &str) -> Result<Timestamp, ParseTimeError> {
     moment_at(text, &Timestamp::now().to_zoned(zone().clone())).ok_or_else(|| ParseTimeError { text: text.to_owned() })
 }
 
@@ -134,7 +134,7 @@ impl Since {
     ///
     /// # Errors
     /// If the text has none of these formats.
-    pub fn parse(text: &str) -> Result<Self, ParseTimeError> {
+    pub(crate) fn parse(text: &str) -> Result<Self, ParseTimeError> {
         Ok(Self { time: moment(text)?, is_utc: text.ends_with(['Z', 'z']) || text.ends_with("+00:00") })
     }
 
@@ -151,12 +151,12 @@ impl Since {
     }
 
     /// The time zone in which the time was given.
-    pub fn zone(&self) -> TimeZone {
+    pub(crate) fn zone(&self) -> TimeZone {
         if self.is_utc { TimeZone::UTC } else { zone().clone() }
     }
 
     /// Query parameters for spans of length `every`, aligned to the user's zone unless the time was given in UTC.
-    pub fn spans(&self, every: &str) -> String {
+    pub(crate) fn spans(&self, every: &str) -> String {
         self.local_spans(every).map_or_else(|| format!("&every={}", encode(every)), |local| local.query())
     }
 

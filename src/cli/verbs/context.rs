@@ -66,7 +66,7 @@ struct Row {
     apis: Vec<String>,
 }
 
-pub async fn run(cx: &Context, args: ContextArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: ContextArgs) -> Result<(), CliError> {
     let mut contexts = cx.home.contexts()?;
     let local = cx.home.clusters();
 

@@ -67,7 +67,7 @@ const COLUMNS: &[Column<Finding>] = &[
     text("finding", |finding| in_context(&finding.what)),
 ];
 
-pub async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {
     let partition = cx.client().ok().as_ref().and_then(partition::describe_for);
     let mut findings = Vec::from_iter(partition.map(|sentence| Finding::new("partition", false, sentence)));
     findings.extend([open_files(), home(cx)]);

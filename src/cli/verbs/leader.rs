@@ -57,7 +57,7 @@ const COLUMNS: &[Column<Leader>] = &[
     text("api at", |row| or_dash(row.api.clone())),
 ];
 
-pub async fn run(cx: &Context, args: LeaderArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: LeaderArgs) -> Result<(), CliError> {
     match args.verb {
         Some(LeaderVerb::Move { gateway, group }) => move_to(cx, &gateway, group).await,
         None => show(cx).await,

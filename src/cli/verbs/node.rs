@@ -48,7 +48,7 @@ enum End {
 }
 
 /// The settings that override the file: environment, then flags.
-pub fn overrides(flags: &[String]) -> Result<Overrides, CliError> {
+pub(crate) fn overrides(flags: &[String]) -> Result<Overrides, CliError> {
     let mut overrides = Overrides::from_env(environment()?.into_iter()).map_err(config_error)?;
     for flag in flags {
         overrides.add_flag(flag).map_err(config_error)?;

@@ -72,7 +72,7 @@ struct ResendRow {
     resend: Resend,
 }
 
-pub async fn run(cx: &Context, args: OutputsArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: OutputsArgs) -> Result<(), CliError> {
     let all = Outputs::of(&cx.client()?).await?;
     let result = match args.verb.unwrap_or(OutputsVerb::List) {
         OutputsVerb::List => list(cx, &all),

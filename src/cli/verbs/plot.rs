@@ -124,7 +124,7 @@ type Lines = BTreeMap<(String, String), Series>;
 /// The gateways and regions whose readings could not be fetched.
 type Missing = Vec<String>;
 
-pub async fn run(cx: &Context, args: PlotArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: PlotArgs) -> Result<(), CliError> {
     let args = PlotArgs { is_chart: cx.format.is_for_people(), ..args };
     let client = cx.client()?;
     if let Some(since) = args.past.begin {

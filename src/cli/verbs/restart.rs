@@ -18,7 +18,7 @@ use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::Status;
 
 /// In a large region many others may be queued first. The gateway refuses if no gateway gets the restart lease.
-pub const TURN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const TURN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the restart.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,7 +33,7 @@ pub struct RestartArgs {
     in_turn: bool,
 }
 
-pub async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError> {
     let find = || cx.client_for(args.gateway.as_deref().or(cx.node.as_deref()));
     let client = find()?;
     if client.target.addrs.len() > 1 {

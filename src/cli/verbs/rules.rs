@@ -66,7 +66,7 @@ struct FileArgs {
     prune: bool,
 }
 
-pub async fn run(cx: &Context, args: RulesArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: RulesArgs) -> Result<(), CliError> {
     match args.verb.unwrap_or(RulesVerb::Show) {
         RulesVerb::Show => show(cx).await,
         RulesVerb::Apply(args) => replace(cx, &args, false).await,

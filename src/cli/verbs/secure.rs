@@ -75,7 +75,7 @@ const COLUMNS: &[Column<KeyRow>] = &[
     text("key", |row| row.key.map_or_else(|| "none: it needs a token".to_owned(), |key| key.to_string())),
 ];
 
-pub async fn run(cx: &Context, args: SecureArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: SecureArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     let status = status::ask(&client).await?;
     let now = client.get(&endpoints::ACCESS, TIMEOUT).await?;

@@ -43,7 +43,7 @@ struct SourceOnNode<'a> {
     node: &'a str,
 }
 
-pub async fn run(cx: &Context, args: SensorsArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: SensorsArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     if args.all {
         return all(cx, &client).await;

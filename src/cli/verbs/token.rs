@@ -56,7 +56,7 @@ enum TokenVerb {
 }
 
 #[derive(Args, Default)]
-pub struct GatewayArgs {
+pub(crate) struct GatewayArgs {
     /// Name that the gateway must use. It replaces an existing gateway of that name, for instance after a disk failure
     #[arg(long, value_name = "NODE")]
     name: Option<NodeId>,
@@ -89,7 +89,7 @@ pub struct GatewayArgs {
 }
 
 #[derive(Args)]
-pub struct ClientArgs {
+pub(crate) struct ClientArgs {
     /// Name of the token, for instance the name of the program that uses it
     #[arg(long)]
     name: Option<String>,
@@ -109,7 +109,7 @@ const COLUMNS: &[Column<TokenRow>] = &[
     text("uses left", |row| or_dash(row.uses_left.map(|uses| uses.to_string()))),
 ];
 
-pub async fn run(cx: &Context, args: TokenArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: TokenArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     match args.verb {
         TokenVerb::Gateway(args) => for_gateway(&client, &args).await,

@@ -23,7 +23,7 @@ enum Verb {
     Finish,
 }
 
-pub async fn run(cx: &Context, args: UpgradeArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: UpgradeArgs) -> Result<(), CliError> {
     let Verb::Finish = args.verb;
     let client = cx.client()?;
     client.command(&endpoints::FINISH_UPGRADE, TIMEOUT).await?;

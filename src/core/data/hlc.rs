@@ -22,7 +22,7 @@ impl Hlc {
     /// Below every stamp ever issued.
     pub const ZERO: Self = Self(0);
     /// Above every stamp that can be issued.
-    pub const MAX: Self = Self(u64::MAX);
+    pub(crate) const MAX: Self = Self(u64::MAX);
 
     /// Makes a timestamp; milliseconds beyond 48 bits are clipped.
     pub const fn new(wall: Wall, counter: u16) -> Self {
@@ -99,7 +99,7 @@ impl fmt::Display for Stamp {
 /// Milliseconds follow the wall clock but never pass `mark`, the durable high-water mark; the counter
 /// keeps stamps apart meanwhile, so a slow disk delays stamps' physical part and not the writes.
 #[derive(Clone, Debug)]
-pub struct Clock {
+pub(crate) struct Clock {
     last: Hlc,
     mark: Hlc,
     requested: Hlc,
@@ -108,7 +108,7 @@ pub struct Clock {
 
 /// How far ahead of the wall clock the watermark is written. After a crash, stamps are ahead of it by at most this
 /// much. A slow disk adds to it.
-pub const MARK_STEP: Duration = Duration::from_secs(3);
+pub(crate) const MARK_STEP: Duration = Duration::from_secs(3);
 /// How far the watermark is written beyond stamps that are ahead of the wall clock. Only their counter rises, so this is
 /// room for millions, and a gateway that restarts again and again does not move ahead.
 const COUNTER_STEP: Duration = Duration::from_millis(100);
@@ -117,12 +117,12 @@ impl Clock {
     /// Starts above all stamps that were issued before a restart, by the watermark on disk.
     ///
     /// Nothing can be issued before a new watermark is durable.
-    pub fn recover(mark: Hlc) -> Self {
+    pub(crate) fn recover(mark: Hlc) -> Self {
         Self { last: mark, mark, requested: mark, issued: Issued::all_up_to(mark) }
     }
 
     /// Issues a stamp above all earlier ones; `None` if it would be above the watermark on disk.
-    pub fn issue(&mut self, wall: Wall) -> Option<Hlc> {
+    pub(crate) fn issue(&mut self, wall: Wall) -> Option<Hlc> {
         let physical = Some(Hlc::new(wall, 0)).filter(|physical| *physical <= self.mark).unwrap_or(Hlc::ZERO);
         let next = physical.max(self.last.next());
         if next > self.mark {
@@ -135,24 +135,24 @@ impl Clock {
     }
 
     /// True if the watermark on disk has reached `wall`. Until then, stamps are issued that may be much older.
-    pub fn is_current(&self, wall: Wall) -> bool {
+    pub(crate) fn is_current(&self, wall: Wall) -> bool {
         Hlc::new(wall, 0) <= self.mark
     }
 
     /// The newest stamp issued or learned.
-    pub fn last(&self) -> Hlc {
+    pub(crate) fn last(&self) -> Hlc {
         self.last
     }
 
     /// Moves the clock above a stamp of our own origin that we do not remember having issued.
-    pub fn observe(&mut self, own: Hlc) {
+    pub(crate) fn observe(&mut self, own: Hlc) {
         self.last = self.last.max(own);
         self.issued.insert(own);
     }
 
     /// The next watermark to write to disk, once the clock is within half a step of the last requested one. Each
     /// watermark is returned only once.
-    pub fn wants_mark(&mut self, wall: Wall) -> Option<Hlc> {
+    pub(crate) fn wants_mark(&mut self, wall: Wall) -> Option<Hlc> {
         let last = self.last.wall();
         if Hlc::new((wall + MARK_STEP / 2).max(last + COUNTER_STEP / 2), 0) <= self.requested {
             return None;
@@ -162,14 +162,14 @@ impl Clock {
     }
 
     /// Records that `mark` is durable.
-    pub fn on_durable(&mut self, mark: Hlc) {
+    pub(crate) fn on_durable(&mut self, mark: Hlc) {
         self.mark = self.mark.max(mark);
     }
 
     /// Resets a clock that was ahead. The clock continues at `wall`, but above all stamps that it issued up to `bound`.
     /// Stamps after `bound` are ignored, since all nodes refuse them. A new watermark must be written before the next
     /// stamp is issued.
-    pub fn reset(&mut self, wall: Wall, bound: Hlc) {
+    pub(crate) fn reset(&mut self, wall: Wall, bound: Hlc) {
         let floor = self.issued.last_up_to(bound).unwrap_or(Hlc::ZERO).max(Hlc::new(wall, 0));
         self.last = floor;
         self.mark = floor;

@@ -1,6 +1,6 @@
 //! Data without protocol: entries, documents, alarms, and the roster.
 
-pub mod base64_bytes;
+pub(crate) mod base64_bytes;
 pub mod hlc;
 pub(crate) mod shared;
 pub mod lateness;

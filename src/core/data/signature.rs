@@ -51,7 +51,7 @@ impl Batch {
     }
 
     /// The entries that it covers.
-    pub fn digests(&self) -> &[Digest] {
+    pub(crate) fn digests(&self) -> &[Digest] {
         self.digests.as_chunks().0
     }
 }

@@ -68,13 +68,13 @@ impl Voters {
     }
 
     /// True if those for whom `agrees` holds are a majority of regions, each by a majority of its voters.
-    pub fn is_quorum(&self, agrees: impl Fn(&Voter) -> bool) -> bool {
+    pub(crate) fn is_quorum(&self, agrees: impl Fn(&Voter) -> bool) -> bool {
         let counted = self.regions().values().filter(|voters| is_majority(voters, &agrees)).count();
         2 * counted > self.regions().len()
     }
 
     /// True if `agrees` holds for a majority in the region of `voter`. Only then can this voter complete a quorum.
-    pub fn counts_region_of(&self, voter: &Voter, agrees: impl Fn(&Voter) -> bool) -> bool {
+    pub(crate) fn counts_region_of(&self, voter: &Voter, agrees: impl Fn(&Voter) -> bool) -> bool {
         let home = self.region_of(&voter.node).and_then(|region| self.regions().get(region));
         home.is_some_and(|voters| is_majority(voters, &agrees))
     }
@@ -123,7 +123,7 @@ impl Voters {
     }
 
     /// Without `voter`; `None` if it did not vote or was its region's last.
-    pub fn without(&self, voter: &Voter) -> Option<Self> {
+    pub(crate) fn without(&self, voter: &Voter) -> Option<Self> {
         let mut regions = self.regions().clone();
         let removed = regions.values_mut().any(|voters| voters.remove(voter));
         if removed { Self::try_from(regions).ok() } else { None }
@@ -131,7 +131,7 @@ impl Voters {
 
     /// True if quorums of `self` and `next` always intersect (C7): same regions but for at most one, or at
     /// most one voter changed in each; a single region changes at most one voter.
-    pub fn may_become(&self, next: &Self) -> bool {
+    pub(crate) fn may_become(&self, next: &Self) -> bool {
         if Arc::ptr_eq(&self.0, &next.0) {
             return true;
         }

@@ -33,7 +33,7 @@ impl Cx<'_> {
 
     /// Sends a message, and asks for `Event::LinkReady` when the network has taken it, so that the next one can be
     /// sent.
-    pub fn send_then_notify(&mut self, link: LinkId, message: impl Into<Message>) {
+    pub(crate) fn send_then_notify(&mut self, link: LinkId, message: impl Into<Message>) {
         self.fx.push(Effect::Send { link, message: message.into(), notify: true });
     }
 
@@ -57,12 +57,12 @@ impl Cx<'_> {
     }
 
     /// Writes something to the log.
-    pub fn notice(&mut self, notice: Notice) {
+    pub(crate) fn notice(&mut self, notice: Notice) {
         self.fx.push(Effect::Notice(notice));
     }
 
     /// Both clocks of this machine, as its driver read them.
-    pub fn raw_now(&self) -> Now {
+    pub(crate) fn raw_now(&self) -> Now {
         Now { wall: self.raw_wall, ..self.now }
     }
 }

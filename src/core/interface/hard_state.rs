@@ -71,7 +71,7 @@ pub struct Fork {
 
 impl HardState {
     /// True if this store has neither voted nor accepted a proposal in the group, so no promise binds it.
-    pub fn is_unbound(&self) -> bool {
+    pub(crate) fn is_unbound(&self) -> bool {
         self.term == Term(0)
             && self.voted_for.is_none()
             && self.accepted.pair() == (Term(0), Index(0))

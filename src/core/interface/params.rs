@@ -330,7 +330,7 @@ impl ConsensusParams {
     }
 
     /// An election timeout at its longest.
-    pub fn election_timeout_max(&self) -> Duration {
+    pub(crate) fn election_timeout_max(&self) -> Duration {
         self.election_timeout + self.election_timeout * self.election_spread / 1000
     }
 }

@@ -71,17 +71,17 @@ impl Writes {
     }
 
     /// True once the write is durable.
-    pub fn is_durable(&self, seq: PersistSeq) -> bool {
+    pub(crate) fn is_durable(&self, seq: PersistSeq) -> bool {
         seq <= self.durable
     }
 
     /// How many unanswered writes there are up to and including this one.
-    pub fn ahead(&self, seq: PersistSeq) -> u64 {
+    pub(crate) fn ahead(&self, seq: PersistSeq) -> u64 {
         seq.get().saturating_sub(self.durable.get())
     }
 
     /// How long the oldest unanswered write has been waiting; zero if none is.
-    pub fn oldest_wait(&self, now: Mono) -> Duration {
+    pub(crate) fn oldest_wait(&self, now: Mono) -> Duration {
         self.unanswered.front().map_or(Duration::ZERO, |(_, requested)| now.since(*requested))
     }
 

@@ -160,7 +160,7 @@ impl Access {
     }
 
     /// The reason to reject a member's HELLO, if any.
-    pub fn objection(&self, link: LinkId, hello: &Hello) -> Option<String> {
+    pub(crate) fn objection(&self, link: LinkId, hello: &Hello) -> Option<String> {
         if !self.roster.is_closed() {
             return None;
         }
@@ -190,7 +190,7 @@ impl Access {
 
     /// The message that starts a roster comparison on a link that is ready for use. A peer without a key may not
     /// support rosters, and gets only the losses of an open cluster, if there are any.
-    pub fn greeting(&self, link: LinkId) -> Option<AccessMessage> {
+    pub(crate) fn greeting(&self, link: LinkId) -> Option<AccessMessage> {
         if self.key_on(link).is_none() {
             return self.losses_of_open_cluster();
         }
@@ -270,7 +270,7 @@ impl Access {
     ///
     /// # Errors
     /// If the cluster is open before and after, and nobody can be kept out; or if this node is an outpost.
-    pub fn change(
+    pub(crate) fn change(
         &mut self,
         cx: &mut Cx<'_>,
         request: RequestId,

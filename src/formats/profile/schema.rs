@@ -153,7 +153,7 @@ pub struct InvalidRule {
 
 impl InvalidRule {
     /// Why the values of an object are invalid, if they are.
-    pub fn reason(&self, fields: &Map<String, Value>) -> Option<String> {
+    pub(crate) fn reason(&self, fields: &Map<String, Value>) -> Option<String> {
         let flag = fields.get(&self.key)?;
         let is_above = self.above.is_some_and(|limit| flag.as_f64().is_some_and(|number| number > limit));
         (is_above || self.is.as_ref() == Some(flag)).then(|| format!("the device says that {} is {flag}", self.key))

@@ -7,9 +7,9 @@ use sensorctl_values::reading::fault::Fault;
 use sensorctl_values::time::Wall;
 
 /// A fault becomes active at this score.
-pub const CONDEMNED: f64 = 0.5;
+pub(crate) const CONDEMNED: f64 = 0.5;
 /// A fault clears below this score.
-pub const ABSOLVED: f64 = 0.1;
+pub(crate) const ABSOLVED: f64 = 0.1;
 
 /// The score of each kind of fault, from 0 to 1, and since when it is active.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]

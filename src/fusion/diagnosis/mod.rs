@@ -93,7 +93,7 @@ pub struct Peers {
 
 impl Peers {
     /// Converts an estimate to a sensor's unit; `None` if it has no uncertainty or the unit does not convert.
-    pub fn of(estimate: &Estimate, unit: Option<&str>) -> Option<Self> {
+    pub(crate) fn of(estimate: &Estimate, unit: Option<&str>) -> Option<Self> {
         let to_own = Conversion::between(estimate.subject.unit.as_deref(), unit.unwrap_or_default()).ok()?;
         Some(Self { value: to_own.value(estimate.value?), sigma: to_own.sigma(estimate.sigma?) })
     }

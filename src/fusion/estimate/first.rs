@@ -96,11 +96,11 @@ fn fill(estimate: &mut Estimate, location: Location, all: &[(Interval, u64)], ag
 }
 
 /// Beyond this many inflated uncertainties a value is not part of the estimate.
-pub const GATE: f64 = 3.0;
+pub(crate) const GATE: f64 = 3.0;
 
 /// What [`location`] found.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Location {
+pub(crate) struct Location {
     /// The robust location.
     pub value: f64,
     /// Its standard uncertainty, inflated where the sensors disagree more than they claim.
@@ -123,7 +123,7 @@ fn robust_inflation(data: &[Datum], center: f64) -> f64 {
 /// Begins at the median, inflates by the median absolute deviation, leaves out what lies beyond [`GATE`] inflated
 /// uncertainties, and begins again until nothing more is left out; then Huber's location of the rest, whose standard
 /// uncertainty is inflated by the rest's Birge ratio. `None` without data.
-pub fn location(data: &[Datum], budget: u64) -> Option<(Location, Vec<bool>)> {
+pub(crate) fn location(data: &[Datum], budget: u64) -> Option<(Location, Vec<bool>)> {
     let mut part = vec![true; data.len()];
     let mut rest = data.to_vec();
     let mut center;

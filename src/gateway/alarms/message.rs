@@ -297,7 +297,7 @@ fn kind_and_prefix(alarm: &Alarm) -> (Kind, &'static str) {
 }
 
 /// `cold store too warm: cold-store temp, 5.31 °C (limit 5); critical alarm 17`.
-pub fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> String {
+pub(crate) fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> String {
     let severity = alarm.severity.map_or("", Severity::as_str);
     let why = match (alarm.state, alarm.ended) {
         (State::Over, Some(Ending::RuleRemoved)) => Some("its rule was removed"),

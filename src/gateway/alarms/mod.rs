@@ -44,7 +44,7 @@ use mail::Backlog;
 use message::{Context, Kind, Message};
 use queue::Receiver;
 
-pub use message::sentence;
+pub(crate) use message::sentence;
 pub use names::Names;
 
 /// Prefixes of the names of targets.
@@ -101,7 +101,7 @@ impl fmt::Display for Target {
 
 /// Sends notifications to this gateway's receivers. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Notifier(Arc<Shared>);
+pub(crate) struct Notifier(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
@@ -123,7 +123,7 @@ type Report = dyn Fn(&str, Result<(), String>) + Send + Sync;
 
 impl Notifier {
     /// A notifier for a gateway whose web page is at the URL `page`. Deferred mail is kept in memory only.
-    pub fn new(receivers: Vec<SendConfig>, names: Names, page: Option<String>) -> Self {
+    pub(crate) fn new(receivers: Vec<SendConfig>, names: Names, page: Option<String>) -> Self {
         Self::from_shared(Shared { names, page, ..Shared::default() }, receivers)
     }
 
@@ -269,7 +269,7 @@ impl Notifier {
     }
 
     /// Sends a notification once, after those that wait for the same receiver or together with them.
-    pub async fn send(&self, notification: &Notification) -> Result<(), String> {
+    pub(crate) async fn send(&self, notification: &Notification) -> Result<(), String> {
         let alarm = notification.id.as_str();
         let to = notification.to.as_str();
         let receiver = self.receiver(to).ok_or_else(|| format!("this gateway has no [[send]] called {to:?}"))?;

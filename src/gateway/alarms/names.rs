@@ -18,7 +18,7 @@ pub struct Names {
 
 impl Names {
     /// The labels from a gateway's configuration.
-    pub fn of(params: &Params) -> Self {
+    pub(crate) fn of(params: &Params) -> Self {
         let own_region = params.region.to_string();
         let region_label = params.region_label.clone();
         Self { cluster: params.cluster.clone(), own_region, region_label, rules: Arc::new(params.fusion.clone()) }
@@ -34,7 +34,7 @@ impl Names {
     }
 
     /// The name of the gateway's own region.
-    pub fn own_region(&self) -> &str {
+    pub(crate) fn own_region(&self) -> &str {
         &self.own_region
     }
 

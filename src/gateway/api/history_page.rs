@@ -54,7 +54,7 @@ impl Page {
     }
 
     /// The response whose `rows` are only templates.
-    pub fn into_packed(self) -> HistoryPage {
+    pub(crate) fn into_packed(self) -> HistoryPage {
         let mut templates = Vec::new();
         let mut known = Lookup::<*const HistoryRow, ()>::default();
         let mut packed = Packed::default();

@@ -18,7 +18,7 @@ pub struct SignedSpan(pub SignedDuration);
 
 impl Span {
     /// That many milliseconds.
-    pub const fn millis(ms: u64) -> Self {
+    pub(crate) const fn millis(ms: u64) -> Self {
         Self(Duration::from_millis(ms))
     }
 

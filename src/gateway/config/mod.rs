@@ -23,13 +23,13 @@ mod findings;
 // The sections of a file, each with its defaults and checks.
 mod declare;
 mod access;
-pub mod tuning;
+pub(crate) mod tuning;
 pub mod mqtt;
 pub mod sources;
 pub mod fusion;
 pub mod receivers;
-pub mod alarms;
-pub mod outputs;
+pub(crate) mod alarms;
+pub(crate) mod outputs;
 pub mod units;
 // A gateway's file as a whole.
 pub mod raw;

@@ -160,7 +160,7 @@ fn prefix_error(topic: &str) -> Option<&'static str> {
 }
 
 /// Escapes a name for use as a topic level, where `+` and `#` are wildcards.
-pub fn topic_part(name: &str) -> String {
+pub(crate) fn topic_part(name: &str) -> String {
     let escaped = name.chars().map(|c| {
         if matches!(c, '%' | '+' | '#') || c.is_control() { format!("%{:02X}", c as u32) } else { c.to_string() }
     });

@@ -20,7 +20,7 @@ use sensorctl_core::roster::Welcome;
 use sensorctl_runtime::telemetry::LogFormat;
 
 /// The value of `node.data_dir` that keeps everything in memory.
-pub const IN_MEMORY: &str = ":memory:";
+pub(crate) const IN_MEMORY: &str = ":memory:";
 
 /// A node's configuration, checked.
 #[derive(Clone, Debug)]

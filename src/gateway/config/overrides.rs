@@ -95,7 +95,7 @@ impl Overrides {
     }
 
     /// Whether `path` is overridden.
-    pub fn sets(&self, path: &str) -> bool {
+    pub(crate) fn sets(&self, path: &str) -> bool {
         self.set.iter().any(|setting| setting.path == path)
     }
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 ///
 /// # Errors
 /// If it names somebody else's home, or a variable that is not set.
-pub fn expand(text: &str) -> Result<PathBuf, String> {
+pub(crate) fn expand(text: &str) -> Result<PathBuf, String> {
     expand_here(text).map_err(|error| error.to_string())
 }
 

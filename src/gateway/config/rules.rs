@@ -192,7 +192,7 @@ fn check_alarms(raw: &RawNode, tables: &[Table], f: &mut Findings<'_>) {
 }
 
 /// The keys of a table as a file has them, with `regions`.
-pub fn keys_of(table: &Table) -> Map<String, Value> {
+pub(crate) fn keys_of(table: &Table) -> Map<String, Value> {
     let mut keys = written_alarm_keys(table).unwrap_or_else(|| table.keys.clone());
 
     // Defaults are left out, as a person would write the table.
@@ -250,14 +250,14 @@ fn bare(key: &str) -> String {
 
 /// A rule that differs between two lists.
 #[derive(Clone, Copy, Debug)]
-pub struct Difference<'a> {
+pub(crate) struct Difference<'a> {
     pub before: Option<&'a Table>,
     pub after: Option<&'a Table>,
 }
 
 impl Difference<'_> {
     /// `added`, `removed` or `changed`, and the rule.
-    pub fn describe(&self) -> (&'static str, &Table) {
+    pub(crate) fn describe(&self) -> (&'static str, &Table) {
         match (self.before, self.after) {
             (Some(_), Some(table)) => ("changed", table),
             (None, Some(table)) => ("added", table),
@@ -267,7 +267,7 @@ impl Difference<'_> {
 }
 
 /// The rules that were added, changed or removed. There are none if only their order differs.
-pub fn differences<'a>(before: &'a [Table], after: &'a [Table]) -> Vec<Difference<'a>> {
+pub(crate) fn differences<'a>(before: &'a [Table], after: &'a [Table]) -> Vec<Difference<'a>> {
     let lacking = |tables: &'a [Table], others: &'a [Table]| {
         let others = ByName::new(others);
         tables.iter().filter(move |table| others.find(table, |other| other.is_same(table)).is_none())
@@ -290,7 +290,7 @@ pub fn differences<'a>(before: &'a [Table], after: &'a [Table]) -> Vec<Differenc
 }
 
 /// What a change does, in a short line: `added alarm "too warm", removed fusion.group "cellar"`.
-pub fn summary(before: &[Table], after: &[Table]) -> String {
+pub(crate) fn summary(before: &[Table], after: &[Table]) -> String {
     const LISTED_MAX: usize = 4;
     let all = differences(before, after);
     let listed = all.iter().take(LISTED_MAX).map(Difference::describe);

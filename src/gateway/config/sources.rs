@@ -1,8 +1,8 @@
 //! Settings of local sensors: one `[[sources]]` table per source.
 
 pub mod modbus;
-pub mod opcua;
-pub mod scrape;
+pub(crate) mod opcua;
+pub(crate) mod scrape;
 
 mod http;
 mod lines;

@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A folder in which files appear atomically.
-pub struct Folder {
+pub(crate) struct Folder {
     dir: PathBuf,
     /// Where a file is written first. No other gateway uses that name.
     fresh: PathBuf,
@@ -23,13 +23,13 @@ pub struct Folder {
 
 impl Folder {
     /// The folder need not exist yet. `me` must be unique among its writers.
-    pub fn new(dir: PathBuf, me: &str) -> Self {
+    pub(crate) fn new(dir: PathBuf, me: &str) -> Self {
         let fresh = dir.join(format!(".{me}.new"));
         Self { dir, fresh, free: Arc::new(Semaphore::new(1)) }
     }
 
     /// Writes a file or replaces it, in a folder below this one. It is durable when this returns.
-    pub async fn put(&self, below: &str, name: &str, bytes: Vec<u8>) -> Result<(), String> {
+    pub(crate) async fn put(&self, below: &str, name: &str, bytes: Vec<u8>) -> Result<(), String> {
         let below = self.dir.join(below);
         let fresh = self.fresh.clone();
         let path = below.join(name);
@@ -45,7 +45,7 @@ impl Folder {
     }
 
     /// Asks whether files can be written.
-    pub async fn find(&self) -> Result<(), String> {
+    pub(crate) async fn find(&self) -> Result<(), String> {
         let fresh = self.fresh.clone();
         self.run(move || {
             File::create(&fresh)?.write_all(b"can this be written?")?;

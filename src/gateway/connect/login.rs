@@ -5,7 +5,7 @@ use crate::config::outputs::OutputConfig;
 
 /// The credentials that a gateway sends to a target.
 #[derive(Clone, PartialEq, Eq)]
-pub enum Login {
+pub(crate) enum Login {
     /// No credentials.
     Nobody,
     /// A name and its password.

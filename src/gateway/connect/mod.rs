@@ -1,15 +1,15 @@
 //! Clients of the external systems that gateways send to or read from, one file per protocol.
 
 pub(crate) mod device_page;
-pub mod folder;
+pub(crate) mod folder;
 pub mod http;
-pub mod login;
-pub mod modbus;
+pub(crate) mod login;
+pub(crate) mod modbus;
 pub mod mqtt;
-pub mod nats;
+pub(crate) mod nats;
 #[cfg(feature = "opcua")]
-pub mod opcua;
-pub mod parquet;
-pub mod remote_write;
-pub mod s3;
-pub mod web;
+pub(crate) mod opcua;
+pub(crate) mod parquet;
+pub(crate) mod remote_write;
+pub(crate) mod s3;
+pub(crate) mod web;

@@ -41,7 +41,7 @@ const OTHER_CLIENT_SECS: u64 = 60;
 
 /// Why there is no value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// No response.
     Silent(String),
     /// The device answers, and refuses.
@@ -50,16 +50,16 @@ pub enum Failure {
 
 /// The reason that a device gives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Refusal(pub u8);
+pub(crate) struct Refusal(pub u8);
 
 impl Refusal {
     /// Whether a smaller range may succeed. Some devices report a failure if a request spans a gap.
-    pub const fn is_about_range(self) -> bool {
+    pub(crate) const fn is_about_range(self) -> bool {
         matches!(self.0, 2..=4)
     }
 
     /// Whether there is nothing at that address.
-    pub const fn is_about_address(self) -> bool {
+    pub(crate) const fn is_about_address(self) -> bool {
         self.0 == 2
     }
 }
@@ -130,7 +130,7 @@ impl Device {
 }
 
 /// A server or a serial line. Some accept only one connection, so all requests of a process are serialized over one.
-pub struct Server {
+pub(crate) struct Server {
     endpoint: Endpoint,
     line: tokio::sync::Mutex<Line>,
 }
@@ -151,7 +151,7 @@ static SERVERS: Mutex<VecMap<(String, u16), Weak<Server>>> = Mutex::new(VecMap::
 
 impl Server {
     /// The Modbus TCP server at an address. Connects on the first request.
-    pub fn at(host: &str, port: u16) -> Arc<Self> {
+    pub(crate) fn at(host: &str, port: u16) -> Arc<Self> {
         Self::of(&Endpoint::Network { host: host.to_owned(), port, framing: Framing::Tcp })
     }
 
@@ -159,7 +159,7 @@ impl Server {
     ///
     /// # Errors
     /// If there is no response within five seconds, or the device refuses the request.
-    pub async fn read(&self, unit: u8, table: Table, first: u16, count: usize) -> Result<Vec<u16>, Failure> {
+    pub(crate) async fn read(&self, unit: u8, table: Table, first: u16, count: usize) -> Result<Vec<u16>, Failure> {
         let timing = Timing { timeout: Duration::from_secs(5), pause: Duration::ZERO, connect_pause: Duration::ZERO };
         self.query(&self.endpoint, timing, unit, (table, first, count)).await.map_err(|error| match error {
             ReadError::Unreachable(why) | ReadError::Unanswered(why) => Failure::Silent(why),

@@ -31,7 +31,7 @@ const KEEP_ALIVE_S: u16 = 5;
 /// How long a broker may take to answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Largest message that is sent, or that a sensor may send, in bytes.
-pub const MESSAGE_BYTES_MAX: usize = 256 << 10;
+pub(crate) const MESSAGE_BYTES_MAX: usize = 256 << 10;
 /// Maximum incoming message size; a larger message ends the connection. Bridges list all devices in one message.
 const INCOMING_BYTES_MAX: usize = 8 << 20;
 /// Messages that may wait to be sent.
@@ -39,7 +39,7 @@ const OUTBOX: usize = 64;
 
 /// A received message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct IncomingMessage {
+pub(crate) struct IncomingMessage {
     /// Where it was published.
     pub topic: String,
     /// The body of the message.
@@ -49,7 +49,7 @@ pub struct IncomingMessage {
 }
 
 /// An open connection. Dropping it closes it, and the broker publishes the will.
-pub struct Link {
+pub(crate) struct Link {
     client: AsyncClient,
     incoming: mpsc::Receiver<IncomingMessage>,
     /// Changes whenever the broker answers a subscription.
@@ -58,11 +58,11 @@ pub struct Link {
 }
 
 /// The topic and payload of the retained last-will message.
-pub type Will<'a> = (&'a str, &'a str);
+pub(crate) type Will<'a> = (&'a str, &'a str);
 
 impl Link {
     /// Connects as `id`. Up to `inbox` messages may wait to be read; then the connection waits too.
-    pub async fn open(broker: &Broker, id: &str, will: Option<Will<'_>>, inbox: usize) -> Result<Self, String> {
+    pub(crate) async fn open(broker: &Broker, id: &str, will: Option<Will<'_>>, inbox: usize) -> Result<Self, String> {
         let mut options = options(broker, id).map_err(|error| error.to_string())?;
         if let Some((topic, payload)) = will {
             options.set_last_will(LastWill::new(topic, payload, QoS::AtLeastOnce, true));
@@ -79,7 +79,7 @@ impl Link {
     ///
     /// # Errors
     /// If the connection has ended.
-    pub async fn listen(&self, filter: &str) -> Result<(), Ended> {
+    pub(crate) async fn listen(&self, filter: &str) -> Result<(), Ended> {
         self.listen_with(filter, QoS::AtLeastOnce).await
     }
 
@@ -96,17 +96,17 @@ impl Link {
     ///
     /// # Errors
     /// If the connection has ended.
-    pub async fn keep(&self, topic: &str, payload: impl Into<Vec<u8>>) -> Result<(), Ended> {
+    pub(crate) async fn keep(&self, topic: &str, payload: impl Into<Vec<u8>>) -> Result<(), Ended> {
         Ok(self.client.publish(topic, payload.into(), PublishOptions::at_least_once().retained()).await?)
     }
 
     /// The next message on a subscribed topic; `None` once the connection has ended.
-    pub async fn hear(&mut self) -> Option<IncomingMessage> {
+    pub(crate) async fn hear(&mut self) -> Option<IncomingMessage> {
         self.incoming.recv().await
     }
 
     /// Why the connection has ended.
-    pub async fn why(mut self) -> String {
+    pub(crate) async fn why(mut self) -> String {
         self.incoming.close();
         (&mut self.task).await.unwrap_or_else(|_| "the connection was closed".to_owned())
     }
@@ -121,7 +121,7 @@ impl Drop for Link {
 /// The connection has ended; [`Link::why`] says why.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the connection has ended")]
-pub struct Ended;
+pub(crate) struct Ended;
 
 impl From<ClientError> for Ended {
     fn from(_: ClientError) -> Self {

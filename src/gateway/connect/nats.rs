@@ -39,7 +39,7 @@ const BAD_REQUEST: u16 = 400;
 
 /// Where a server is.
 #[derive(Clone, Debug)]
-pub struct Server {
+pub(crate) struct Server {
     /// Its name or address.
     pub host: String,
     /// Its port.
@@ -52,7 +52,7 @@ pub struct Server {
 
 /// What is published.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Message {
+pub(crate) struct Message {
     /// The subject to publish on.
     pub subject: String,
     /// The id by which streams deduplicate messages.
@@ -119,7 +119,7 @@ enum RoundError {
 }
 
 /// An open connection.
-pub struct Link {
+pub(crate) struct Link {
     client: Client,
     answers: Subscriber,
     /// Errors from the server.
@@ -208,7 +208,7 @@ impl Link {
     ///
     /// # Errors
     /// If the connection broke. Earlier messages may be lost, even if the client has reconnected.
-    pub async fn ping(&mut self) -> Result<(), String> {
+    pub(crate) async fn ping(&mut self) -> Result<(), String> {
         self.check_connected().map_err(|error| error.to_string())
     }
 

@@ -38,7 +38,7 @@ const NOWHERE: &str = "/dev/null/opcua";
 
 /// A value reported by the server.
 #[derive(Clone, Debug, PartialEq)]
-pub struct DataChange {
+pub(crate) struct DataChange {
     /// The number, or 1 and 0 of a switch.
     pub value: Option<f64>,
     /// The quality that the server reports.
@@ -50,7 +50,7 @@ pub struct DataChange {
 }
 
 /// One item of a subscription.
-pub struct MonitoredItem {
+pub(crate) struct MonitoredItem {
     /// Why the server has no such value.
     pub refused: Option<String>,
     /// Its unit, if the server knows one.
@@ -58,7 +58,7 @@ pub struct MonitoredItem {
 }
 
 /// An active subscription. Dropping it ends it.
-pub struct Link {
+pub(crate) struct Link {
     news: Arc<PendingValues>,
     session: SessionDropGuard,
     task: JoinHandle<StatusCode>,
@@ -73,7 +73,7 @@ struct PendingValues {
 
 impl Link {
     /// Connects to `url` at this host and port, with a user and password or anonymously.
-    pub async fn open(url: &str, at: (&str, u16), login: Option<(String, String)>) -> Result<Self, String> {
+    pub(crate) async fn open(url: &str, at: (&str, u16), login: Option<(String, String)>) -> Result<Self, String> {
         let late = |_| format!("no answer in {} s", CONNECT_TIMEOUT.as_secs());
         // The library does not say in words why it cannot connect.
         let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(at)).await.map_err(late)?;
@@ -114,7 +114,7 @@ impl Link {
     ///
     /// # Errors
     /// If the server refuses all, or does not answer.
-    pub async fn watch(&self, nodes: &[String], every: Duration) -> Result<Vec<MonitoredItem>, String> {
+    pub(crate) async fn watch(&self, nodes: &[String], every: Duration) -> Result<Vec<MonitoredItem>, String> {
         self.subscribe(nodes, every).with_subscriber(NoSubscriber::default()).await
     }
 
@@ -156,7 +156,7 @@ impl Link {
     }
 
     /// The changes since the last call, by item index.
-    pub async fn hear(&mut self) -> Result<Vec<(usize, DataChange)>, String> {
+    pub(crate) async fn hear(&mut self) -> Result<Vec<(usize, DataChange)>, String> {
         loop {
             let values = std::mem::take(&mut *self.news.values.lock());
             if !values.is_empty() {

@@ -5,7 +5,7 @@
 use prost::Message;
 
 /// The staleness marker: a NaN that no computation produces.
-pub const STALE: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
+pub(crate) const STALE: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
 
 #[derive(Message)]
 struct WriteRequest {
@@ -15,7 +15,7 @@ struct WriteRequest {
 
 /// Samples with one name and the same labels.
 #[derive(Clone, PartialEq, Message)]
-pub struct Series {
+pub(crate) struct Series {
     /// In the order of names, `__name__` among them.
     #[prost(message, repeated, tag = "1")]
     pub labels: Vec<Label>,
@@ -25,7 +25,7 @@ pub struct Series {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct Label {
+pub(crate) struct Label {
     #[prost(string, tag = "1")]
     pub name: String,
     #[prost(string, tag = "2")]
@@ -33,7 +33,7 @@ pub struct Label {
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
-pub struct Sample {
+pub(crate) struct Sample {
     /// Required, since -0 would be left out as the default.
     #[prost(double, required, tag = "1")]
     pub value: f64,
@@ -43,13 +43,13 @@ pub struct Sample {
 }
 
 impl Label {
-    pub fn new(name: &str, value: &str) -> Self {
+    pub(crate) fn new(name: &str, value: &str) -> Self {
         Self { name: name.to_owned(), value: value.to_owned() }
     }
 }
 
 /// The body of a request.
-pub fn request(series: Vec<Series>) -> Vec<u8> {
+pub(crate) fn request(series: Vec<Series>) -> Vec<u8> {
     let body = WriteRequest { series }.encode_to_vec();
     snap::raw::Encoder::new().compress_vec(&body).expect("a request has far less than 4 GiB")
 }

@@ -28,7 +28,7 @@ const PROBE_KEY: &str = "sensorctl-asks-whether-this-bucket-is-there";
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// A bucket and its credentials.
-pub struct Bucket {
+pub(crate) struct Bucket {
     builder: AmazonS3Builder,
     config: OutputConfig,
     /// The client of a role, which keeps its temporary credentials.
@@ -70,14 +70,14 @@ impl Bucket {
     }
 
     /// Writes a file, or the same one again.
-    pub async fn put(&self, key: &str, bytes: Vec<u8>, _now: Wall) -> Result<(), String> {
+    pub(crate) async fn put(&self, key: &str, bytes: Vec<u8>, _now: Wall) -> Result<(), String> {
         let path = Path::parse(key).map_err(|error| error.to_string())?;
         let store = self.store().map_err(|error| error.to_string())?;
         store.put(&path, bytes.into()).await.map(drop).map_err(|error| describe_error(&error.to_string()))
     }
 
     /// Checks that the bucket exists and accepts the credentials. Write permission shows only on a write.
-    pub async fn find(&self, _now: Wall) -> Result<(), String> {
+    pub(crate) async fn find(&self, _now: Wall) -> Result<(), String> {
         let store = self.store().map_err(|error| error.to_string())?;
         match store.get(&Path::from(PROBE_KEY)).await.map_err(|error| error.to_string()) {
             Err(why) if !matches!(xml_element(&why, "Code"), Some("NoSuchKey" | "AccessDenied")) => {

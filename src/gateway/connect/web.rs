@@ -14,7 +14,7 @@ use crate::connect::login::Login;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A database and its credentials.
-pub struct Target {
+pub(crate) struct Target {
     client: Client,
     /// The address of the database.
     pub url: Url,

@@ -16,4 +16,4 @@ mod record;
 pub(crate) mod replay;
 
 pub(crate) use record::Record;
-pub use record::parse_time;
+pub(crate) use record::parse_time;

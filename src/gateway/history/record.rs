@@ -117,7 +117,7 @@ fn spikes_in_mean(row: &HistoryRow, mean: f64) -> Option<String> {
 }
 
 /// Reads a time of the API.
-pub fn parse_time(text: &str) -> Option<Wall> {
+pub(crate) fn parse_time(text: &str) -> Option<Wall> {
     Some(Wall::from_millis(text.parse::<Timestamp>().ok()?.as_millisecond().try_into().ok()?))
 }
 

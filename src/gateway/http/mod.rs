@@ -6,9 +6,9 @@
 pub(crate) mod admission;
 pub mod auth;
 pub mod page;
-pub mod server;
-pub mod service;
-pub mod shutdown;
+pub(crate) mod server;
+pub(crate) mod service;
+pub(crate) mod shutdown;
 pub mod state;
 
 mod ask;

@@ -46,7 +46,7 @@ const HEAD_BYTES_MAX: usize = 16 * 1024;
 
 /// Serves until `stop` is cancelled; open connections end with it. If the API shuts down before that, it takes no new
 /// connections, and returns when those that it has are done.
-pub async fn serve(listener: TcpListener, api: Api, stop: CancellationToken) {
+pub(crate) async fn serve(listener: TcpListener, api: Api, stop: CancellationToken) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let shutdown = api.door.clone();
 

@@ -38,7 +38,7 @@ const REPLY_BYTES: usize = 128;
 const STAMP_BYTES: usize = 20;
 
 /// The router of all paths.
-pub fn router(api: Api) -> Router {
+pub(crate) fn router(api: Api) -> Router {
     routes::all()
         .into_router(api)
         .layer(DefaultBodyLimit::disable())

@@ -17,7 +17,7 @@ pub struct Shutdown {
 
 impl Shutdown {
     /// For a gateway with a process of its own.
-    pub fn of(program: Program) -> Self {
+    pub(crate) fn of(program: Program) -> Self {
         Self { program: Some(Arc::new(program)), ..Self::default() }
     }
 

@@ -128,7 +128,7 @@ impl Diagnoser {
 
     /// Downgrades readings of faulty sensors, with the reason in their notes. Also sets the resolution of sensors that
     /// state no uncertainty.
-    pub fn mark(&self, readings: &mut [(Channel, Reading)]) {
+    pub(crate) fn mark(&self, readings: &mut [(Channel, Reading)]) {
         let shared = &self.0;
         if !shared.config.diagnose {
             return;
@@ -211,7 +211,7 @@ impl Diagnoser {
     }
 
     /// Drops the sensors whose channels the node has dropped.
-    pub async fn drop_gone(&self) {
+    pub(crate) async fn drop_gone(&self) {
         // An error only means that the node has stopped, in which case there is nothing to drop.
         let _ = self.0.drop_gone().await;
     }

@@ -4,7 +4,7 @@
 //! [`Intake`] gives them to the node.
 
 pub(crate) mod backlog;
-pub mod channel_limit;
+pub(crate) mod channel_limit;
 pub mod diagnosis;
 mod intervals;
 pub mod recording;
@@ -189,14 +189,14 @@ impl Intake {
     }
 
     /// How long readings of the sources take to the node; zero if there are none.
-    pub fn delay(&self) -> Duration {
+    pub(crate) fn delay(&self) -> Duration {
         let now = self.node.clock().now().mono;
         let last = *self.last_sensed.lock();
         last.filter(|(at, _)| now.since(*at) < DELAY_REPORTED_FOR).map_or(Duration::ZERO, |(_, delay)| delay)
     }
 
     /// Drops the faults of channels that were forgotten, or that nobody has written for long.
-    pub async fn drop_gone(&self) {
+    pub(crate) async fn drop_gone(&self) {
         self.diagnoser.drop_gone().await;
     }
 
@@ -215,7 +215,7 @@ impl Intake {
     }
 
     /// The active faults of local sensors, by channel.
-    pub fn standing_faults(&self) -> Vec<StandingFault> {
+    pub(crate) fn standing_faults(&self) -> Vec<StandingFault> {
         self.diagnoser.standing()
     }
 }

@@ -22,7 +22,7 @@ const COUNT: &str = "LISTEN_FDS";
 static GIVEN: Mutex<Option<Vec<TcpListener>>> = Mutex::new(None);
 
 /// The listener at `addr` that this process was given, if it was.
-pub fn take(addr: &str) -> Option<TcpListener> {
+pub(crate) fn take(addr: &str) -> Option<TcpListener> {
     let wanted: Vec<SocketAddr> = addr.to_socket_addrs().ok()?.collect();
     let mut given = GIVEN.lock();
     let given = given.get_or_insert_with(given_by_environment);
@@ -83,7 +83,7 @@ fn own(fd: RawFd) -> Option<TcpListener> {
 }
 
 /// Replaces this process by `command`, which is given the port. Returns only if that fails.
-pub fn hand_over(mut command: Command, port: Option<BorrowedFd<'_>>) -> io::Error {
+pub(crate) fn hand_over(mut command: Command, port: Option<BorrowedFd<'_>>) -> io::Error {
     if let Some(port) = port.map(|port| port.as_raw_fd()) {
         command.env(PID, process::id().to_string()).env(COUNT, "1");
         let move_fd = move || {

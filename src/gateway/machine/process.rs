@@ -30,7 +30,7 @@ impl Program {
     }
 
     /// True if the executable has been replaced.
-    pub fn is_replaced(&self) -> bool {
+    pub(crate) fn is_replaced(&self) -> bool {
         let found = self.path.as_deref().and_then(file);
         found.is_some() && found != self.file
     }

@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs until the node stops. It acts only while the node leads the cluster.
-pub async fn run(node: NodeHandle) {
+pub(crate) async fn run(node: NodeHandle) {
     // The name of a removed region is not used again.
     let mut removed = BTreeSet::new();
     let mut stranded = Vec::new();

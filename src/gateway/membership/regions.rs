@@ -14,7 +14,7 @@ pub struct Regions(BTreeMap<NodeId, RegionId>);
 
 impl Regions {
     /// The regions that a node currently knows.
-    pub fn known_to(node: &Node) -> Self {
+    pub(crate) fn known_to(node: &Node) -> Self {
         node.replica().members().map(|(origin, info)| (origin.clone(), info.region.clone())).collect()
     }
 

@@ -40,7 +40,7 @@ pub fn identity(dir: &Path, roster: &Roster) -> Result<(Identity, Option<OldKey>
 }
 
 /// Removes the old key as soon as another gateway has accepted the new one. A lone gateway does not wait.
-pub async fn finish(node: NodeHandle, keyring: Arc<Keyring>, old: OldKey) {
+pub(crate) async fn finish(node: NodeHandle, keyring: Arc<Keyring>, old: OldKey) {
     let me = node.params().node.clone();
     let mut ticks = tokio::time::interval(POLL_INTERVAL);
     loop {

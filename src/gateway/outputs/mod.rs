@@ -63,7 +63,7 @@ pub(crate) use resend::ResendError;
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The running outputs of one gateway. Dropping it aborts them.
-pub struct Outputs {
+pub(crate) struct Outputs {
     handles: Vec<OutputHandle>,
     tasks: Vec<JoinHandle<()>>,
     stop: CancellationToken,
@@ -78,7 +78,7 @@ pub(crate) struct OutputHandle {
 }
 
 /// Starts the configured outputs. They report failures to `problems`.
-pub fn start(
+pub(crate) fn start(
     mqtt: Option<MqttConfig>,
     outputs: Vec<OutputConfig>,
     node: &NodeHandle,

@@ -168,7 +168,7 @@ impl Feed {
     }
 
     /// Sends the readings of lines. Invalid lines are rejected individually.
-    pub async fn send_lines(&self, lines: impl IntoIterator<Item = Line>) {
+    pub(crate) async fn send_lines(&self, lines: impl IntoIterator<Item = Line>) {
         let (readings, refused) = self.read_lines(lines);
         self.send_partial(readings, refused).await;
     }
@@ -345,7 +345,7 @@ impl Feed {
 
     /// Sends the readings of a source that reports all its channels on every poll. Channels that are missing since the
     /// last poll get a bad reading, whose reason is the first of `refused`, or else that the sensor has gone.
-    pub async fn send_all(&self, mut readings: Readings, refused: Vec<String>) {
+    pub(crate) async fn send_all(&self, mut readings: Readings, refused: Vec<String>) {
         let given: VecSet<Channel> = readings.iter().map(|(channel, _)| channel.clone()).collect();
         let why = refused.first().map_or("its sensor has gone", String::as_str);
         readings.extend(self.tracker().fail(
@@ -357,7 +357,7 @@ impl Feed {
     }
 
     /// Parses lines into readings and errors.
-    pub fn read_lines(&self, lines: impl IntoIterator<Item = Line>) -> (Readings, Vec<String>) {
+    pub(crate) fn read_lines(&self, lines: impl IntoIterator<Item = Line>) -> (Readings, Vec<String>) {
         let mut readings = Readings::new();
         let mut refused = Vec::new();
         for line in lines {

@@ -17,13 +17,13 @@ mod messages;
 pub mod modbus;
 mod mqtt;
 mod mqtt_listener;
-pub mod opcua;
+pub(crate) mod opcua;
 mod owners;
 mod presence;
 mod retained;
 mod valves;
 mod replay;
-pub mod scrape;
+pub(crate) mod scrape;
 mod simulated;
 mod state_file;
 mod stdin;
@@ -51,7 +51,7 @@ use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::task;
 
 use feed::Feed;
-pub use file::positions::Positions;
+pub(crate) use file::positions::Positions;
 use listener::PendingAdmission;
 pub use simulated::Simulated;
 use state_file::with_state;
@@ -71,7 +71,7 @@ pub fn start(configs: &[SourceConfig], node: &NodeId, clock: Clock, out: &mpsc::
 }
 
 /// Like `start`, and resumes files at their stored positions.
-pub fn start_from(
+pub(crate) fn start_from(
     positions: &Positions,
     configs: &[SourceConfig],
     node: &NodeId,

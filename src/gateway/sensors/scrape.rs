@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const FORMAT: &str = "text/plain;version=0.0.4";
 
 /// Scrapes the exporter at each interval, until the source is stopped.
-pub async fn run(config: ScrapeSource, feed: &Feed) {
+pub(crate) async fn run(config: ScrapeSource, feed: &Feed) {
     let mut selection = Selection::new(&config);
     let mut page = Page::new(config.web(), "the exporter", FORMAT, TIMEOUT);
     let mut ticks = tokio::time::interval(config.interval.0);

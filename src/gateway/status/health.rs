@@ -37,7 +37,7 @@ const INTERNAL_ERROR_NOTED_FOR: Duration = Duration::from_secs(24 * 3600);
 const INTAKE_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// Tells how the local sources are doing.
-pub type SourcesStatus = Arc<dyn Fn() -> Vec<SourceStatus> + Send + Sync>;
+pub(crate) type SourcesStatus = Arc<dyn Fn() -> Vec<SourceStatus> + Send + Sync>;
 
 /// The inputs of a gateway's health check. Cheap to clone.
 #[derive(Clone)]
@@ -67,7 +67,7 @@ impl Health {
     }
 
     /// Publishes this gateway's problems until its node stops.
-    pub async fn publish(self) {
+    pub(crate) async fn publish(self) {
         let mut ticks = tokio::time::interval(REPORT_EVERY);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {

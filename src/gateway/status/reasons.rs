@@ -26,7 +26,7 @@ const CHECK_NETWORK: &str = "Check the network first, since the others may be ru
 const METERED_DELAY: Duration = Duration::from_secs(60);
 
 /// Why this gateway takes no readings yet; `None` if it does.
-pub fn not_ready(node: &NodeHandle, view: &View) -> Option<String> {
+pub(crate) fn not_ready(node: &NodeHandle, view: &View) -> Option<String> {
     // A gateway that has lost its store takes readings, however long it has to wait for its cluster.
     (view.cluster.is_none() && node.storage().loss().is_none()).then(|| not_joined(node, view))
 }
@@ -511,7 +511,7 @@ fn not_filtered(view: &View, region: &RegionView) -> Option<String> {
 }
 
 /// How old the newest checkpoint may be, if one is taken this often.
-pub fn stale_after(interval: Duration) -> Duration {
+pub(crate) fn stale_after(interval: Duration) -> Duration {
     (interval * 3).min(interval + Duration::from_secs(30)) + Duration::from_secs(2)
 }
 
@@ -561,7 +561,7 @@ fn fragile_regions(view: &View, home: &RegionId) -> Option<String> {
 }
 
 /// A warning with a remedy, if programs on other machines can change the cluster without authenticating.
-pub fn openness(closed: Closed, peers: &Addr, api: Option<&Addr>) -> Option<&'static str> {
+pub(crate) fn openness(closed: Closed, peers: &Addr, api: Option<&Addr>) -> Option<&'static str> {
     if !closed.links && !is_loopback(peers) {
         return Some("whoever reaches this cluster can change it. Close it while it runs: sensorctl secure links");
     }

@@ -36,11 +36,11 @@ impl RegionState {
 }
 
 /// The health of a region, as the API spells it.
-pub fn region_state(view: &View, region: &RegionView) -> &'static str {
+pub(crate) fn region_state(view: &View, region: &RegionView) -> &'static str {
     RegionState::of(view, region).as_str()
 }
 
-pub fn voters_alive(view: &View, region: &RegionView) -> u64 {
+pub(crate) fn voters_alive(view: &View, region: &RegionView) -> u64 {
     let votes = |member: &&MemberView| region.voters.iter().any(|v| v.node == member.node && v.store == member.store);
     let alive = view.members.iter().filter(|member| member.liveness == Liveness::Alive);
     alive.filter(votes).count() as u64

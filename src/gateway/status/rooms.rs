@@ -44,7 +44,7 @@ pub(crate) fn by_region(mut fused: Vec<EstimateView>) -> Vec<EstimateView> {
 
 /// The non-redundant estimates. Single-sensor estimates are included if `single` is true, or if they add information to
 /// the reading.
-pub fn worthy(fused: Vec<EstimateView>, single: bool) -> Vec<EstimateView> {
+pub(crate) fn worthy(fused: Vec<EstimateView>, single: bool) -> Vec<EstimateView> {
     let (derived, fused): (Vec<_>, Vec<_>) = fused.into_iter().partition(|fused| fused.estimate.derived.is_some());
     let derived = derived.into_iter().map(|fused| EstimateView { contributions: Vec::new(), ..fused });
     let (automatic, by_rule): (Vec<EstimateView>, Vec<EstimateView>) = fused.into_iter().partition(is_automatic);
@@ -103,7 +103,7 @@ fn without_region(fused: &EstimateView) -> Subject {
 }
 
 /// Rounds a number to the precision that its uncertainty supports.
-pub fn rounded(value: f64, sigma: Option<f64>) -> f64 {
+pub(crate) fn rounded(value: f64, sigma: Option<f64>) -> f64 {
     let size = sigma.filter(|sigma| *sigma > 0.0).unwrap_or_else(|| value.abs() * 1e-6);
     let decimals = DIGITS.saturating_sub(size.log10().floor() as i32);
     if !(0..=15).contains(&decimals) || !value.is_finite() {

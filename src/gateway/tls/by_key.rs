@@ -69,6 +69,6 @@ impl UnknownKey {
 }
 
 /// The key that a certificate is about: the SHA-256 of its SubjectPublicKeyInfo.
-pub fn key_of(certificate: &CertificateDer<'_>) -> Result<Hash, Error> {
+pub(crate) fn key_of(certificate: &CertificateDer<'_>) -> Result<Hash, Error> {
     Ok(Hash::of(&ParsedCertificate::try_from(certificate)?.subject_public_key_info()))
 }

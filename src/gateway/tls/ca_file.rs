@@ -12,7 +12,7 @@ use crate::text::{cause, chain};
 use crate::tls::provider;
 
 /// The hint for a server certificate that no trusted authority has signed.
-pub const UNKNOWN_ISSUER_HINT: &str = "name the authority that has signed its certificate in ca_file";
+pub(crate) const UNKNOWN_ISSUER_HINT: &str = "name the authority that has signed its certificate in ca_file";
 
 /// Why a file of certificate authorities is unusable. The message follows the name of the setting.
 #[derive(Debug, thiserror::Error)]
@@ -29,7 +29,7 @@ pub enum CaFileError {
 ///
 /// # Errors
 /// What is wrong with the file, as words that follow the name of the setting.
-pub fn read(path: &Path) -> Result<Vec<CertificateDer<'static>>, CaFileError> {
+pub(crate) fn read(path: &Path) -> Result<Vec<CertificateDer<'static>>, CaFileError> {
     let text = fs::read(path).map_err(|error| CaFileError::Unreadable { file: path.into(), error })?;
 
     let damaged = |error: Box<dyn Error + Send + Sync>| CaFileError::Damaged { file: path.into(), error };
@@ -61,7 +61,7 @@ pub enum TrustError {
 }
 
 /// TLS settings of a client that trusts these authorities.
-pub fn trusting(authorities: RootCertStore) -> ClientConfig {
+pub(crate) fn trusting(authorities: RootCertStore) -> ClientConfig {
     let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     config.expect("the provider has suites for each version").with_root_certificates(authorities).with_no_client_auth()
 }
@@ -71,7 +71,7 @@ const MAKE_ONE: &str = "`openssl req -x509 -addext basicConstraints=CA:FALSE -ad
                         ca_file; write IP:ADDRESS for an address";
 
 /// The error of a connection in words, with the way out if the server's certificate is refused.
-pub fn explain(error: &(dyn Error + 'static)) -> String {
+pub(crate) fn explain(error: &(dyn Error + 'static)) -> String {
     let Some(rustls::Error::InvalidCertificate(fault)) = cause(error) else { return chain(error) };
     // rustls passes these errors of its verifier on without a type that could be matched.
     let debug_text = format!("{fault:?}");

@@ -27,7 +27,7 @@ use sensorctl_runtime::entropy;
 ///
 /// # Errors
 /// What is wrong with the file, as the end of a sentence about the setting that names it.
-pub fn read(path: &Path) -> Result<CertifiedKey, String> {
+pub(crate) fn read(path: &Path) -> Result<CertifiedKey, String> {
     let file = path.display();
     let text = fs::read(path).map_err(|error| format!("cannot be read: {file}: {error}"))?;
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();

@@ -146,7 +146,7 @@ impl Identity {
     }
 
     /// The key's SubjectPublicKeyInfo.
-    pub fn public(&self) -> &[u8] {
+    pub(crate) fn public(&self) -> &[u8] {
         &self.public
     }
 

@@ -10,7 +10,7 @@ pub(super) type GuestFilter = Box<dyn Fn(&NodeId) -> bool + Send + Sync>;
 
 impl History {
     /// From now on, the blocks of gateways that pass this test are stored as copies for other regions.
-    pub fn set_guests(&self, is_guest: impl Fn(&NodeId) -> bool + Send + Sync + 'static) {
+    pub(crate) fn set_guests(&self, is_guest: impl Fn(&NodeId) -> bool + Send + Sync + 'static) {
         self.0.guests.get_or_init(|| Box::new(is_guest));
     }
 

@@ -231,7 +231,7 @@ impl History {
     }
 
     /// Whether the history is lost when the process exits.
-    pub fn is_in_memory(&self) -> bool {
+    pub(crate) fn is_in_memory(&self) -> bool {
         matches!(self.0.folder, Folder::Memory { simulated_time: None, .. })
     }
 

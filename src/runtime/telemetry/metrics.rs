@@ -129,19 +129,19 @@ impl Metrics {
     }
 
     /// Counts the entries that a repair message received (`in`) or sent (`out`).
-    pub fn count_repaired(&self, direction: &'static str, message: &Message) {
+    pub(crate) fn count_repaired(&self, direction: &'static str, message: &Message) {
         if let Message::Gossip(GossipMessage::StateUpdate(update)) = message {
             self.repaired.get_or_create(&[("direction", direction)]).inc_by(update.entries.len() as u64);
         }
     }
 
     /// A batch of writes took this long.
-    pub fn observe_fsync(&self, took: Duration) {
+    pub(crate) fn observe_fsync(&self, took: Duration) {
         self.fsync.observe(took.as_secs_f64());
     }
 
     /// Records the delay between the stamp of another node's entry and its arrival here.
-    pub fn observe_lag(&self, lag_ms: u64) {
+    pub(crate) fn observe_lag(&self, lag_ms: u64) {
         self.lags.add(lag_ms);
     }
 
@@ -166,7 +166,7 @@ impl Metrics {
     }
 
     /// Updates the metrics for a notice, if it has any.
-    pub fn count_notice(&self, notice: &Notice) {
+    pub(crate) fn count_notice(&self, notice: &Notice) {
         match notice {
             Notice::Rejected { .. } => self.rejected.inc(),
             Notice::EntryRefused { .. } => self.refused_entries.inc(),

@@ -18,7 +18,7 @@ use sensorctl_core::notice::{Notice, StepDown};
 use sensorctl_core::state::entry::EntryRefusal;
 
 /// Writes a notice to the log at its level (see the table in `docs/developers/architecture.md`) and counts it.
-pub fn log_notice(notice: &Notice, metrics: &Metrics) {
+pub(crate) fn log_notice(notice: &Notice, metrics: &Metrics) {
     metrics.count_notice(notice);
     match notice {
         Notice::Joined { cluster, founded: true } => info!(cluster = %cluster.short(), "founded the cluster"),

@@ -43,7 +43,7 @@ impl MemoryNet {
     }
 
     /// Whether only in-process addresses are reachable.
-    pub fn stands_alone(&self) -> bool {
+    pub(crate) fn stands_alone(&self) -> bool {
         !self.beside_tcp
     }
 
@@ -76,7 +76,7 @@ impl MemoryNet {
 
 impl MemoryListener {
     /// The net that this address is on.
-    pub fn net(&self) -> &MemoryNet {
+    pub(crate) fn net(&self) -> &MemoryNet {
         &self.net
     }
 

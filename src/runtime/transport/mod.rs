@@ -39,7 +39,7 @@ pub use listen::{ListenError, Listener, listen, serve};
 pub use memory::{MemoryListener, MemoryNet};
 
 /// Longest first frame: a HELLO fits many times over.
-pub const HELLO_BYTES_MAX: usize = 64 * 1024;
+pub(crate) const HELLO_BYTES_MAX: usize = 64 * 1024;
 /// Timeout for a new peer's HELLO.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for receiving a frame, or more of a long one. Since peers send keepalives, a link that is silent for this long is dead.
@@ -51,7 +51,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a closing link may take to flush its queue.
 const HANGUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bytes waiting to be sent on one link before the peer is given up as too slow.
-pub const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Why a dial has led to no link.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -65,7 +65,7 @@ pub(crate) fn separates(me: &str, peer: &str) -> bool {
 }
 
 /// Waits while a partition separates the gateway `me` from the one with this name or address.
-pub async fn until_connected(me: &str, peer: &str) {
+pub(crate) async fn until_connected(me: &str, peer: &str) {
     while separates(me, peer) {
         tokio::time::sleep(TAKES_EFFECT_WITHIN).await;
     }

@@ -12,7 +12,7 @@ use sensorctl_core::state::entry::Key;
 
 /// A write without an answer yet.
 #[derive(Clone, Debug)]
-pub struct Write {
+pub(crate) struct Write {
     /// Number of the gateway on which the client writes.
     pub member: usize,
     /// Name of that gateway.
@@ -24,7 +24,7 @@ pub struct Write {
 
 /// Writes without an answer yet, and acknowledged ones that must never be lost.
 #[derive(Debug, Default)]
-pub struct Acks {
+pub(crate) struct Acks {
     open: BTreeMap<u64, Write>,
     /// Newest stamp of each key that was acknowledged as durable.
     safe: BTreeMap<Key, Hlc>,
@@ -37,7 +37,7 @@ pub struct Acks {
 
 impl Acks {
     /// A client asks to write.
-    pub fn asked(&mut self, id: u64, write: Write) {
+    pub(crate) fn asked(&mut self, id: u64, write: Write) {
         self.open.insert(id, write);
         while self.open.len() > 10_000 {
             self.open.pop_first();
@@ -45,12 +45,12 @@ impl Acks {
     }
 
     /// The write with this number, if it has no answer yet.
-    pub fn open(&self, id: u64) -> Option<&Write> {
+    pub(crate) fn open(&self, id: u64) -> Option<&Write> {
         self.open.get(&id)
     }
 
     /// A write was refused.
-    pub fn refused(&mut self, id: u64) {
+    pub(crate) fn refused(&mut self, id: u64) {
         self.open.remove(&id);
     }
 
@@ -59,7 +59,7 @@ impl Acks {
     ///
     /// # Errors
     /// If the write is less safe than the client wanted.
-    pub fn answered(
+    pub(crate) fn answered(
         &mut self,
         id: u64,
         stamps: &[Hlc],
@@ -108,7 +108,7 @@ impl Acks {
     ///
     /// # Errors
     /// If the store lacks an entry that was acknowledged as durable.
-    pub fn recovered(&self, node: &NodeId, store: &Store) -> OracleResult {
+    pub(crate) fn recovered(&self, node: &NodeId, store: &Store) -> OracleResult {
         let own = self.safe.iter().filter(|(key, _)| key.origin == *node);
         for (key, stamp) in own {
             if store.own.get(&key.channel).is_none_or(|entry| entry.stamp < *stamp) {
@@ -119,7 +119,7 @@ impl Acks {
     }
 
     /// A gateway has lost its disk. Entries that were only there may be lost; those in committed checkpoints may not.
-    pub fn wiped(&mut self, node: &NodeId) {
+    pub(crate) fn wiped(&mut self, node: &NodeId) {
         self.safe.retain(|key, _| key.origin != *node);
         self.open.retain(|_, write| write.node != *node);
     }
@@ -130,13 +130,13 @@ impl Acks {
     }
 
     /// A gateway was forgotten, or has set its clock back. Its entries are dropped, or written again with lower stamps.
-    pub fn excuse(&mut self, node: &NodeId) {
+    pub(crate) fn excuse(&mut self, node: &NodeId) {
         self.wiped(node);
         self.agreed.retain(|key, _| key.origin != *node);
     }
 
     /// Entries that every gateway must hold in the end, each with the level of its acknowledgement.
-    pub fn lasting(&self) -> impl Iterator<Item = (&Key, Hlc, &'static str)> {
+    pub(crate) fn lasting(&self) -> impl Iterator<Item = (&Key, Hlc, &'static str)> {
         let durable = self.safe.iter().map(|(key, stamp)| (key, *stamp, "durable"));
         durable.chain(self.agreed.iter().map(|(key, stamp)| (key, *stamp, "agreed")))
     }

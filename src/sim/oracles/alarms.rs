@@ -16,14 +16,14 @@ use sensorctl_core::ledger::document::Document;
 use sensorctl_core::time::Wall;
 
 /// A process: its gateway's index and its incarnation.
-pub type Process = (usize, u32);
+pub(crate) type Process = (usize, u32);
 
 /// An alarm: its region and number.
 type Number = (RegionId, u64);
 
 /// The alarms in committed documents, and the notifications sent.
 #[derive(Debug, Default)]
-pub struct Alarms {
+pub(crate) struct Alarms {
     /// The rule and subject of each alarm number.
     named: BTreeMap<Number, (String, About)>,
     /// When each alarm began.
@@ -57,7 +57,7 @@ impl Alarms {
     ///
     /// # Errors
     /// If a number means another alarm than before, or a message that was sent is to be sent again.
-    pub fn committed(&mut self, document: &Document) -> OracleResult {
+    pub(crate) fn committed(&mut self, document: &Document) -> OracleResult {
         let index = document.header().index;
         // The first document of an epoch has no rules.
         if document.header().rules.is_some() || (self.rules.newest() > 0 && index != index.epoch_start()) {
@@ -108,7 +108,7 @@ impl Alarms {
     ///
     /// # Errors
     /// If another process already sent the message, and the duplicate is not excused.
-    pub fn sent(
+    pub(crate) fn sent(
         &mut self,
         notification: &Notification,
         region: &RegionId,
@@ -183,14 +183,14 @@ impl Alarms {
     }
 
     /// A receiver that was never notified of an alarm, although a committed document requires it.
-    pub fn untold(&self) -> Option<String> {
+    pub(crate) fn untold(&self) -> Option<String> {
         let (number, to) =
             self.done.keys().find(|due| !self.is_known(due) && !self.is_held(due) && !self.is_withdrawn(due))?;
         Some(format!("{to} was never notified of alarm {number:?}"))
     }
 
     /// Number of alarms that fired.
-    pub fn rang(&self) -> usize {
+    pub(crate) fn rang(&self) -> usize {
         self.named.len()
     }
 }

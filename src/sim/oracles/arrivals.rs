@@ -39,7 +39,7 @@ impl Times {
 
 /// The gateway state that this oracle needs.
 #[derive(Clone, Copy, Debug)]
-pub struct Origin<'a> {
+pub(crate) struct Origin<'a> {
     pub region: &'a str,
     /// When its process started; `None` if it does not run.
     pub born: Option<u64>,
@@ -59,7 +59,7 @@ struct Followed {
 
 /// Updates that are being tracked, and the times of earlier ones.
 #[derive(Clone, Debug, Default)]
-pub struct Arrivals {
+pub(crate) struct Arrivals {
     followed: BTreeMap<Key, Followed>,
     /// Arrivals in the region of the origin.
     pub near: Times,
@@ -69,7 +69,7 @@ pub struct Arrivals {
 
 impl Arrivals {
     /// A gateway writes an entry.
-    pub fn written(&mut self, now: u64, origin: usize, key: &Key, entry: &Entry) {
+    pub(crate) fn written(&mut self, now: u64, origin: usize, key: &Key, entry: &Entry) {
         let same = self.followed.values().filter(|followed| followed.scope == entry.scope).count();
         if same < FOLLOWED_MAX && !self.followed.contains_key(key) {
             let followed =
@@ -79,7 +79,7 @@ impl Arrivals {
     }
 
     /// An entry of another gateway arrives.
-    pub fn held(&mut self, now: u64, by: usize, key: &Key, entry: &Entry) {
+    pub(crate) fn held(&mut self, now: u64, by: usize, key: &Key, entry: &Entry) {
         if let Some(followed) = self.followed.get_mut(key)
             && entry.stamp >= followed.stamp
         {
@@ -88,12 +88,12 @@ impl Arrivals {
     }
 
     /// True if one of the updates has been tracked for long enough.
-    pub fn is_due(&self, now: u64) -> bool {
+    pub(crate) fn is_due(&self, now: u64) -> bool {
         self.followed.values().any(|followed| followed.at + FOLLOW_US <= now)
     }
 
     /// Records the arrival times of all updates that have been tracked for long enough.
-    pub fn settle(&mut self, now: u64, locations: &[Origin<'_>]) {
+    pub(crate) fn settle(&mut self, now: u64, locations: &[Origin<'_>]) {
         let due: Vec<Key> =
             self.followed.iter().filter(|(_, f)| f.at + FOLLOW_US <= now).map(|(k, _)| k.clone()).collect();
         for followed in due.iter().filter_map(|key| self.followed.remove(key)) {

@@ -27,7 +27,7 @@ pub struct Hierarchy {
 
 impl Hierarchy {
     /// A gateway emits a notice: it has become leader of its region, or is not leader any more.
-    pub fn told(&mut self, voter: &Voter, notice: &Notice) {
+    pub(crate) fn told(&mut self, voter: &Voter, notice: &Notice) {
         match notice {
             Notice::BecameLeader { group, .. } if *group != GroupId::Top => {
                 self.leading.insert(voter.clone(), group.clone());
@@ -40,7 +40,7 @@ impl Hierarchy {
     }
 
     /// A process has ended or started. It leads nothing now.
-    pub fn reborn(&mut self, voter: &Voter) {
+    pub(crate) fn reborn(&mut self, voter: &Voter) {
         self.leading.remove(voter);
     }
 
@@ -48,7 +48,7 @@ impl Hierarchy {
     ///
     /// # Errors
     /// If it does that at the top, and leads no region.
-    pub fn speaks(&self, group: &GroupId, voter: &Voter) -> OracleResult {
+    pub(crate) fn speaks(&self, group: &GroupId, voter: &Voter) -> OracleResult {
         if *group == GroupId::Top && !self.leading.contains_key(voter) {
             return Err(format!("{} campaigns or leads at the top without leading a region", voter.node));
         }
@@ -56,7 +56,7 @@ impl Hierarchy {
     }
 
     /// A voter gives an answer at the top.
-    pub fn said(&mut self, message: &Carried) {
+    pub(crate) fn said(&mut self, message: &Carried) {
         let fingerprint = fingerprint(message);
         if self.said.insert(fingerprint) {
             self.announced_age.push_back(fingerprint);
@@ -72,7 +72,7 @@ impl Hierarchy {
     ///
     /// # Errors
     /// If the voter has never given this answer.
-    pub fn passed_on(&self, relay: &Voter, message: &Carried) -> OracleResult {
+    pub(crate) fn passed_on(&self, relay: &Voter, message: &Carried) -> OracleResult {
         if self.said.contains(&fingerprint(message)) {
             Ok(())
         } else {
@@ -84,7 +84,7 @@ impl Hierarchy {
     ///
     /// # Errors
     /// If no quorum of the voters in its accepted document has voted for it, durably.
-    pub fn elected(&self, actor: Actor<'_>, group: &GroupId, term: Term, votes: &Votes) -> OracleResult {
+    pub(crate) fn elected(&self, actor: Actor<'_>, group: &GroupId, term: Term, votes: &Votes) -> OracleResult {
         let Some(hard) = actor.store.hard(group) else {
             return Err(format!("{} leads {group} without a durable state of that group", actor.voter.node));
         };

@@ -131,7 +131,7 @@ impl History {
     }
 
     /// A gateway loses its disk.
-    pub fn wiped(&mut self, node: &NodeId) {
+    pub(crate) fn wiped(&mut self, node: &NodeId) {
         for write in self.requested.values_mut().chain(&mut self.promised) {
             write.wiped.insert(node.clone());
         }
@@ -169,13 +169,13 @@ impl History {
     }
 
     /// An acknowledged reading that the database lacks.
-    pub fn undelivered(&self, has: &Times) -> Option<String> {
+    pub(crate) fn undelivered(&self, has: &Times) -> Option<String> {
         let (((node, channel), time), ack) = self.lasting().find(|(reading, _)| !has.contains(*reading))?;
         Some(format!("the database lacks {node}/{channel} of {time:?}, which was acknowledged as {ack:?}"))
     }
 
     /// A fault strikes or ends, or a process starts or dies.
-    pub fn disturbed(&mut self, now: u64) {
+    pub(crate) fn disturbed(&mut self, now: u64) {
         self.disturbed = self.disturbed.max(Some(now));
     }
 
@@ -358,7 +358,7 @@ impl History {
     }
 
     /// Finds a reading with fewer than `copies` copies. `stored` has the readings of each gateway.
-    pub fn lacking(&self, stored: &[Times], copies: usize) -> Option<String> {
+    pub(crate) fn lacking(&self, stored: &[Times], copies: usize) -> Option<String> {
         let holders = |reading| stored.iter().filter(|stored| stored.contains(reading)).count();
         let mut required = self.given.keys().filter(|reading| !self.excused.contains(*reading));
         let reading = required.find(|reading| holders(reading) < copies)?;

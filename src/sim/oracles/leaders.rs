@@ -9,7 +9,7 @@ use sensorctl_core::id::{GroupId, Hash, Index, Term, Voter};
 
 /// All leaders so far, and what they have proposed.
 #[derive(Debug, Default)]
-pub struct Leaders {
+pub(crate) struct Leaders {
     of: BTreeMap<(GroupId, Term), Voter>,
     proposed: BTreeMap<(GroupId, Term, Index), Hash>,
 }
@@ -19,7 +19,7 @@ impl Leaders {
     ///
     /// # Errors
     /// If another voter leads in the same term.
-    pub fn became(&mut self, group: &GroupId, term: Term, leader: &Voter) -> OracleResult {
+    pub(crate) fn became(&mut self, group: &GroupId, term: Term, leader: &Voter) -> OracleResult {
         let first = self.of.entry((group.clone(), term)).or_insert_with(|| leader.clone());
         if first != leader {
             return Err(format!("both {first:?} and {leader:?} lead {group} in term {term}"));
@@ -31,7 +31,7 @@ impl Leaders {
     ///
     /// # Errors
     /// If it does not lead in that term.
-    pub fn speaks(&self, group: &GroupId, term: Term, leader: &Voter) -> OracleResult {
+    pub(crate) fn speaks(&self, group: &GroupId, term: Term, leader: &Voter) -> OracleResult {
         match self.of.get(&(group.clone(), term)) {
             Some(known) if known == leader => Ok(()),
             known => Err(format!("{leader:?} acts as leader of {group} in term {term}; the leader is {known:?}")),
@@ -42,7 +42,7 @@ impl Leaders {
     ///
     /// # Errors
     /// If it has proposed another document at the same index and in the same term.
-    pub fn proposes(&mut self, group: &GroupId, term: Term, at: Position) -> OracleResult {
+    pub(crate) fn proposes(&mut self, group: &GroupId, term: Term, at: Position) -> OracleResult {
         let first = *self.proposed.entry((group.clone(), term, at.index)).or_insert(at.hash);
         if first != at.hash {
             let second = at.hash;
@@ -52,7 +52,7 @@ impl Leaders {
     }
 
     /// The leader of a term.
-    pub fn of(&self, group: &GroupId, term: Term) -> Option<&Voter> {
+    pub(crate) fn of(&self, group: &GroupId, term: Term) -> Option<&Voter> {
         self.of.get(&(group.clone(), term))
     }
 }

@@ -76,7 +76,7 @@ impl Ledger {
     }
 
     /// True if this document is known to be committed at this index.
-    pub fn is_committed(&self, group: &GroupId, index: Index, hash: Hash) -> bool {
+    pub(crate) fn is_committed(&self, group: &GroupId, index: Index, hash: Hash) -> bool {
         let chain = self.chains.iter().find(|(of, _)| of == group);
         chain.is_some_and(|(_, chain)| chain.get(&index) == Some(&hash))
     }
@@ -85,7 +85,7 @@ impl Ledger {
     ///
     /// # Errors
     /// If the same store held a newer committed document before.
-    pub fn durable(&mut self, store: StoreId, group: &GroupId, committed: Option<Position>) -> OracleResult {
+    pub(crate) fn durable(&mut self, store: StoreId, group: &GroupId, committed: Option<Position>) -> OracleResult {
         let Some(at) = committed else {
             return match self.newest.get(&(store, group.clone())) {
                 Some(newest) => Err(format!("store {store:?} forgets that {newest} of {group} is committed")),
@@ -107,7 +107,7 @@ impl Ledger {
     }
 
     /// The newest committed documents of a group, newest first, at most `few` of them.
-    pub fn newest_few(&self, group: &GroupId, few: usize) -> Vec<Hash> {
+    pub(crate) fn newest_few(&self, group: &GroupId, few: usize) -> Vec<Hash> {
         let chain = self.chains.iter().find(|(of, _)| of == group);
         chain.map(|(_, chain)| chain.values().rev().take(few).copied().collect()).unwrap_or_default()
     }

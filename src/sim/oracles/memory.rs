@@ -8,7 +8,7 @@ use sensorctl_core::view::Footprint;
 
 /// Size of a cluster, from which the bounds follow.
 #[derive(Clone, Copy, Debug)]
-pub struct ClusterSize {
+pub(crate) struct ClusterSize {
     /// Number of gateways that ever took part.
     pub nodes: usize,
     /// Number of channels with readings on each gateway.
@@ -39,7 +39,7 @@ const MESSAGES_AWAITING_DISK_MAX: usize = 8;
 ///
 /// # Errors
 /// The first number that is above its bound.
-pub fn within(size: ClusterSize, footprint: &Footprint) -> OracleResult {
+pub(crate) fn within(size: ClusterSize, footprint: &Footprint) -> OracleResult {
     let ClusterSize { nodes, channels, regions, region } = size;
     let groups = if regions > 1 { 2 } else { 1 };
     // Every gateway may publish a suspicion and a removal of every other one.

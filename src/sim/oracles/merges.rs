@@ -9,7 +9,7 @@ use sensorctl_core::state::entry::{Entry, Key};
 
 /// What each gateway holds, and has held.
 #[derive(Debug, Default)]
-pub struct Merges {
+pub(crate) struct Merges {
     /// Number of gateways that are watched completely; all of them if `None`. Of the others, only the channels of
     /// clients are.
     watched: Option<usize>,
@@ -21,12 +21,12 @@ pub struct Merges {
 
 impl Merges {
     /// Watches only the first `members` completely, and of the others only the channels that clients write.
-    pub fn limit(&mut self, members: usize) {
+    pub(crate) fn limit(&mut self, members: usize) {
         self.watched = Some(members);
     }
 
     /// A gateway starts a new process, or has dropped entries on purpose: older entries may follow.
-    pub fn reborn(&mut self, member: usize) {
+    pub(crate) fn reborn(&mut self, member: usize) {
         self.grow(member);
         self.held[member].clear();
     }
@@ -35,7 +35,7 @@ impl Merges {
     ///
     /// # Errors
     /// If the gateway held a newer one.
-    pub fn changed(&mut self, member: usize, key: &Key, entry: &Entry) -> OracleResult {
+    pub(crate) fn changed(&mut self, member: usize, key: &Key, entry: &Entry) -> OracleResult {
         if self.watched.is_some_and(|watched| member >= watched) && !key.channel.as_str().starts_with("put") {
             return Ok(());
         }
@@ -61,18 +61,18 @@ impl Merges {
     }
 
     /// Stamp of the entry that a gateway holds for a key now.
-    pub fn held(&self, member: usize, key: &Key) -> Option<Hlc> {
+    pub(crate) fn held(&self, member: usize, key: &Key) -> Option<Hlc> {
         self.held.get(member)?.get(key).map(|entry| entry.stamp)
     }
 
     /// Number of gateways, without `except`, that have ever held this stamp of a key or a newer one.
-    pub fn holders(&self, except: usize, key: &Key, stamp: Hlc) -> usize {
+    pub(crate) fn holders(&self, except: usize, key: &Key, stamp: Hlc) -> usize {
         let others = self.ever.iter().enumerate().filter(|(member, _)| *member != except);
         others.filter_map(|(_, ever)| ever.get(key)).filter(|stored| **stored >= stamp).count()
     }
 
     /// An operator had an origin forgotten: older entries of it may follow.
-    pub fn forgotten(&mut self, origin: &NodeId) {
+    pub(crate) fn forgotten(&mut self, origin: &NodeId) {
         for stored in &mut self.held {
             stored.retain(|key, _| key.origin != *origin);
         }

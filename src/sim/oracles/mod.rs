@@ -5,31 +5,31 @@
 //! gateways, and the answers to clients. Only `convergence` also reads the replicas. Each oracle is small, and all
 //! but `inbox` and `traffic` have a test that shows them a violation.
 
-pub mod terms;
-pub mod votes;
-pub mod leaders;
-pub mod quorums;
+pub(crate) mod terms;
+pub(crate) mod votes;
+pub(crate) mod leaders;
+pub(crate) mod quorums;
 pub mod ledger;
-pub mod voters;
-pub mod reads;
-pub mod stamps;
-pub mod merges;
-pub mod acks;
+pub(crate) mod voters;
+pub(crate) mod reads;
+pub(crate) mod stamps;
+pub(crate) mod merges;
+pub(crate) mod acks;
 pub(crate) mod answers;
-pub mod arrivals;
+pub(crate) mod arrivals;
 pub mod spread;
-pub mod traffic;
+pub(crate) mod traffic;
 pub mod hierarchy;
 pub mod memory;
-pub mod written;
+pub(crate) mod written;
 pub mod history;
 pub(crate) mod filling;
 pub(crate) mod reading_times;
-pub mod alarms;
+pub(crate) mod alarms;
 pub(crate) mod alarm_truth;
 pub(crate) mod inbox;
-pub mod rules;
-pub mod turns;
+pub(crate) mod rules;
+pub(crate) mod turns;
 pub(crate) mod progress;
 
 use crate::disk::Store;
@@ -54,7 +54,7 @@ pub struct Violation {
 
 /// All oracles, each with its rules.
 #[derive(Debug, Default)]
-pub struct Oracles {
+pub(crate) struct Oracles {
     /// C1.
     pub terms: terms::Terms,
     /// C2, C11.
@@ -93,7 +93,7 @@ pub struct Oracles {
 
 /// A gateway that does something, with its disk.
 #[derive(Clone, Copy, Debug)]
-pub struct Actor<'a> {
+pub(crate) struct Actor<'a> {
     pub voter: &'a Voter,
     /// What is durable there.
     pub store: &'a Store,
@@ -101,7 +101,7 @@ pub struct Actor<'a> {
 
 impl Oracles {
     /// A gateway has written a record to its disk.
-    pub fn durable(&mut self, actor: Actor<'_>, record: &Record) -> Result<(), Violation> {
+    pub(crate) fn durable(&mut self, actor: Actor<'_>, record: &Record) -> Result<(), Violation> {
         match record {
             Record::Hard(group, hard) => {
                 let store = actor.voter.store;
@@ -143,7 +143,7 @@ impl Oracles {
     }
 
     /// A gateway sends a message.
-    pub fn sent(&mut self, actor: Actor<'_>, message: &Message) -> Result<(), Violation> {
+    pub(crate) fn sent(&mut self, actor: Actor<'_>, message: &Message) -> Result<(), Violation> {
         match message {
             Message::Agreement(message) => self.sent_agreement(actor, message),
             // Relays forward the requests and responses of others. The rules apply to the requester and the responding
@@ -212,7 +212,7 @@ impl Oracles {
     }
 
     /// A gateway emits a notice.
-    pub fn told(&mut self, actor: Actor<'_>, notice: &Notice) -> Result<(), Violation> {
+    pub(crate) fn told(&mut self, actor: Actor<'_>, notice: &Notice) -> Result<(), Violation> {
         self.hierarchy.told(actor.voter, notice);
         match notice {
             Notice::BecameLeader { group, term } => {
@@ -234,7 +234,7 @@ impl Oracles {
     }
 
     /// A gateway says that a document is committed.
-    pub fn committed(&mut self, group: &GroupId, at: Position) -> Result<(), Violation> {
+    pub(crate) fn committed(&mut self, group: &GroupId, at: Position) -> Result<(), Violation> {
         if by_oracle("C9 ledger", self.ledger.committed(group, at))? {
             return Ok(());
         }

@@ -13,7 +13,7 @@ use sensorctl_core::vec_map::VecSet;
 
 /// All documents, and which voters have accepted and acknowledged them in which ballot.
 #[derive(Debug, Default)]
-pub struct Quorums {
+pub(crate) struct Quorums {
     acks: BTreeMap<(GroupId, Hash), BTreeMap<Term, BTreeSet<Voter>>>,
     accepted: BTreeMap<(GroupId, Hash), BTreeSet<(Term, Voter)>>,
     documents: BTreeMap<Hash, Document>,
@@ -21,30 +21,30 @@ pub struct Quorums {
 
 impl Quorums {
     /// A document became durable somewhere.
-    pub fn document(&mut self, document: &Document) {
+    pub(crate) fn document(&mut self, document: &Document) {
         self.documents.entry(document.hash()).or_insert_with(|| document.clone());
     }
 
     /// The document with this hash, if it ever was durable anywhere.
-    pub fn known(&self, hash: &Hash) -> Option<&Document> {
+    pub(crate) fn known(&self, hash: &Hash) -> Option<&Document> {
         self.documents.get(hash)
     }
 
     /// All documents of a group from this index on, committed or not.
-    pub fn documents_from(&self, group: &GroupId, index: Index) -> impl Iterator<Item = &Document> {
+    pub(crate) fn documents_from(&self, group: &GroupId, index: Index) -> impl Iterator<Item = &Document> {
         let group = group.clone();
         self.documents.values().filter(move |d| d.index_in(&group).is_some_and(|at| at >= index))
     }
 
     /// A voter has accepted a document, and that is durable. This counts for the leader, which sends no acknowledgement
     /// to itself; other voters count by their acknowledgement.
-    pub fn accepted(&mut self, group: &GroupId, voter: &Voter, accepted: Accepted) {
+    pub(crate) fn accepted(&mut self, group: &GroupId, voter: &Voter, accepted: Accepted) {
         let all = self.accepted.entry((group.clone(), accepted.hash)).or_default();
         all.insert((accepted.ballot, voter.clone()));
     }
 
     /// A voter has sent an acknowledgement.
-    pub fn acked(&mut self, ack: &CheckpointAck) {
+    pub(crate) fn acked(&mut self, ack: &CheckpointAck) {
         let ballots = self.acks.entry((ack.group.clone(), ack.hash)).or_default();
         ballots.entry(ack.term).or_default().insert(ack.voter.clone());
     }
@@ -53,7 +53,7 @@ impl Quorums {
     ///
     /// # Errors
     /// If there is no ballot in which a quorum of its voters had made it durable.
-    pub fn committed<'a>(
+    pub(crate) fn committed<'a>(
         &self,
         group: &GroupId,
         at: Position,
@@ -84,7 +84,7 @@ impl Quorums {
 ///
 /// # Errors
 /// If one of them is missing.
-pub fn held(store: &Store, hard: &HardState) -> OracleResult {
+pub(crate) fn held(store: &Store, hard: &HardState) -> OracleResult {
     let Some(document) = store.documents.get(&hard.accepted.hash) else {
         return Err(format!("{:?} is durably accepted without its document", hard.accepted));
     };
@@ -100,7 +100,7 @@ pub fn held(store: &Store, hard: &HardState) -> OracleResult {
 ///
 /// # Errors
 /// If it names another voter, or the document is not durable as accepted.
-pub fn acknowledged(actor: Actor<'_>, ack: &CheckpointAck) -> OracleResult {
+pub(crate) fn acknowledged(actor: Actor<'_>, ack: &CheckpointAck) -> OracleResult {
     if ack.voter != *actor.voter {
         return Err(format!("{:?} acknowledges as {:?}", actor.voter, ack.voter));
     }

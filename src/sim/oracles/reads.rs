@@ -8,20 +8,20 @@ use sensorctl_core::id::{GroupId, Index};
 
 /// Reads without an answer yet, each with the index that it must reach.
 #[derive(Debug, Default)]
-pub struct Reads {
+pub(crate) struct Reads {
     newest: BTreeMap<GroupId, Index>,
     open: BTreeMap<u64, (GroupId, Option<Index>)>,
 }
 
 impl Reads {
     /// A document is committed.
-    pub fn committed(&mut self, group: &GroupId, at: Position) {
+    pub(crate) fn committed(&mut self, group: &GroupId, at: Position) {
         let newest = self.newest.entry(group.clone()).or_insert(at.index);
         *newest = at.index.max(*newest);
     }
 
     /// A client asks for the newest checkpoint.
-    pub fn asked(&mut self, read: u64, group: &GroupId) {
+    pub(crate) fn asked(&mut self, read: u64, group: &GroupId) {
         self.open.insert(read, (group.clone(), self.newest.get(group).copied()));
         // If the gateway dies, a read is never answered: drop the oldest reads.
         while self.open.len() > 10_000 {
@@ -33,7 +33,7 @@ impl Reads {
     ///
     /// # Errors
     /// If a newer checkpoint was committed before the client asked.
-    pub fn answered(&mut self, read: u64, latest: Option<Position>) -> OracleResult {
+    pub(crate) fn answered(&mut self, read: u64, latest: Option<Position>) -> OracleResult {
         let Some((group, floor)) = self.open.remove(&read) else { return Ok(()) };
         let got = latest.map(|at| at.index);
         if got < floor {

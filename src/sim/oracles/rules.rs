@@ -13,7 +13,7 @@ use sensorctl_core::vec_map::VecMap;
 
 /// What committed documents say of rules, and what gateways have used.
 #[derive(Debug, Default)]
-pub struct AgreedRules {
+pub(crate) struct AgreedRules {
     sets: VecMap<u64, Arc<RuleSet>>,
     /// The number in the newest document of each ledger.
     newest: VecMap<GroupId, (Index, u64)>,
@@ -27,7 +27,7 @@ impl AgreedRules {
     /// # Errors
     /// If the document's rule set number identifies another set elsewhere or has decreased, or its estimates used other
     /// rules.
-    pub fn committed(&mut self, document: &Document) -> OracleResult {
+    pub(crate) fn committed(&mut self, document: &Document) -> OracleResult {
         let header = document.header();
         let set = header.rules.clone().unwrap_or_default();
         let at = format!("document {} of {}", header.index, header.group);
@@ -54,7 +54,7 @@ impl AgreedRules {
     ///
     /// # Errors
     /// If the set is not committed, or the gateway's store has used a newer one, in this incarnation or an earlier one.
-    pub fn in_use(&mut self, store: &Voter, set: &Arc<RuleSet>) -> OracleResult {
+    pub(crate) fn in_use(&mut self, store: &Voter, set: &Arc<RuleSet>) -> OracleResult {
         let highest = self.used.get(store).copied().unwrap_or_default();
         if set.number < highest {
             return Err(format!("{} uses rules {} after {highest}", store.node, set.number));
@@ -74,7 +74,7 @@ impl AgreedRules {
     }
 
     /// The number of the newest committed set.
-    pub fn newest(&self) -> u64 {
+    pub(crate) fn newest(&self) -> u64 {
         self.sets.keys().next_back().copied().unwrap_or_default()
     }
 }

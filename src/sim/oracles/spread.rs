@@ -66,20 +66,20 @@ pub struct Spread {
 
 impl Spread {
     /// A gateway has sent a message in a frame of this size.
-    pub fn sent(&mut self, message: &Message, bytes: usize) {
+    pub(crate) fn sent(&mut self, message: &Message, bytes: usize) {
         let count = self.sent.entry(message.type_name()).or_default();
         *count = (count.0 + 1, count.1 + bytes as u64);
     }
 
     /// An origin has written an entry on this channel.
-    pub fn wrote(&mut self, origin: &NodeId, channel: &Channel) {
+    pub(crate) fn wrote(&mut self, origin: &NodeId, channel: &Channel) {
         if !channel.is_system() {
             *self.wrote.entry(origin.clone()).or_default() += 1;
         }
     }
 
     /// An origin has written an entry during the measurement.
-    pub fn updated(&mut self, origin: &NodeId) {
+    pub(crate) fn updated(&mut self, origin: &NodeId) {
         if self.has_learned(origin) {
             self.updates += 1;
         } else {
@@ -88,7 +88,7 @@ impl Spread {
     }
 
     /// An origin has restarted. Its tree must be learned again.
-    pub fn began(&mut self, origin: &NodeId) {
+    pub(crate) fn began(&mut self, origin: &NodeId) {
         self.wrote.remove(origin);
     }
 
@@ -102,7 +102,7 @@ impl Spread {
     }
 
     /// A gateway has received a message.
-    pub fn received(&mut self, message: &Message) {
+    pub(crate) fn received(&mut self, message: &Message) {
         match message {
             Message::Gossip(GossipMessage::SensorUpdate(update)) => {
                 for entry in &update.entries {

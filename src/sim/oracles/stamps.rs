@@ -14,7 +14,7 @@ use sensorctl_core::state::entry::{Key, KeyedEntry};
 
 /// For each origin, what each stamp was used for, and what was acknowledged to clients.
 #[derive(Debug, Default)]
-pub struct Stamps {
+pub(crate) struct Stamps {
     /// Hash of channel and value of each stamp.
     used: BTreeMap<NodeId, BTreeMap<Hlc, u64>>,
     /// Newest stamp acknowledged by each origin.
@@ -36,7 +36,7 @@ struct OpenWrite {
 
 impl Stamps {
     /// An origin has lost its disk or has set its clock back on purpose. From now on it may use a stamp twice.
-    pub fn excuse(&mut self, origin: &NodeId) {
+    pub(crate) fn excuse(&mut self, origin: &NodeId) {
         self.excused.insert(origin.clone());
         self.used.remove(origin);
         self.acked.remove(origin);
@@ -47,7 +47,7 @@ impl Stamps {
     ///
     /// # Errors
     /// If the origin has used the same stamp for another entry.
-    pub fn written(&mut self, entry: &KeyedEntry) -> OracleResult {
+    pub(crate) fn written(&mut self, entry: &KeyedEntry) -> OracleResult {
         if self.excused.contains(&entry.origin) {
             return Ok(());
         }
@@ -63,7 +63,7 @@ impl Stamps {
     }
 
     /// A client writes on a gateway.
-    pub fn asked(&mut self, write: u64, node: &NodeId) {
+    pub(crate) fn asked(&mut self, write: u64, node: &NodeId) {
         let floor = self.acked.get(node).copied().unwrap_or(Hlc::ZERO);
         self.open.insert(write, OpenWrite { node: node.clone(), floor, late: BTreeMap::new() });
         while self.open.len() > 10_000 {
@@ -86,7 +86,7 @@ impl Stamps {
     ///
     /// # Errors
     /// If the stamps do not rise, or do not exceed every stamp that was acknowledged before the client asked.
-    pub fn answered(&mut self, write: u64, stamps: &[Hlc]) -> OracleResult {
+    pub(crate) fn answered(&mut self, write: u64, stamps: &[Hlc]) -> OracleResult {
         let Some(OpenWrite { node, floor, late }) = self.open.remove(&write) else { return Ok(()) };
         let issued = stamps.iter().enumerate().filter(|(position, stamp)| late.get(position) != Some(stamp));
         let issued: Vec<Hlc> = issued.map(|(_, stamp)| *stamp).collect();

@@ -8,14 +8,14 @@ use sensorctl_core::id::{GroupId, StoreId, Term};
 
 /// The highest durable term of every store.
 #[derive(Debug, Default)]
-pub struct Terms(BTreeMap<(StoreId, GroupId), Term>);
+pub(crate) struct Terms(BTreeMap<(StoreId, GroupId), Term>);
 
 impl Terms {
     /// A term became durable.
     ///
     /// # Errors
     /// If the store held a higher term before.
-    pub fn durable(&mut self, store: StoreId, group: &GroupId, term: Term) -> OracleResult {
+    pub(crate) fn durable(&mut self, store: StoreId, group: &GroupId, term: Term) -> OracleResult {
         let highest = self.0.entry((store, group.clone())).or_default();
         if term < *highest {
             return Err(format!("term of {group} on store {store:?} fell from {highest} to {term}"));
@@ -29,7 +29,7 @@ impl Terms {
 ///
 /// # Errors
 /// If the leader's own disk holds a higher term.
-pub fn still_in(store: &Store, group: &GroupId, term: Term) -> OracleResult {
+pub(crate) fn still_in(store: &Store, group: &GroupId, term: Term) -> OracleResult {
     match store.hard(group) {
         Some(hard) if hard.term > term => {
             Err(format!("a leader of {group} sends in term {term}, and its disk holds term {}", hard.term))

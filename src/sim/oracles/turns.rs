@@ -6,7 +6,7 @@ use sensorctl_core::vec_map::VecMap;
 
 /// The gateways that have taken a restart lease and are not back yet.
 #[derive(Debug, Default)]
-pub struct Turns {
+pub(crate) struct Turns {
     /// Each such gateway, its region, and when it took the lease, in microseconds.
     away: VecMap<usize, (RegionId, u64)>,
     taken: u64,
@@ -17,7 +17,7 @@ impl Turns {
     ///
     /// # Errors
     /// If another gateway of the region is offline under its own lease.
-    pub fn taken(&mut self, gateway: usize, region: &RegionId, at: u64, longest: u64) -> OracleResult {
+    pub(crate) fn taken(&mut self, gateway: usize, region: &RegionId, at: u64, longest: u64) -> OracleResult {
         self.away.retain(|_, (_, since)| at < *since + longest);
         self.taken += 1;
         let other = self.away.iter().find(|(other, (home, _))| **other != gateway && home == region);
@@ -33,12 +33,12 @@ impl Turns {
     }
 
     /// A gateway runs again.
-    pub fn back(&mut self, gateway: usize) {
+    pub(crate) fn back(&mut self, gateway: usize) {
         self.away.remove(&gateway);
     }
 
     /// Number of leases taken.
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.taken
     }
 }

@@ -14,7 +14,7 @@ use sensorctl_core::voters::Voters;
 
 /// The voters of all documents so far.
 #[derive(Debug, Default)]
-pub struct Configurations {
+pub(crate) struct Configurations {
     documents: BTreeMap<Hash, Document>,
     /// Pairs of parent and document that were compared already.
     checked: BTreeSet<(Hash, Hash)>,
@@ -24,7 +24,7 @@ pub struct Configurations {
 
 impl Configurations {
     /// A store has recorded that `at` is committed.
-    pub fn holds(&mut self, store: StoreId, group: &GroupId, at: Position) {
+    pub(crate) fn holds(&mut self, store: StoreId, group: &GroupId, at: Position) {
         let stored = self.stored.entry((store, group.clone())).or_default();
         *stored = at.index.max(*stored);
     }
@@ -34,7 +34,7 @@ impl Configurations {
     ///
     /// # Errors
     /// If the disk of the new voter holds only an older one.
-    pub fn adds(&self, group: &GroupId, added: &Voter, committed: Option<Position>) -> OracleResult {
+    pub(crate) fn adds(&self, group: &GroupId, added: &Voter, committed: Option<Position>) -> OracleResult {
         let stored = self.stored.get(&(added.store, group.clone())).copied();
         let newest = committed.map(|at| at.index);
         if newest.is_none_or(|newest| stored.is_some_and(|stored| stored >= newest)) {
@@ -48,7 +48,7 @@ impl Configurations {
     /// # Errors
     /// If a quorum of its voters and a quorum of its parent's voters can have no voter in common, or if it gives a vote
     /// to a gateway that an operator has removed.
-    pub fn document(&mut self, document: &Document) -> OracleResult {
+    pub(crate) fn document(&mut self, document: &Document) -> OracleResult {
         if self.documents.insert(document.hash(), document.clone()).is_some() {
             return Ok(());
         }

@@ -10,11 +10,11 @@ use sensorctl_core::message::agreement::{ElectionRequest, ElectionVote};
 
 /// For each store, group and term, the candidate that got the vote.
 #[derive(Debug, Default)]
-pub struct Votes(BTreeMap<(StoreId, GroupId, Term), Voter>);
+pub(crate) struct Votes(BTreeMap<(StoreId, GroupId, Term), Voter>);
 
 impl Votes {
     /// The candidate that got the vote of a store in a term.
-    pub fn of(&self, store: StoreId, group: &GroupId, term: Term) -> Option<&Voter> {
+    pub(crate) fn of(&self, store: StoreId, group: &GroupId, term: Term) -> Option<&Voter> {
         self.0.get(&(store, group.clone(), term))
     }
 
@@ -22,7 +22,7 @@ impl Votes {
     ///
     /// # Errors
     /// If the store has voted for another candidate in the same term.
-    pub fn durable(&mut self, store: StoreId, group: &GroupId, hard: &HardState) -> OracleResult {
+    pub(crate) fn durable(&mut self, store: StoreId, group: &GroupId, hard: &HardState) -> OracleResult {
         match &hard.voted_for {
             Some(candidate) => self.cast(store, group, hard.term, candidate),
             None => Ok(()),
@@ -33,7 +33,7 @@ impl Votes {
     ///
     /// # Errors
     /// If it carries the name of another voter, or is not durable yet.
-    pub fn sent(&mut self, actor: Actor<'_>, vote: &ElectionVote) -> OracleResult {
+    pub(crate) fn sent(&mut self, actor: Actor<'_>, vote: &ElectionVote) -> OracleResult {
         if vote.voter != *actor.voter {
             return Err(format!("{:?} votes as {:?}", actor.voter, vote.voter));
         }
@@ -57,7 +57,7 @@ impl Votes {
     ///
     /// # Errors
     /// If it asks in the name of another voter, or before its vote for itself is durable.
-    pub fn campaigns(&self, actor: Actor<'_>, request: &ElectionRequest) -> OracleResult {
+    pub(crate) fn campaigns(&self, actor: Actor<'_>, request: &ElectionRequest) -> OracleResult {
         if request.candidate != *actor.voter {
             return Err(format!("{:?} campaigns as {:?}", actor.voter, request.candidate));
         }

@@ -164,7 +164,7 @@ impl Channel {
 
 /// The largest number accepted from wire or disk: exact in every JSON parser, and with ample room to keep counting. A
 /// larger term or index is invalid.
-pub const COUNTED_MAX: u64 = (1 << 53) - 1;
+pub(crate) const COUNTED_MAX: u64 = (1 << 53) - 1;
 
 macro_rules! number_type {
     ($(#[$doc:meta])* $name:ident, $prefix:literal) => {

@@ -37,7 +37,7 @@ impl<'a> RawReading<'a> {
     }
 
     /// The reading at the start of any text, and what follows it.
-    pub fn at_start(text: &'a str) -> Option<(Self, &'a str)> {
+    pub(crate) fn at_start(text: &'a str) -> Option<(Self, &'a str)> {
         let mut rest = Rest(text);
         let raw = Self {
             value: rest.field(r#"{"value":"#, finite)?,

@@ -34,7 +34,7 @@ enum AlarmsVerb {
     Unsilence(silence::UnsilenceArgs),
 }
 
-pub async fn run(cx: &Context, args: AlarmsArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: AlarmsArgs) -> Result<(), CliError> {
     match args.verb {
         None => list::run(cx).await,
         Some(AlarmsVerb::Seen(args)) => list::seen(cx, args).await,

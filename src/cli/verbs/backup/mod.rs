@@ -77,7 +77,7 @@ const COLUMNS: &[Column<BackupSummary>] = &[
     number("blocks", |written| written.blocks.to_string()),
 ];
 
-pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
+pub(crate) async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     let latest = latest_checkpoint(&client).await?;
     let checkpoint = Checkpoint::fetch(&client, &latest.hash).await?;

@@ -36,7 +36,7 @@ use sensorctl_gateway::api::model::{EstimateRow, Estimates};
 use sensorctl_gateway::config::Span;
 
 pub(super) use crate::verbs::calibrate::changes::{follow_rename, note_record};
-pub use crate::verbs::calibrate::report::describe;
+pub(crate) use crate::verbs::calibrate::report::describe;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Candidate span lengths in seconds. The default is the longest that fits `SPANS_MIN` times into the period.
@@ -90,7 +90,7 @@ struct Reference {
     series: Series,
 }
 
-pub async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
     if args.moved || args.replaced {
         return changes::declare(cx, &args).await;
     }

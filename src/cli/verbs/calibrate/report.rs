@@ -75,7 +75,7 @@ impl Report {
 }
 
 /// A sensor's record and whether it is valid, on one line.
-pub fn describe(row: &CalibrationRow) -> String {
+pub(crate) fn describe(row: &CalibrationRow) -> String {
     let provenance: Vec<&str> = [&row.date, &row.origin].into_iter().flatten().map(String::as_str).collect();
     let provenance = if provenance.is_empty() { String::new() } else { format!(" ({})", provenance.join(", ")) };
     let state = match (&row.note, row.holds) {

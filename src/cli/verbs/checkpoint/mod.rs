@@ -11,7 +11,7 @@ mod show;
 mod verify;
 
 pub(crate) use rules::{RuleSets, fetch_rules};
-pub use verify::{CheckpointId, Ledger, ledger};
+pub(crate) use verify::{CheckpointId, Ledger, ledger};
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ enum CheckpointVerb {
     Diff(diff::DiffArgs),
 }
 
-pub async fn run(cx: &Context, args: CheckpointArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: CheckpointArgs) -> Result<(), CliError> {
     match args.verb {
         CheckpointVerb::Ls(args) => ls::run(cx, args).await,
         CheckpointVerb::Show(args) => show::run(cx, args).await,

@@ -39,7 +39,7 @@ enum RecomputeError {
 
 /// Why the estimates of a checkpoint do not follow from its readings.
 #[derive(Debug, thiserror::Error)]
-pub enum EstimateError {
+pub(crate) enum EstimateError {
     #[error("invalid reading: {0}")]
     InvalidReading(serde_json::Error),
     /// The core's reason for refusing the recomputed result.
@@ -51,7 +51,7 @@ pub enum EstimateError {
 
 /// Why a region's checkpoint is not the one that a global document summarizes.
 #[derive(Debug, thiserror::Error)]
-pub enum RegionCheckpointError {
+pub(crate) enum RegionCheckpointError {
     #[error(transparent)]
     Document(DocumentError),
     #[error("the region has {}, but {} is referenced", found.short(), referenced.short())]

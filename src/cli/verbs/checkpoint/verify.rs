@@ -67,7 +67,7 @@ struct Chain {
 
 /// Identifies a checkpoint, so that users can compare it with their records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct CheckpointId {
+pub(crate) struct CheckpointId {
     /// Its index in the ledger.
     pub index: u64,
     /// SHA-256 of its document.
@@ -77,7 +77,7 @@ pub struct CheckpointId {
 }
 
 /// A ledger whose hash chain is intact.
-pub struct Ledger {
+pub(crate) struct Ledger {
     /// Its newest checkpoint.
     pub newest: Option<CheckpointId>,
     /// The chains of sealed readings that its checkpoints name, oldest checkpoint first.
@@ -86,7 +86,7 @@ pub struct Ledger {
 
 /// Where a ledger is broken.
 #[derive(Debug, thiserror::Error)]
-pub enum LedgerError {
+pub(crate) enum LedgerError {
     #[error("checkpoint {} follows {}", index.get(), last.get())]
     Gap { index: Index, last: Index },
     #[error(
@@ -118,7 +118,7 @@ pub enum LedgerError {
 }
 
 /// Verifies the ledger of the queried gateway's region, or reports where it breaks.
-pub async fn ledger(cx: &Context, region: Option<&str>) -> Result<Result<Ledger, LedgerError>, CliError> {
+pub(crate) async fn ledger(cx: &Context, region: Option<&str>) -> Result<Result<Ledger, LedgerError>, CliError> {
     let mut chain = Chain::default();
     let outcome =
         walk(cx, &mut chain, false, &Group { group: region.map(|region| format!("region:{region}")) }).await?;

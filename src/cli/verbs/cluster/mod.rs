@@ -4,14 +4,14 @@ mod destroy;
 mod handover;
 mod list;
 mod logs;
-pub mod nodes;
+pub(crate) mod nodes;
 mod partition;
 pub mod recover;
 mod regions;
-pub mod remove;
+pub(crate) mod remove;
 mod removal_turn;
 mod restart;
-pub mod start;
+pub(crate) mod start;
 mod status;
 mod stop;
 mod vote_removal;
@@ -64,7 +64,7 @@ enum ClusterVerb {
 
 /// Selects a local cluster.
 #[derive(Args, Clone)]
-pub struct ClusterName {
+pub(crate) struct ClusterName {
     /// Name of a cluster on this machine [default: the current one]
     #[arg(long)]
     pub(super) name: Option<String>,

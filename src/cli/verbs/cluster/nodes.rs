@@ -20,7 +20,7 @@ use sensorctl_gateway::api::endpoints;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args)]
-pub struct KillArgs {
+pub(crate) struct KillArgs {
     /// Name of the gateway
     #[arg(add = ArgValueCompleter::new(complete::gateways))]
     node_id: String,
@@ -29,7 +29,7 @@ pub struct KillArgs {
 }
 
 #[derive(Args)]
-pub struct AddArgs {
+pub(crate) struct AddArgs {
     /// Region of the gateway [default: the first gateway's region]
     #[arg(long)]
     region: Option<String>,
@@ -37,7 +37,7 @@ pub struct AddArgs {
     named: ClusterName,
 }
 
-pub async fn kill(cx: &Context, args: KillArgs) -> Result<(), CliError> {
+pub(crate) async fn kill(cx: &Context, args: KillArgs) -> Result<(), CliError> {
     let cluster = cx.local_cluster(args.named.name.as_deref())?;
     let node = cluster.node(&args.node_id)?;
     if cluster.in_process {
@@ -72,7 +72,7 @@ pub(crate) fn must_run_as_processes(cluster: &LocalCluster) -> Result<(), CliErr
     }
 }
 
-pub async fn add(cx: &Context, args: AddArgs) -> Result<(), CliError> {
+pub(crate) async fn add(cx: &Context, args: AddArgs) -> Result<(), CliError> {
     let mut cluster = cx.local_cluster(args.named.name.as_deref())?;
     must_run_as_processes(&cluster)?;
     if let Some(region) = &args.region {

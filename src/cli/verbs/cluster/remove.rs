@@ -45,7 +45,7 @@ pub struct RemoveArgs {
     named: ClusterName,
 }
 
-pub async fn run(cx: &Context, args: RemoveArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: RemoveArgs) -> Result<(), CliError> {
     if cx.is_remote(args.named.name.as_deref())? {
         return remove_remote(&cx.client()?, &args).await;
     }
@@ -263,7 +263,7 @@ pub(super) async fn revoke_key(client: &Client, id: &str) -> Result<(), CliError
 }
 
 /// Deletes the readings of a gateway that has stopped, once the others have noticed that it is gone.
-pub async fn forget(client: &Client, id: &str) -> Result<(), CliError> {
+pub(crate) async fn forget(client: &Client, id: &str) -> Result<(), CliError> {
     let attempt = async || match client.try_command(&endpoints::FORGET.at(id), GONE_TIMEOUT).await {
         // The queried gateway still considers it alive.
         Err(error) if error.is("refused") => None,

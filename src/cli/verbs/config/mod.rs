@@ -79,7 +79,7 @@ struct Checked {
 /// Columns of `-o csv`.
 const FIELDS: &[&str] = &["file", "ok", "kind", "doubts", "error"];
 
-pub fn run(cx: &Context, args: ConfigArgs) -> Result<(), CliError> {
+pub(crate) fn run(cx: &Context, args: ConfigArgs) -> Result<(), CliError> {
     match args.verb {
         ConfigVerb::Check { files } => check(cx, &files),
         ConfigVerb::Example(args) => example::run(args),

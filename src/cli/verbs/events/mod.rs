@@ -41,7 +41,7 @@ pub struct EventsArgs {
     watch: bool,
 }
 
-pub async fn run(cx: &Context, args: EventsArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: EventsArgs) -> Result<(), CliError> {
     let client = cx.client()?.quickest_first().await;
     let list = ask(&client, args.since).await?;
     if args.watch {

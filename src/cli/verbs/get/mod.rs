@@ -2,7 +2,7 @@
 
 mod history;
 mod json_document;
-pub mod pages;
+pub(crate) mod pages;
 mod pivot;
 pub(crate) mod view;
 
@@ -48,7 +48,7 @@ pub struct GetArgs {
     struck: bool,
 }
 
-pub async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     if let Some(since) = args.past.begin {
         since.warn_if_empty(args.past.until);
@@ -140,10 +140,10 @@ fn print_origins(readings: &Readings, is_for_people: bool) {
     }
 }
 
-pub use sensorctl_core::spelling::encode;
+pub(crate) use sensorctl_core::spelling::encode;
 
 /// Columns of readings.
-pub const COLUMNS: &[Column<ReadingRow>] = &[
+pub(crate) const COLUMNS: &[Column<ReadingRow>] = &[
     text("node", gateway_label),
     text("channel", |row| row.channel.clone()),
     number("value", |row| or_dash(row.value.map(|value| value_text(value, row.sigma)))),
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_pattern_survives_a_query() {
-        assert_eq!(encode("eu/*:temp"), "eu/*:temp");
-        assert_eq!(encode("a&b=[c]%"), "a%26b%3D%5Bc%5D%25");
+        assert_eq!(sensorctl_core::spelling::encode("eu/*:temp"), "eu/*:temp");
+        assert_eq!(sensorctl_core::spelling::encode("a&b=[c]%"), "a%26b%3D%5Bc%5D%25");
     }
 }

@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Which part of the past.
 #[derive(Args, Clone)]
-pub struct PastArgs {
+pub(crate) struct PastArgs {
     /// Show readings since this time: 1h, 7d, 1mo, yesterday, noon, 14:30, 2026-11, or a date
     #[arg(long = "since", id = "since", value_name = "TIME", value_parser = Since::parse)]
     pub begin: Option<Since>,
@@ -32,7 +32,7 @@ pub struct PastArgs {
 }
 
 /// A paginated history query.
-pub struct Pages<'a> {
+pub(crate) struct Pages<'a> {
     client: &'a Client,
     question: Call<HistoryPage>,
     next: Option<String>,
@@ -47,7 +47,7 @@ pub struct Pages<'a> {
 
 impl<'a> Pages<'a> {
     /// Asks for readings since a time. Rows without readings, such as those of struck ones, are left out.
-    pub fn new(client: &'a Client, pattern: &str, past: &PastArgs, since: Timestamp) -> Self {
+    pub(crate) fn new(client: &'a Client, pattern: &str, past: &PastArgs, since: Timestamp) -> Self {
         let every =
             past.every.as_deref().map(|every| past.begin.unwrap_or(since.into()).spans(every)).unwrap_or_default();
         let question = endpoints::HISTORY.with("pattern", pattern).with_some("until", past.until).with_encoded(&every);
@@ -78,7 +78,7 @@ impl<'a> Pages<'a> {
     }
 
     /// The next page; `None` after the last.
-    pub async fn next(&mut self) -> Result<Option<HistoryPage>, CliError> {
+    pub(crate) async fn next(&mut self) -> Result<Option<HistoryPage>, CliError> {
         Ok(self.next_shared().await?.map(Page::into_plain))
     }
 
@@ -105,7 +105,7 @@ impl<'a> Pages<'a> {
     }
 
     /// Lists the unresponsive gateways, each with the time from which its readings may be missing.
-    pub fn missing(&self) -> String {
+    pub(crate) fn missing(&self) -> String {
         let names = self.silent.iter().map(|name| match self.missing_since.get(name) {
             Some(since) => format!("{name} since {}", time::date_time(since)),
             None => name.clone(),

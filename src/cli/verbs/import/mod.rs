@@ -136,7 +136,7 @@ impl ImportArgs {
     }
 }
 
-pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
     if args.time.len() > 2 {
         return Err(CliError::usage("--time names one column, or two for date and time of day"));
     }

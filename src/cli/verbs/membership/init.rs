@@ -43,7 +43,7 @@ pub struct InitArgs {
     port: Option<u16>,
 }
 
-pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
     require_new(cx, &args.cluster)?;
     let host = match args.address {
         Some(host) => host,

@@ -306,7 +306,11 @@ async fn request_readmission(
 }
 
 /// Waits until the gateway's status satisfies the predicate.
-pub async fn until(client: &Client, limit: Duration, condition: impl Fn(&Status) -> bool) -> Result<Status, CliError> {
+pub(crate) async fn until(
+    client: &Client,
+    limit: Duration,
+    condition: impl Fn(&Status) -> bool,
+) -> Result<Status, CliError> {
     status::until(client, limit, condition).await.map_err(|wrong| {
         let cause = wrong.first_cause().map(|cause| format!(": {cause}")).unwrap_or_default();
         let why = format!("the gateway is running, but is not ready after {} s{cause}", limit.as_secs());
@@ -315,7 +319,7 @@ pub async fn until(client: &Client, limit: Duration, condition: impl Fn(&Status)
 }
 
 /// The error and hint for a refusal.
-pub fn refused(error: &JoinError) -> CliError {
+pub(crate) fn refused(error: &JoinError) -> CliError {
     let another = "run `sensorctl token gateway` on any gateway of the cluster, then run the line that it prints here";
     let JoinError::NotAdmitted(why) = error else { return CliError::unreachable(error.to_string()) };
     match why {

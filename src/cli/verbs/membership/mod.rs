@@ -6,9 +6,9 @@
 mod arrival;
 pub mod first;
 pub(crate) mod host;
-pub mod init;
+pub(crate) mod init;
 pub mod join;
-pub mod rekey;
+pub(crate) mod rekey;
 pub(crate) mod rejoin;
 
 use std::net::{IpAddr, Ipv4Addr, TcpListener};

@@ -26,7 +26,7 @@ pub struct RekeyArgs {
     node_id: String,
 }
 
-pub async fn run(cx: &Context, args: RekeyArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: RekeyArgs) -> Result<(), CliError> {
     let id = &args.node_id;
     let client = cx.client_for(Some(id))?;
     client.command(&endpoints::REKEY, TIMEOUT).await?;

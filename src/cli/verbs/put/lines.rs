@@ -99,7 +99,7 @@ pub(super) async fn run(cx: &Context, query: &str, timeout: Duration) -> Result<
 }
 
 /// Sends lines from any input. The timeout limits the wait for the gateway's acknowledgement.
-pub async fn send(
+pub(crate) async fn send(
     cx: &Context,
     query: &str,
     timeout: Duration,

@@ -2,7 +2,7 @@
 //! standard input.
 
 mod duplicates;
-pub mod lines;
+pub(crate) mod lines;
 
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ pub struct PutArgs {
     lines: bool,
 }
 
-pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
     if !(0.0..=120.0).contains(&args.timeout) {
         return Err(CliError::usage(format!("--timeout {} is not between 0 and 120", args.timeout)));
     }

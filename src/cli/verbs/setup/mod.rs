@@ -65,7 +65,7 @@ pub struct SetupArgs {
     run: bool,
 }
 
-pub async fn run(cx: &Context, args: SetupArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: SetupArgs) -> Result<(), CliError> {
     CliError::require_linux(
         "`setup`",
         "`sensorctl init` and `sensorctl join` run a gateway without a service manager",

@@ -47,7 +47,7 @@ enum SourceVerb {
 }
 
 #[derive(Args)]
-pub struct TryArgs {
+pub(crate) struct TryArgs {
     /// File with `[[sources]]`; other settings are optional
     #[arg(value_name = "FILE", value_parser = values::path())]
     file: PathBuf,
@@ -101,7 +101,7 @@ struct Row {
 /// The released header of `-o csv`.
 const FIELDS: &str = "source,channel,value,unit,sigma,quality,note";
 
-pub fn run(cx: &Context, args: SourceArgs) -> Result<(), CliError> {
+pub(crate) fn run(cx: &Context, args: SourceArgs) -> Result<(), CliError> {
     match args.verb {
         SourceVerb::Try(args) => wait_for(try_file(cx, &args)),
         SourceVerb::Add(args) => wait_for_end(add::run(cx, &args)),

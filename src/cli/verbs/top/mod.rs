@@ -45,7 +45,7 @@ pub struct TopArgs {
     interval: f64,
 }
 
-pub async fn run(cx: &Context, args: TopArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: TopArgs) -> Result<(), CliError> {
     let dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
     if dumb || !std::io::stdout().is_terminal() {
         return Err(CliError::usage("top needs a terminal that can move its cursor")

@@ -72,7 +72,7 @@ const NO_ANSWER: &str = "no gateway has answered";
 /// Timeout of one request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub async fn run(cx: &Context, args: WaitArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: WaitArgs) -> Result<(), CliError> {
     if !(0.0..=86_400.0).contains(&args.timeout) {
         return Err(CliError::usage(format!("--timeout {} is not between 0 and 86400", args.timeout)));
     }

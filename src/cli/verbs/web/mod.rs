@@ -72,7 +72,7 @@ impl Connected<IncomingStream<'_, TcpListener>> for Visitor {
     }
 }
 
-pub async fn run(cx: &Context, args: WebArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: WebArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     if args.share {
         return share(&client, args.acknowledge).await;

@@ -19,7 +19,7 @@ use crate::vec_map::VecMap;
 /// Maximum number of rules of all gateways together.
 const RULES_MAX: usize = 256;
 /// Maximum number of pending notifications delegated to other regions. Together they fit into one value.
-pub const DELEGATED_MAX: usize = 32;
+pub(crate) const DELEGATED_MAX: usize = 32;
 /// Maximum number of characters that are kept of the reason why a message could not be sent.
 pub(crate) const FAILED_CHARS_MAX: usize = 300;
 
@@ -79,7 +79,7 @@ pub struct Receipts {
 
 impl Receipts {
     /// The longest prefix of `receipts` that fits into a value.
-    pub fn first(receipts: &[Receipt]) -> Self {
+    pub(crate) fn first(receipts: &[Receipt]) -> Self {
         let mut bytes = r#"{"marks":[],"unconfirmed":[]}"#.len();
         let fitting = receipts.iter().take_while(|receipt| {
             bytes += Value::of(receipt).as_str().len() + 1;
@@ -146,7 +146,7 @@ pub struct Notification {
 
 impl Notification {
     /// Creates the receipt for this outcome.
-    pub fn receipt(&self, at: Wall, outcome: Result<(), String>) -> Receipt {
+    pub(crate) fn receipt(&self, at: Wall, outcome: Result<(), String>) -> Receipt {
         let Alarm { number, news, .. } = self.alarm;
         let region = self.region.clone();
         let to = self.to.clone();
@@ -255,7 +255,7 @@ impl Alarms {
     ///
     /// A receiver gets one notification per subject at a time: firing before resolution, and resolution before the next
     /// alarm of the same rule and subject.
-    pub fn notifications<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = Notification> + 'a {
+    pub(crate) fn notifications<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = Notification> + 'a {
         let mut notifications = Vec::new();
         for ((.., to), backlog) in self.backlogs() {
             let Some(by) = backlog[0].told[to].by.clone() else { continue };
@@ -270,7 +270,7 @@ impl Alarms {
     }
 
     /// Whether `document` lacks changes that others wait for: assigned or completed notifications.
-    pub fn has_updates_for(&self, document: &Self) -> bool {
+    pub(crate) fn has_updates_for(&self, document: &Self) -> bool {
         let [ours, theirs] = [self, document].map(|alarms| {
             let fired = alarms.alarms.iter().filter(|alarm| alarm.number.is_some());
             fired.map(|alarm| (alarm.number, alarm.news, &alarm.told, alarm.seen, alarm.silenced))
@@ -279,7 +279,7 @@ impl Alarms {
     }
 
     /// Whether there is a pending alarm that `document` lacks.
-    pub fn has_new_pending_for(&self, document: &Self) -> bool {
+    pub(crate) fn has_new_pending_for(&self, document: &Self) -> bool {
         let [ours, theirs] = [self, document].map(|alarms| {
             let pending = alarms.alarms.iter().filter(|alarm| alarm.is_pending());
             pending.map(|alarm| (&alarm.rule, &alarm.about, alarm.since)).collect::<BTreeSet<_>>()

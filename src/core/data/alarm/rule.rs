@@ -16,7 +16,7 @@ use crate::spelling::written;
 /// Maximum length of a rule name, receiver name or pattern, in bytes.
 pub const NAME_BYTES_MAX: usize = 100;
 /// Maximum number of names in `send`.
-pub const SEND_MAX: usize = 8;
+pub(crate) const SEND_MAX: usize = 8;
 
 /// A rule in wire format. Fields of newer versions are skipped.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

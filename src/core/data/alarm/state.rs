@@ -39,10 +39,10 @@ pub(super) use transition::{end, fire, next_state, resolve};
 
 /// Maximum number of pending or firing alarms. Beyond it, each rule gets a few reserved alarms, and one overflow alarm
 /// that counts its remaining violations.
-pub const ALARMS_MAX: usize = 512;
+pub(crate) const ALARMS_MAX: usize = 512;
 /// How long a resolved alarm is kept to notify a receiver that is not configured on any gateway. For configured
 /// receivers there is no limit.
-pub const RESOLVED_RETENTION: Duration = Duration::from_secs(2 * 3600);
+pub(crate) const RESOLVED_RETENTION: Duration = Duration::from_secs(2 * 3600);
 
 /// Set in each [`Alarm::handle`], and in no number.
 pub const HANDLE_BIT: u64 = 1 << 63;

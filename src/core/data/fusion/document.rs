@@ -19,11 +19,11 @@ use crate::id::{Index, NodeId, RegionId};
 use crate::time::Wall;
 
 /// Maximum number of estimates in a document.
-pub const ESTIMATES_MAX: usize = 256;
+pub(crate) const ESTIMATES_MAX: usize = 256;
 /// Maximum number of rejected sensors listed per estimate in a document. The rest are counted.
 const REJECTED_MAX: usize = 16;
 /// Longest summary, in bytes of JSON: it must fit a value, and reach every node.
-pub const SUMMARY_BYTES_MAX: usize = 48 * 1024;
+pub(crate) const SUMMARY_BYTES_MAX: usize = 48 * 1024;
 /// A summary lists each sensor individually if there are at most this many.
 const SUMMARY_EXACT_MAX: usize = 64;
 

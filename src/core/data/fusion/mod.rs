@@ -1,6 +1,6 @@
 //! The crate `sensorctl-fusion`, and the estimates that checkpoints and summaries carry.
 
 pub mod document;
-pub mod first;
+pub(crate) mod first;
 
 pub use sensorctl_fusion::*;

@@ -11,9 +11,9 @@ use crate::data::state::entry::{Entry, KeyRef, KeyedEntry};
 use crate::id::Hash;
 
 /// Longest unpacked body, in bytes.
-pub const BODY_BYTES_MAX: usize = 1 << 30;
+pub(crate) const BODY_BYTES_MAX: usize = 1 << 30;
 /// Maximum size of a body that is diffed against another, in bytes.
-pub const COMPARED_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub(crate) const COMPARED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Why bytes are not a valid body. Nothing was stored; the sender or the store is at fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -94,7 +94,7 @@ impl Body {
     }
 
     /// Length of the text.
-    pub fn text_len(&self) -> usize {
+    pub(crate) fn text_len(&self) -> usize {
         text_len(&self.packed)
     }
 
@@ -129,7 +129,7 @@ impl fmt::Debug for Body {
 }
 
 /// The uncompressed length in the header, capped by LZ4's maximum ratio of 255 to 1.
-pub fn text_len(packed: &[u8]) -> usize {
+pub(crate) fn text_len(packed: &[u8]) -> usize {
     claimed(packed).unwrap_or(0).min(packed.len().saturating_mul(255))
 }
 

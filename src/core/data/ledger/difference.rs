@@ -163,7 +163,7 @@ fn unzigzag(value: u64) -> i64 {
 }
 
 /// Appends a varint: seven bits per byte, lowest first.
-pub fn put_varint(into: &mut Vec<u8>, mut value: u64) {
+pub(crate) fn put_varint(into: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         into.push(value as u8 | 0x80);
         value >>= 7;
@@ -175,7 +175,7 @@ pub fn put_varint(into: &mut Vec<u8>, mut value: u64) {
 ///
 /// # Errors
 /// [`DifferenceError::Cut`] if there is none.
-pub fn take_varint(from: &mut &[u8]) -> Result<u64, DifferenceError> {
+pub(crate) fn take_varint(from: &mut &[u8]) -> Result<u64, DifferenceError> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
         let (byte, rest) = from.split_first().ok_or(DifferenceError::Cut)?;

@@ -127,7 +127,7 @@ pub struct Chain {
 
 impl Anchor {
     /// True if a document with this anchor and `taken_at` is an anchor itself: the first of its day (UTC).
-    pub fn is_followed(&self, taken_at: Wall) -> bool {
+    pub(crate) fn is_followed(&self, taken_at: Wall) -> bool {
         taken_at.as_millis() / DAY_MS != self.taken_at.as_millis() / DAY_MS
     }
 }
@@ -305,7 +305,7 @@ impl Document {
     }
 
     /// The exact bytes, as a shared string.
-    pub fn shared_bytes(&self) -> Arc<str> {
+    pub(crate) fn shared_bytes(&self) -> Arc<str> {
         self.0.bytes.clone()
     }
 

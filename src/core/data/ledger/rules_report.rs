@@ -15,7 +15,7 @@ use crate::id::{Hash, NodeId, RegionId};
 /// The channel of [`RulesReport`].
 pub const CHANNEL: &str = "@rules";
 /// The name under which the settings of `[fusion]` are listed among the rules of a file.
-pub const SETTINGS: &str = "[fusion]";
+pub(crate) const SETTINGS: &str = "[fusion]";
 /// Maximum number of a file's rules listed individually, so that a report fits into a value. The rest count as
 /// settings.
 const LISTED_MAX: usize = 200;
@@ -111,7 +111,12 @@ impl RuleWarnings {
 }
 
 /// The digests of [`RulesReport::file`].
-pub fn digests(fusion: &Rules, alarms: &[Rule], agreed: &RuleSet, region: &RegionId) -> BTreeMap<String, String> {
+pub(crate) fn digests(
+    fusion: &Rules,
+    alarms: &[Rule],
+    agreed: &RuleSet,
+    region: &RegionId,
+) -> BTreeMap<String, String> {
     let params = fusion.params();
     let groups = params.groups.iter().map(|rule| (GROUP, &rule.name, digest(rule)));
     let sensors = params.sensors.iter().map(|rule| (SENSOR, &rule.sensors, digest(rule)));

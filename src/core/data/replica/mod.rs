@@ -146,7 +146,7 @@ impl Replica {
     }
 
     /// A gateway's value on a system channel.
-    pub fn system<T: SystemChannel>(&self, node: &NodeId) -> Option<T> {
+    pub(crate) fn system<T: SystemChannel>(&self, node: &NodeId) -> Option<T> {
         self.get(&Key::new(node.clone(), crate::data::system::channel(T::NAME)))?.value.read().ok()
     }
 
@@ -167,7 +167,7 @@ impl Replica {
     }
 
     /// A key's entries that two nodes compare: the newest and, if that is region-scoped, also the newest global one.
-    pub fn shared_entries(&self, key: &Key, share: Share) -> impl Iterator<Item = &Entry> {
+    pub(crate) fn shared_entries(&self, key: &Key, share: Share) -> impl Iterator<Item = &Entry> {
         let newest = self.held(key).filter(|entry| share.includes(entry.scope));
         newest.into_iter().chain(self.last_global.get(key).map(|(_, entry)| entry))
     }
@@ -269,7 +269,7 @@ impl Replica {
     }
 
     /// The first symbols of the entries that two nodes compare, at most `most`; none if there are no entries.
-    pub fn symbols_of(&self, share: Share, most: usize) -> Vec<Symbol> {
+    pub(crate) fn symbols_of(&self, share: Share, most: usize) -> Vec<Symbol> {
         match share {
             Share::All if self.global.is_empty() => self.region.first(most),
             // Both sketches have the same length.
@@ -279,7 +279,7 @@ impl Replica {
     }
 
     /// Number of symbols of the entries that two nodes compare.
-    pub fn symbols_len(&self, share: Share) -> usize {
+    pub(crate) fn symbols_len(&self, share: Share) -> usize {
         match share {
             Share::All if self.global.is_empty() => self.region.len(),
             Share::All | Share::Global => self.global.len(),
@@ -310,7 +310,7 @@ impl Replica {
 
     /// The entries with the `wanted` fingerprints (ascending), in key order. Scans all origins: an index would cost
     /// more on each insert than it saves in the rare repairs.
-    pub fn with_fingerprints(&self, share: Share, wanted: &[u64]) -> Vec<(KeyRef<'_>, &Entry)> {
+    pub(crate) fn with_fingerprints(&self, share: Share, wanted: &[u64]) -> Vec<(KeyRef<'_>, &Entry)> {
         let mut likely = [false; 256];
         for print in wanted {
             likely[usize::from(*print as u8)] = true;
@@ -360,7 +360,7 @@ impl Replica {
     }
 
     /// Adds an entry of our own.
-    pub fn insert_own(&mut self, key: Key, entry: Entry) {
+    pub(crate) fn insert_own(&mut self, key: Key, entry: Entry) {
         self.seek_and_put(key, entry);
     }
 
@@ -430,7 +430,7 @@ impl Replica {
     }
 
     /// Drops entries that have expired by the clock `wall`. Costs nothing most of the time.
-    pub fn expire(&mut self, wall: Wall) -> Vec<Key> {
+    pub(crate) fn expire(&mut self, wall: Wall) -> Vec<Key> {
         let horizon = self.horizon(wall);
         if horizon <= self.expired_to {
             return Vec::new();
@@ -444,14 +444,14 @@ impl Replica {
     }
 
     /// Drops entries of `origin` stamped after `bound`, and returns those that are not forgotten.
-    pub fn drop_after(&mut self, origin: &NodeId, bound: Hlc) -> Vec<(Key, Entry)> {
+    pub(crate) fn drop_after(&mut self, origin: &NodeId, bound: Hlc) -> Vec<(Key, Entry)> {
         let mut dropped = self.drop_of(origin, |entry| entry.stamp > bound);
         dropped.retain(|(key, entry)| !self.hides(key.borrowed(), entry));
         dropped
     }
 
     /// True while the replica stores an entry that `forget` hides.
-    pub fn is_hiding(&self, forget: &ForgetChannel) -> bool {
+    pub(crate) fn is_hiding(&self, forget: &ForgetChannel) -> bool {
         let key = Key::new(forget.origin.clone(), forget.channel.clone());
         self.held(&key).is_some_and(|entry| self.hides(key.borrowed(), entry))
     }
@@ -471,7 +471,7 @@ impl Replica {
     }
 
     /// Drops entries of all origins except `own` that are stamped after `bound`. Returns their number.
-    pub fn drop_future(&mut self, own: &NodeId, bound: Wall) -> usize {
+    pub(crate) fn drop_future(&mut self, own: &NodeId, bound: Wall) -> usize {
         self.drop_where(|origin, entry| origin != own && entry.stamp.wall() > bound).len()
     }
 
@@ -629,7 +629,7 @@ impl Share {
     }
 
     /// The entries that a node of `region` compares with one of `other`.
-    pub fn between(region: &crate::id::RegionId, other: &crate::id::RegionId) -> Self {
+    pub(crate) fn between(region: &crate::id::RegionId, other: &crate::id::RegionId) -> Self {
         if region == other { Self::All } else { Self::Global }
     }
 }
@@ -645,12 +645,12 @@ pub struct Cursor {
 
 impl Cursor {
     /// The beginning.
-    pub fn start() -> Self {
+    pub(crate) fn start() -> Self {
         Self { system: true, after: None }
     }
 
     /// The position after `key`.
-    pub fn after(key: KeyRef<'_>) -> Self {
+    pub(crate) fn after(key: KeyRef<'_>) -> Self {
         Self { system: key.channel.is_system(), after: Some(key.to_key()) }
     }
 }

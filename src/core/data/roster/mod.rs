@@ -28,9 +28,9 @@ pub use notes::{Action, RosterNote};
 pub use restores::Restore;
 
 /// Maximum number of lines of a roster. A thousand gateways with ten tokens each need a tenth of it.
-pub const LINES_MAX: usize = 100_000;
+pub(crate) const LINES_MAX: usize = 100_000;
 /// Longest name of a client's token, in characters.
-pub const TOKEN_NAME_MAX: usize = 64;
+pub(crate) const TOKEN_NAME_MAX: usize = 64;
 
 /// The lines by subject: the SHA-256 of a public key or of a token's secret.
 #[derive(Clone, Debug, Default)]

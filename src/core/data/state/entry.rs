@@ -72,7 +72,7 @@ impl fmt::Display for KeyRef<'_> {
 }
 
 /// Longest value, in bytes of JSON text.
-pub const VALUE_BYTES_MAX: usize = 64 * 1024;
+pub(crate) const VALUE_BYTES_MAX: usize = 64 * 1024;
 
 /// Why a value was refused. Nothing was stored; the peer that sent it is at fault.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -286,7 +286,7 @@ impl KeyedEntry {
     }
 
     /// Joins a key and its entry.
-    pub fn of(key: KeyRef<'_>, entry: &Entry) -> Self {
+    pub(crate) fn of(key: KeyRef<'_>, entry: &Entry) -> Self {
         Self {
             origin: key.origin.clone(),
             channel: key.channel.clone(),

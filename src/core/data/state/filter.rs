@@ -7,7 +7,7 @@
 
 /// The filter of a set. An empty filter contains nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Filter {
+pub(crate) struct Filter {
     bits: Vec<u8>,
     salt: u64,
 }
@@ -21,7 +21,7 @@ const PROBES: u64 = 8;
 
 impl Filter {
     /// The filter of `n` members, in at most `bytes_max` bytes. If they need more, the false positive rate rises.
-    pub fn of(n: usize, bytes_max: usize, salt: u64, members: impl Iterator<Item = u64>) -> Self {
+    pub(crate) fn of(n: usize, bytes_max: usize, salt: u64, members: impl Iterator<Item = u64>) -> Self {
         let fitting = n.saturating_mul(BITS).div_ceil(8).max(BYTES_MIN);
         let bytes = if n == 0 { 0 } else { fitting.min(bytes_max) };
         let mut filter = Self { bits: vec![0; bytes], salt };
@@ -34,17 +34,17 @@ impl Filter {
     }
 
     /// A filter from its bytes on the wire.
-    pub fn from_bytes(bits: Vec<u8>, salt: u64) -> Self {
+    pub(crate) fn from_bytes(bits: Vec<u8>, salt: u64) -> Self {
         Self { bits, salt }
     }
 
     /// Its bytes.
-    pub fn into_bytes(self) -> Vec<u8> {
+    pub(crate) fn into_bytes(self) -> Vec<u8> {
         self.bits
     }
 
     /// False if the fingerprint is certainly not a member's.
-    pub fn holds(&self, fingerprint: u64) -> bool {
+    pub(crate) fn holds(&self, fingerprint: u64) -> bool {
         !self.bits.is_empty() && self.probes(fingerprint).all(|bit| self.bits[bit / 8] >> (bit % 8) & 1 == 1)
     }
 

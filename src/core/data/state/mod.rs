@@ -1,5 +1,5 @@
 //! The replicated state in transit: entries, and the summaries that two gateways exchange to find missing ones.
 
 pub mod entry;
-pub mod filter;
+pub(crate) mod filter;
 pub mod sketch;

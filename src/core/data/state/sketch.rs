@@ -230,7 +230,7 @@ impl Change {
 }
 
 /// Symbols of the union of two disjoint sets, from theirs.
-pub fn union(one: Vec<Symbol>, other: &[Symbol]) -> Vec<Symbol> {
+pub(crate) fn union(one: Vec<Symbol>, other: &[Symbol]) -> Vec<Symbol> {
     let mut symbols = one;
     for (symbol, more) in symbols.iter_mut().zip(other) {
         symbol.add(*more);

@@ -198,7 +198,7 @@ impl Outline {
     const STALE_MAX: usize = 16;
 
     /// The outline of a global document.
-    pub fn of(document: &Document) -> Self {
+    pub(crate) fn of(document: &Document) -> Self {
         let header = document.header();
         let regions = header.all_regions().map(|(region, _)| region);
         let stale = regions.filter(|region| header.regions.get(*region).is_none_or(|at| at.stale_ms.is_some()));
@@ -368,27 +368,27 @@ pub struct Probe {
 }
 
 /// Prefix of all system channels, so they sort together.
-pub const FIRST: &str = "@";
+pub(crate) const FIRST: &str = "@";
 /// Channel of [`NodeInfo`].
 pub const NODE: &str = "@node";
 /// Channel of [`LeaderClaim`].
 pub const LEADER: &str = "@leader";
 /// Channel of [`CheckpointRef`].
-pub const CHECKPOINT: &str = "@checkpoint";
+pub(crate) const CHECKPOINT: &str = "@checkpoint";
 /// Channel of [`Summary`].
-pub const SUMMARY: &str = "@summary";
+pub(crate) const SUMMARY: &str = "@summary";
 /// Channel of [`RegionVoters`].
-pub const VOTERS: &str = "@voters";
+pub(crate) const VOTERS: &str = "@voters";
 /// Channel of [`TopClaim`].
-pub const TOP: &str = "@top";
+pub(crate) const TOP: &str = "@top";
 /// Channel of [`Health`].
-pub const HEALTH: &str = "@health";
+pub(crate) const HEALTH: &str = "@health";
 /// Channel of [`Chains`].
 pub const HISTORY: &str = "@history";
 /// Channel of [`AlarmConfig`].
 pub const ALARMS: &str = "@alarms";
 /// Channel of [`Receipts`].
-pub const TOLD: &str = "@told";
+pub(crate) const TOLD: &str = "@told";
 /// Channel of [`Delegations`].
 pub const TELL: &str = "@tell";
 /// Channel of the episodes that the writer has found.
@@ -398,9 +398,9 @@ pub(crate) const INCIDENTS: &str = "@incidents";
 /// The history channel that records each correction. No replica entry uses it.
 pub const CORRECTION: &str = "@correction";
 /// Channel of [`Turn`].
-pub const TURN: &str = "@turn";
+pub(crate) const TURN: &str = "@turn";
 /// Channel of [`Upgrade`].
-pub const UPGRADE: &str = "@upgrade";
+pub(crate) const UPGRADE: &str = "@upgrade";
 /// Channel of [`UplinkReport`].
 pub(crate) const UPLINK: &str = "@uplink";
 /// Channel of [`Probe`].
@@ -412,19 +412,19 @@ pub(crate) fn has_priority(channel: &Channel) -> bool {
 }
 
 /// Channel of [`Waiting`].
-pub const WAITING: &str = "@waiting";
+pub(crate) const WAITING: &str = "@waiting";
 /// Channel of [`SharedTree`].
 pub(crate) const SHARED_TREE: &str = "@shared-tree";
 /// Channel of [`BorderClaim`].
 pub(crate) const BORDER: &str = "@border";
 /// Channels of [`OutputProgress`] begin with this, and end with a digest of the target.
-pub const OUTPUT: &str = "@output/";
+pub(crate) const OUTPUT: &str = "@output/";
 /// Channels of [`Suspicion`] begin with this, and end with the suspect's name.
-pub const SUSPECT: &str = "@suspect/";
+pub(crate) const SUSPECT: &str = "@suspect/";
 /// Channels of [`Forget`] begin with this, and end with the forgotten node's name.
 pub const FORGET: &str = "@forget/";
 /// Channels of [`ForgetChannel`] begin with this, and end with a digest of the forgotten channel and its node.
-pub const FORGET_CHANNEL: &str = "@forget-channel/";
+pub(crate) const FORGET_CHANNEL: &str = "@forget-channel/";
 /// Hexadecimal digits of that digest.
 const DIGEST_DIGITS: usize = 32;
 
@@ -434,7 +434,7 @@ pub fn node_channel() -> Channel {
 }
 
 /// The channel of a suspicion of `node`.
-pub fn suspect_channel(node: &NodeId) -> Channel {
+pub(crate) fn suspect_channel(node: &NodeId) -> Channel {
     channel(&format!("{SUSPECT}{node}"))
 }
 
@@ -444,7 +444,7 @@ pub fn forget_channel(node: &NodeId) -> Channel {
 }
 
 /// The channel that says that one channel of a node is forgotten.
-pub fn forget_key_channel(key: &Key) -> Channel {
+pub(crate) fn forget_key_channel(key: &Key) -> Channel {
     let digest = Hash::of(key.to_string().as_bytes()).to_string();
     channel(&format!("{FORGET_CHANNEL}{}", &digest[..DIGEST_DIGITS]))
 }

@@ -11,7 +11,7 @@ pub mod content;
 pub mod relay;
 pub mod history;
 pub mod query;
-pub mod news;
+pub(crate) mod news;
 pub mod uplink;
 pub mod probe;
 mod quick;

@@ -52,7 +52,7 @@ pub struct UplinkBatch {
 
 impl UplinkBatch {
     /// A batch of these messages.
-    pub fn of(messages: &[Message], poll: bool) -> Self {
+    pub(crate) fn of(messages: &[Message], poll: bool) -> Self {
         let mut text = Vec::new();
         for message in messages {
             message.encode(&mut text);

@@ -44,7 +44,7 @@ impl Archive {
     /// A document of this region is committed. Returns the records that keep its body and drop bodies that are not kept
     /// any longer. `accepted` is the body of the accepted document. It stays however old it is: this node may have to
     /// propose that document again, and must then be able to send its body.
-    pub fn on_committed(&mut self, document: &Document, accepted: Option<Hash>) -> Vec<Record> {
+    pub(crate) fn on_committed(&mut self, document: &Document, accepted: Option<Hash>) -> Vec<Record> {
         let Some(hash) = document.header().body else { return Vec::new() };
         let (stored, gone) = self.retention.on_committed(document, hash, accepted);
         self.keep_and_drop(stored, gone)
@@ -52,7 +52,7 @@ impl Archive {
 
     /// A global document is committed. If it names a checkpoint of `region` whose body is held, that body is kept for
     /// as long as the global document is among the newest. Returns the records, as [`Archive::on_committed`] does.
-    pub fn on_global(&mut self, document: &Document, region: &RegionId) -> Vec<Record> {
+    pub(crate) fn on_global(&mut self, document: &Document, region: &RegionId) -> Vec<Record> {
         let referenced = document.header().regions.get(region).and_then(|at| self.cache.document(&at.hash));
         let retained = referenced.and_then(|referenced| self.retention.on_referenced(document, referenced));
         retained.map(|(stored, gone)| self.keep_and_drop(stored, gone)).unwrap_or_default()

@@ -76,7 +76,7 @@ enum Answer {
 impl Archive {
     /// Asks `from` for a document or body, unless it is being fetched already. `base` is a document shortly before or
     /// after it in the ledger: if we hold that one, or its body, the peer may respond with a delta.
-    pub fn fetch(&mut self, cx: &Cx<'_>, content: Content, hash: Hash, base: Option<&Document>, from: NodeId) {
+    pub(crate) fn fetch(&mut self, cx: &Cx<'_>, content: Content, hash: Hash, base: Option<&Document>, from: NodeId) {
         let base = base.and_then(|base| match content {
             Content::Document => Some(base.hash()),
             Content::Body => base.header().body,
@@ -194,12 +194,12 @@ impl Archive {
     }
 
     /// When [`Archive::on_deadline`] is to be called next.
-    pub fn deadline(&self) -> Mono {
+    pub(crate) fn deadline(&self) -> Mono {
         self.fetches.values().map(|fetch| fetch.due).min().unwrap_or(Mono::NEVER)
     }
 
     /// Asks another peer where an answer is overdue. `peers` are the nodes that can be reached.
-    pub fn on_deadline(&mut self, cx: &mut Cx<'_>, peers: &[NodeId]) {
+    pub(crate) fn on_deadline(&mut self, cx: &mut Cx<'_>, peers: &[NodeId]) {
         let now = cx.now.mono;
         let overdue: Vec<_> = self.fetches.iter().filter(|(_, fetch)| fetch.due <= now).map(|(key, _)| *key).collect();
         for key in overdue {
@@ -209,7 +209,7 @@ impl Archive {
 
     /// Handles an answer that came through a relay. A relayed answer does not name its sender, so it counts as that of
     /// the peer that was asked.
-    pub fn on_relayed_answer(&mut self, cx: &mut Cx<'_>, answer: ContentMessage, peers: &[NodeId]) {
+    pub(crate) fn on_relayed_answer(&mut self, cx: &mut Cx<'_>, answer: ContentMessage, peers: &[NodeId]) {
         let ContentMessage::CheckpointBody(chunk) = answer else { return };
         let requested = self.fetches.get(&(chunk.content, chunk.hash)).map(|fetch| fetch.from.clone());
         if let Some(from) = requested {
@@ -286,7 +286,13 @@ impl Archive {
     }
 
     /// A body that was received from a peer or read from disk has been checked.
-    pub fn on_body_made(&mut self, cx: &mut Cx<'_>, hash: Hash, body: Result<Body, BodyError>, peers: &[NodeId]) {
+    pub(crate) fn on_body_made(
+        &mut self,
+        cx: &mut Cx<'_>,
+        hash: Hash,
+        body: Result<Body, BodyError>,
+        peers: &[NodeId],
+    ) {
         let key = (Content::Body, hash);
         let is_sound = body.map(|body| self.cache_body(body)).is_ok();
         self.serve_loaded(cx, key);

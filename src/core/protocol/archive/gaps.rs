@@ -27,7 +27,7 @@ pub(super) struct Gap {
 impl Archive {
     /// Begins to fill the gap below a committed document, if there is one. `below` is the highest position held under
     /// the document.
-    pub fn note_gap(
+    pub(crate) fn note_gap(
         &mut self,
         cx: &Cx<'_>,
         group: &GroupId,
@@ -57,7 +57,7 @@ impl Archive {
 
     /// Begins to fill the gap below a committed position, if there is one. `below` is the highest one held under the
     /// position. The document at the position is fetched too, since it names its parent and may not be in memory.
-    pub fn note_hole(
+    pub(crate) fn note_hole(
         &mut self,
         cx: &Cx<'_>,
         group: &GroupId,
@@ -89,7 +89,7 @@ impl Archive {
     }
 
     /// Goes on filling gaps after a document has arrived. Returns what is to be written.
-    pub fn fill_gaps(&mut self, cx: &Cx<'_>, from: &NodeId) -> Vec<Record> {
+    pub(crate) fn fill_gaps(&mut self, cx: &Cx<'_>, from: &NodeId) -> Vec<Record> {
         let mut records = Vec::new();
         while let Some(gap) = self.gaps.last_mut() {
             let Some(document) = self.cache.document(&gap.next.hash) else { break };

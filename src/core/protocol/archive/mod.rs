@@ -58,7 +58,7 @@ type Key = (Content, Hash);
 
 /// Documents and bodies of one node.
 #[derive(Debug)]
-pub struct Archive {
+pub(crate) struct Archive {
     cache: Cache,
     retention: Retention,
     /// Documents and bodies that peers have been asked for.
@@ -77,7 +77,7 @@ pub struct Archive {
 impl Archive {
     /// Starts with what the store of a node in `region` holds: the documents that were accepted or committed last, with
     /// their bodies, and a list of all bodies on disk.
-    pub fn recover(
+    pub(crate) fn recover(
         region: &RegionId,
         bodies_kept: usize,
         documents: Vec<Document>,
@@ -116,39 +116,39 @@ impl Archive {
 
     /// Sets the age after which the store prunes documents.
     #[must_use]
-    pub fn thinned_after(self, documents_kept: Duration) -> Self {
+    pub(crate) fn thinned_after(self, documents_kept: Duration) -> Self {
         Self { documents_kept, ..self }
     }
 
     /// Counts what is in memory.
-    pub fn count(&self, footprint: &mut Footprint) {
+    pub(crate) fn count(&self, footprint: &mut Footprint) {
         (footprint.documents, footprint.bodies) = self.cache.len();
         footprint.fetches = self.fetches.len() + self.waiting.len();
         footprint.gaps = self.gaps.len();
     }
 
     /// Takes the facts since the last call, in order.
-    pub fn take_facts(&mut self) -> Vec<Fact> {
+    pub(crate) fn take_facts(&mut self) -> Vec<Fact> {
         std::mem::take(&mut self.facts)
     }
 
     /// Puts a body into memory.
-    pub fn cache_body(&mut self, body: Body) {
+    pub(crate) fn cache_body(&mut self, body: Body) {
         self.cache.add_body(body, &self.retention);
     }
 
     /// Whether this node has the body of this hash, in memory or on disk.
-    pub fn holds_body(&self, hash: &Hash) -> bool {
+    pub(crate) fn holds_body(&self, hash: &Hash) -> bool {
         self.cache.body(hash).is_some() || self.retention.is_written(hash)
     }
 
     /// Remembers a region's checkpoint, which global documents are likely to name: see [`differences`].
-    pub fn hear_checkpoint(&mut self, checkpoint: &CheckpointRef) {
+    pub(crate) fn hear_checkpoint(&mut self, checkpoint: &CheckpointRef) {
         self.differences.record_announced(checkpoint);
     }
 
     /// Handles a message of another archive. `peers` are the nodes that can be reached.
-    pub fn on_message(&mut self, cx: &mut Cx<'_>, from: &NodeId, message: ContentMessage, peers: &[NodeId]) {
+    pub(crate) fn on_message(&mut self, cx: &mut Cx<'_>, from: &NodeId, message: ContentMessage, peers: &[NodeId]) {
         match message {
             ContentMessage::CheckpointFetch(fetch) => self.on_checkpoint_fetch(cx, from, &fetch),
             ContentMessage::CheckpointBody(chunk) => self.on_checkpoint_body(cx, from, chunk, peers),

@@ -32,7 +32,7 @@ enum Form {
 
 impl Archive {
     /// The message as it is sent to `to`: a proposal of this node, relayed or not, may be shortened.
-    pub fn shortened(&mut self, me: &NodeId, to: &NodeId, mut message: Message) -> Message {
+    pub(crate) fn shortened(&mut self, me: &NodeId, to: &NodeId, mut message: Message) -> Message {
         if let Message::Agreement(AgreementMessage::CheckpointPropose(propose)) = &mut message
             && propose.leader == *me
         {
@@ -75,7 +75,7 @@ impl Archive {
 
     /// The voter that sent `answer`, if it must be sent the whole document: a version without deltas rejects a
     /// shortened proposal as malformed.
-    pub fn wants_whole<'a>(&self, answer: &'a AgreementMessage) -> Option<&'a Voter> {
+    pub(crate) fn wants_whole<'a>(&self, answer: &'a AgreementMessage) -> Option<&'a Voter> {
         let AgreementMessage::CheckpointAck(ack) = answer else { return None };
         let sent = self.proposals.sent.get(&ack.group).filter(|(hash, _)| *hash == ack.hash);
         let form = sent.and_then(|(_, forms)| forms.get(&ack.voter.node));
@@ -84,7 +84,7 @@ impl Archive {
 
     /// The message as its group expects it: a proposal has its whole document. `None` if that has to be fetched first;
     /// once it has arrived, [`Archive::take_proposal`] gives the proposal.
-    pub fn completed(&mut self, cx: &Cx<'_>, message: AgreementMessage) -> Option<AgreementMessage> {
+    pub(crate) fn completed(&mut self, cx: &Cx<'_>, message: AgreementMessage) -> Option<AgreementMessage> {
         if let AgreementMessage::CheckpointPropose(propose) = &message {
             return self.whole(cx, propose).map(AgreementMessage::CheckpointPropose);
         }
@@ -92,7 +92,7 @@ impl Archive {
     }
 
     /// The proposal with its whole document. `None` if that has to be fetched first, as in [`Archive::completed`].
-    pub fn whole(&mut self, cx: &Cx<'_>, propose: &CheckpointPropose) -> Option<CheckpointPropose> {
+    pub(crate) fn whole(&mut self, cx: &Cx<'_>, propose: &CheckpointPropose) -> Option<CheckpointPropose> {
         if propose.difference.is_empty() && !propose.document.is_empty() {
             return Some(propose.clone());
         }
@@ -114,7 +114,7 @@ impl Archive {
     }
 
     /// The proposal that waited for the document of this hash, which has arrived.
-    pub fn take_proposal(&mut self, hash: Hash) -> Option<CheckpointPropose> {
+    pub(crate) fn take_proposal(&mut self, hash: Hash) -> Option<CheckpointPropose> {
         let document = self.cache.document(&hash)?;
         let group = self.proposals.incomplete.iter().find(|(_, propose)| propose.hash == hash)?.0.clone();
         let propose = self.proposals.incomplete.remove(&group)?;

@@ -71,7 +71,7 @@ impl Archive {
 
     /// The body of this hash if it is in memory. Otherwise it is read from disk, if it is there, and a later call finds
     /// it.
-    pub fn body_or_load(&mut self, cx: &mut Cx<'_>, hash: &Hash) -> Option<&Body> {
+    pub(crate) fn body_or_load(&mut self, cx: &mut Cx<'_>, hash: &Hash) -> Option<&Body> {
         if self.cache.body(hash).is_none() && self.retention.is_written(hash) {
             self.load(cx, (Content::Body, *hash));
         }
@@ -113,7 +113,7 @@ impl Archive {
     }
 
     /// Two bodies have been compared: answers the peers that waited for it.
-    pub fn on_compared(&mut self, base: Hash, hash: Hash, difference: Vec<u8>) {
+    pub(crate) fn on_compared(&mut self, base: Hash, hash: Hash, difference: Vec<u8>) {
         self.differences.on_compared(base, hash, difference);
         for request in self.waiting.comparisons.remove(&(base, hash)).unwrap_or_default() {
             self.answer((Content::Body, hash), &request);
@@ -159,7 +159,7 @@ impl Archive {
     }
 
     /// A disk read has completed. A body is verified against its hash before it is served.
-    pub fn on_loaded(&mut self, cx: &mut Cx<'_>, content: Content, hash: Hash, bytes: Option<Vec<u8>>) {
+    pub(crate) fn on_loaded(&mut self, cx: &mut Cx<'_>, content: Content, hash: Hash, bytes: Option<Vec<u8>>) {
         match (content, bytes) {
             (Content::Body, Some(bytes)) => {
                 let from = Source::Packed(bytes);

@@ -195,7 +195,7 @@ impl Group {
     }
 
     /// Handles the proposal of a leader.
-    pub fn on_checkpoint_propose(
+    pub(crate) fn on_checkpoint_propose(
         &mut self,
         cx: &mut Cx<'_>,
         documents: &mut impl Documents,
@@ -309,7 +309,7 @@ impl Group {
     ///
     /// A document that a quorum holds under an older ballot can still be replaced: a candidate with another document
     /// under a ballot in between would win their votes (Raft, figure 8).
-    pub fn on_checkpoint_ack(&mut self, cx: &mut Cx<'_>, ack: &CheckpointAck) {
+    pub(crate) fn on_checkpoint_ack(&mut self, cx: &mut Cx<'_>, ack: &CheckpointAck) {
         if ack.term > self.hard.term {
             return self.move_to_term(cx, ack.term);
         }
@@ -444,7 +444,7 @@ impl Group {
     }
 
     /// The index of the next checkpoint, if this node leads.
-    pub fn next_index(&self) -> Index {
+    pub(crate) fn next_index(&self) -> Index {
         self.hard.accepted.index.next()
     }
 }

@@ -156,7 +156,7 @@ impl Group {
     }
 
     /// Answers a candidate.
-    pub fn on_election_request(&mut self, cx: &mut Cx<'_>, request: &ElectionRequest) {
+    pub(crate) fn on_election_request(&mut self, cx: &mut Cx<'_>, request: &ElectionRequest) {
         // A pre-vote leaves our term alone, or the question itself would depose the leader.
         let refusal = if request.pre {
             self.refuse_pre_vote(cx, request)
@@ -354,7 +354,7 @@ impl Group {
     }
 
     /// Handles a heartbeat: follows the leader, and learns what is committed.
-    pub fn on_heartbeat(&mut self, cx: &mut Cx<'_>, documents: &mut impl Documents, heartbeat: &Heartbeat) {
+    pub(crate) fn on_heartbeat(&mut self, cx: &mut Cx<'_>, documents: &mut impl Documents, heartbeat: &Heartbeat) {
         // A leader of an earlier term is not followed, but still answered: our term makes it step down.
         if heartbeat.term >= self.hard.term {
             if !self.follow(cx, heartbeat.term, &heartbeat.leader) {

@@ -31,7 +31,7 @@ impl Group {
     }
 
     /// Notes that `ours` is committed here while the group has committed `theirs`, and takes part no more.
-    pub fn on_forked(&mut self, cx: &mut Cx<'_>, ours: Position, theirs: Position) {
+    pub(crate) fn on_forked(&mut self, cx: &mut Cx<'_>, ours: Position, theirs: Position) {
         if self.hard.fork.is_some() {
             return;
         }

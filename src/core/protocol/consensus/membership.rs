@@ -13,7 +13,7 @@ use crate::time::Mono;
 
 /// A change of one voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum VoterChange {
+pub(crate) enum VoterChange {
     /// This observer becomes a voter.
     Add(Voter),
     /// This voter becomes an observer, or is dead.
@@ -63,7 +63,7 @@ impl Group {
 
     /// Drops a planned change that is no longer wanted, just before the next checkpoint. For example, the lost voter
     /// that it removes may have returned.
-    pub fn reconsider(&mut self, now: Mono, members: &[Member], unwanted: &BTreeSet<NodeId>) {
+    pub(crate) fn reconsider(&mut self, now: Mono, members: &[Member], unwanted: &BTreeSet<NodeId>) {
         let step = self.wanted_step(now, members, unwanted);
         let RoleState::Leader(leading) = &mut self.role_state else { return };
         leading.change.take_if(|change| step.as_ref() != Some(change));

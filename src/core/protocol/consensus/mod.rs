@@ -28,7 +28,8 @@ mod tests;
 
 pub use checkpoint::{Contents, Snapshot};
 pub use encoding::{Encoder, Names, Token};
-pub use membership::{Member, VoterChange};
+pub use membership::Member;
+pub(crate) use membership::VoterChange;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -372,7 +373,7 @@ impl Group {
     }
 
     /// Number of things that wait for a write.
-    pub fn deferred(&self) -> usize {
+    pub(crate) fn deferred(&self) -> usize {
         self.deferred.values().map(Vec::len).sum()
     }
 
@@ -491,7 +492,7 @@ impl Group {
     }
 
     /// Resends what some voters may have missed: a leader's heartbeat and proposal, or a candidate's vote request.
-    pub fn remind(&mut self, wanted: impl Fn(&Voter) -> bool) {
+    pub(crate) fn remind(&mut self, wanted: impl Fn(&Voter) -> bool) {
         match &self.role_state {
             RoleState::Leader(leading) => {
                 let to: Vec<NodeId> =
@@ -518,7 +519,7 @@ impl Group {
     }
 
     /// Sets whether this node may campaign (H1). If not, it stops leading and campaigning.
-    pub fn set_eligible(&mut self, cx: &mut Cx<'_>, eligible: bool) {
+    pub(crate) fn set_eligible(&mut self, cx: &mut Cx<'_>, eligible: bool) {
         if self.eligible == eligible {
             return;
         }
@@ -567,12 +568,12 @@ impl Group {
     }
 
     /// The voters of this group, by one of its documents.
-    pub fn voters_at(&self, document: &Document) -> Voters {
+    pub(crate) fn voters_at(&self, document: &Document) -> Voters {
         self.voters_of(document)
     }
 
     /// Makes the next checkpoint due at once.
-    pub fn checkpoint_now(&mut self, cx: &Cx<'_>) {
+    pub(crate) fn checkpoint_now(&mut self, cx: &Cx<'_>) {
         if let RoleState::Leader(leading) = &mut self.role_state {
             leading.checkpoint_due = cx.now.mono;
         }
@@ -592,7 +593,7 @@ impl Group {
     }
 
     /// Makes the next checkpoint due this long after the last one, unless it is due sooner.
-    pub fn checkpoint_within(&mut self, interval: Duration) {
+    pub(crate) fn checkpoint_within(&mut self, interval: Duration) {
         if let RoleState::Leader(leading) = &mut self.role_state {
             leading.checkpoint_due = leading.checkpoint_due.min(leading.checkpoint_made + interval);
         }

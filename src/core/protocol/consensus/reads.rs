@@ -10,7 +10,7 @@ impl Group {
     ///
     /// A leader that is cut off may have been replaced without knowing. Answering from its own state would then miss
     /// what its successor has committed.
-    pub fn read_latest(&mut self, cx: &mut Cx<'_>, request: RequestId) {
+    pub(crate) fn read_latest(&mut self, cx: &mut Cx<'_>, request: RequestId) {
         let RoleState::Leader(leading) = &mut self.role_state else {
             self.facts.push(Fact::ReadFailed { request });
             return;

@@ -156,22 +156,22 @@ impl Gossip {
     }
 
     /// A connection is gone.
-    pub fn on_disconnected(&mut self, now: Mono, link: LinkId) {
+    pub(crate) fn on_disconnected(&mut self, now: Mono, link: LinkId) {
         self.overlay.on_disconnected(now, link);
     }
 
     /// A dial failed. Returns the member with this address, if there is one, and when the dial began.
-    pub fn on_dial_failed(&mut self, cx: &mut Cx<'_>, addr: &Addr) -> Option<(NodeId, Mono)> {
+    pub(crate) fn on_dial_failed(&mut self, cx: &mut Cx<'_>, addr: &Addr) -> Option<(NodeId, Mono)> {
         self.overlay.on_dial_failed(cx, addr)
     }
 
     /// This address is our own.
-    pub fn on_self_dialed(&mut self, addr: &Addr) {
+    pub(crate) fn on_self_dialed(&mut self, addr: &Addr) {
         self.overlay.on_self_dialed(addr);
     }
 
     /// Records the node's scheduling lag.
-    pub fn on_behind(&mut self, by: Duration) {
+    pub(crate) fn on_behind(&mut self, by: Duration) {
         self.push.on_behind(by);
         self.behind = by;
     }
@@ -188,7 +188,7 @@ impl Gossip {
     }
 
     /// There is room for more on a link.
-    pub fn on_link_ready(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId) {
+    pub(crate) fn on_link_ready(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId) {
         self.push.on_ready(link);
         self.push.flush(cx, replica);
         self.repair.on_link_ready(cx, replica, link);
@@ -196,7 +196,7 @@ impl Gossip {
     }
 
     /// A member published its `@node` entry. `liveness` says whether it is thought to be alive.
-    pub fn on_member(&mut self, node: &NodeId, info: &NodeInfo, liveness: Option<Life>) {
+    pub(crate) fn on_member(&mut self, node: &NodeId, info: &NodeInfo, liveness: Option<Life>) {
         if *node != self.params.node {
             let foreign = info.region != self.params.region;
             let metered = info.metered == Some(Metering::On);
@@ -206,19 +206,19 @@ impl Gossip {
     }
 
     /// A member's liveness has changed.
-    pub fn on_life(&mut self, now: Mono, node: &NodeId, liveness: Life) {
+    pub(crate) fn on_life(&mut self, now: Mono, node: &NodeId, liveness: Life) {
         self.overlay.on_life(node, liveness);
         self.push.on_life(now, node, liveness == Life::Dead);
     }
 
     /// A node's entries were forgotten, or are too old to be kept.
-    pub fn on_forgotten(&mut self, node: &NodeId) {
+    pub(crate) fn on_forgotten(&mut self, node: &NodeId) {
         self.overlay.on_forgotten(node);
         self.push.on_forgotten(node);
     }
 
     /// Keeps direct links to these nodes (O6).
-    pub fn pin(&mut self, nodes: BTreeSet<NodeId>) {
+    pub(crate) fn pin(&mut self, nodes: BTreeSet<NodeId>) {
         self.overlay.pin(nodes);
     }
 
@@ -233,7 +233,7 @@ impl Gossip {
     }
 
     /// Something is to be sent to a node without a link: makes a temporary one (O7).
-    pub fn want(&mut self, now: Mono, node: &NodeId) {
+    pub(crate) fn want(&mut self, now: Mono, node: &NodeId) {
         self.overlay.want(now, node);
     }
 
@@ -243,7 +243,7 @@ impl Gossip {
     }
 
     /// Sets whether this node votes. Voters maintain links to other regions (O6).
-    pub fn set_votes(&mut self, votes: bool) {
+    pub(crate) fn set_votes(&mut self, votes: bool) {
         self.overlay.set_votes(votes);
     }
 
@@ -253,12 +253,12 @@ impl Gossip {
     }
 
     /// Our store belongs to a cluster.
-    pub fn on_joined(&mut self) {
+    pub(crate) fn on_joined(&mut self) {
         self.overlay.on_joined();
     }
 
     /// Sends new entries of our own. With `confirm`, neighbours confirm that they hold them.
-    pub fn on_local(&mut self, cx: &mut Cx<'_>, replica: &Replica, keys: &[(Key, Scope)], confirm: bool) {
+    pub(crate) fn on_local(&mut self, cx: &mut Cx<'_>, replica: &Replica, keys: &[(Key, Scope)], confirm: bool) {
         for (key, scope) in keys {
             // Every neighbour is asked to confirm, also on a spare link (P13).
             let is_spare = |link| !confirm && self.routes.is_spare(Some(&self.params.region), link);
@@ -281,7 +281,7 @@ impl Gossip {
 
     /// Asks one peer to confirm own entries. It may have been asked before on another link, and that or the answer may
     /// have been lost.
-    pub fn confirm_with(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, keys: &[Key]) {
+    pub(crate) fn confirm_with(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, keys: &[Key]) {
         for key in keys {
             if let Some(entry) = replica.held(key) {
                 self.push.offer(key, entry.scope, Offer::Own { confirm: true }, |other| other != link);
@@ -403,7 +403,7 @@ impl Gossip {
     }
 
     /// Share of peers found equal by the last repair.
-    pub fn converged(&self) -> Option<f64> {
+    pub(crate) fn converged(&self) -> Option<f64> {
         self.repair.converged().or_else(|| self.uplinks.is_filled().then_some(1.0))
     }
 

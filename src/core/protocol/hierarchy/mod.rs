@@ -12,7 +12,8 @@ pub(crate) mod news;
 mod regions;
 mod relay;
 
-pub use regions::{Claim, Regions, total};
+pub(crate) use regions::total;
+pub use regions::{Claim, Regions};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -111,7 +112,7 @@ pub struct Hierarchy {
 
 impl Hierarchy {
     /// Continues from the state on disk; see [`Group::recover`].
-    pub fn recover(
+    pub(crate) fn recover(
         cx: &mut Cx<'_>,
         me: Voter,
         region: RegionId,
@@ -200,7 +201,7 @@ impl Hierarchy {
     }
 
     /// The state of all regions, mutably.
-    pub fn regions_mut(&mut self) -> &mut Regions {
+    pub(crate) fn regions_mut(&mut self) -> &mut Regions {
         &mut self.regions
     }
 
@@ -219,7 +220,7 @@ impl Hierarchy {
 
     /// A region has a new leader. If this node leads or campaigns at the top, it asks the voters there again at once,
     /// through the new leader (H8).
-    pub fn on_region_leader(&mut self, region: &RegionId, term: Term, leader: &NodeId) {
+    pub(crate) fn on_region_leader(&mut self, region: &RegionId, term: Term, leader: &NodeId) {
         // The voters of our own region are asked directly, so their leader makes no difference.
         if !self.regions.claim(region, term, leader) || *region == self.region {
             return;
@@ -242,7 +243,7 @@ impl Hierarchy {
     }
 
     /// Number of requests being relayed and of stored return paths.
-    pub fn under_way(&self) -> usize {
+    pub(crate) fn under_way(&self) -> usize {
         self.relays.len() + self.return_paths.len()
     }
 
@@ -267,7 +268,7 @@ impl Hierarchy {
     }
 
     /// A request arrived directly from the requester. The response uses the same link.
-    pub fn asked_directly(&mut self, asker: &NodeId, message: &AgreementMessage) {
+    pub(crate) fn asked_directly(&mut self, asker: &NodeId, message: &AgreementMessage) {
         if let Direction::Request(question, _) = agreement_direction(message) {
             // The path of an earlier request would send the response to a relay that no longer waits for it.
             self.return_paths.remove(&(asker.clone(), question));
@@ -339,7 +340,12 @@ impl Hierarchy {
 
     /// Sends a document or body, or a request for one, to a node without a direct link. Returns false if there is no
     /// relay either.
-    pub fn send_content(&mut self, to: &NodeId, message: ContentMessage, reaches: &impl Fn(&NodeId) -> bool) -> bool {
+    pub(crate) fn send_content(
+        &mut self,
+        to: &NodeId,
+        message: ContentMessage,
+        reaches: &impl Fn(&NodeId) -> bool,
+    ) -> bool {
         match &message {
             ContentMessage::CheckpointFetch(_) => match self.home(to).filter(|region| *region != self.region) {
                 Some(region) => self.ask_region(&region, vec![to.clone()], message.into(), reaches),

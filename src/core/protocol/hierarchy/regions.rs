@@ -78,19 +78,19 @@ impl Regions {
     }
 
     /// The leaders of all regions.
-    pub fn leaders(&self) -> impl Iterator<Item = &NodeId> {
+    pub(crate) fn leaders(&self) -> impl Iterator<Item = &NodeId> {
         self.claims.values().map(|claim| &claim.node)
     }
 
     /// Records a claim to lead the top level.
-    pub fn claim_top(&mut self, term: Term, node: &NodeId) {
+    pub(crate) fn claim_top(&mut self, term: Term, node: &NodeId) {
         if self.top.as_ref().is_none_or(|known| known.term <= term) {
             self.top = Some(Claim { term, node: node.clone() });
         }
     }
 
     /// The leader of the top, by the newest claim. Voters know it from the group itself.
-    pub fn top_leader(&self) -> Option<&NodeId> {
+    pub(crate) fn top_leader(&self) -> Option<&NodeId> {
         self.top.as_ref().map(|claim| &claim.node)
     }
 
@@ -107,7 +107,7 @@ impl Regions {
     }
 
     /// The leader of a region has published its voters.
-    pub fn voting(&mut self, announced: RegionVoters) {
+    pub(crate) fn voting(&mut self, announced: RegionVoters) {
         let is_newer = self.voters.get(&announced.region).is_none_or(|(index, _)| *index < announced.index);
         // An empty list is no valid set of voters, and the top could not follow it.
         if !is_newer || announced.voters.is_empty() {
@@ -157,7 +157,7 @@ impl Regions {
 
     /// Drops all operator requests, since this node no longer leads. They must be resent to the next leader. If they
     /// were kept, a later term of this node could undo what operators have decided in between.
-    pub fn give_up(&mut self) {
+    pub(crate) fn give_up(&mut self) {
         self.added.clear();
         self.removed.clear();
     }
@@ -215,7 +215,12 @@ impl Regions {
 
     /// The regions of the global document after `parent` (H4): the newest known checkpoint of each, and never an older
     /// one than in the parent. A checkpoint that is older than `fresh` at `now` is marked as stale.
-    pub fn contents(&self, parent: &Document, now: Wall, fresh: Duration) -> BTreeMap<RegionId, RegionCheckpoint> {
+    pub(crate) fn contents(
+        &self,
+        parent: &Document,
+        now: Wall,
+        fresh: Duration,
+    ) -> BTreeMap<RegionId, RegionCheckpoint> {
         // We begin with the parent: a new leader may know less than its predecessor, and a silent region keeps its last
         // checkpoint.
         let mut regions = parent.header().regions.clone();
@@ -240,7 +245,7 @@ impl Regions {
 }
 
 /// Number of nodes and readings in all regions together.
-pub fn total(regions: &BTreeMap<RegionId, RegionCheckpoint>) -> Counts {
+pub(crate) fn total(regions: &BTreeMap<RegionId, RegionCheckpoint>) -> Counts {
     regions.values().fold(Counts::default(), |sum, at| Counts {
         nodes: sum.nodes + at.counts.nodes,
         readings: sum.readings + at.counts.readings,

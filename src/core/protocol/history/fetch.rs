@@ -219,7 +219,7 @@ impl Fetching {
 
 impl History {
     /// A gateway announces its chains.
-    pub fn on_chains(&mut self, cx: &mut Cx<'_>, by: &NodeId, announced: &Chains) {
+    pub(crate) fn on_chains(&mut self, cx: &mut Cx<'_>, by: &NodeId, announced: &Chains) {
         if *by == self.me.node {
             return;
         }
@@ -536,7 +536,7 @@ impl History {
     }
 
     /// The driver has read a block for those that asked.
-    pub fn on_block_read(&mut self, chain: ChainId, number: u64, block: Option<Arc<Block>>) {
+    pub(crate) fn on_block_read(&mut self, chain: ChainId, number: u64, block: Option<Arc<Block>>) {
         let is_damaged = self.fetching.is_damaged(&chain, number);
         let requested = self.fetching.requested.extract_if(.., |(_, other, of, _)| (&*other, *of) == (&chain, number));
         for (to, _, _, offset) in requested {

@@ -61,7 +61,7 @@ use replicas::{COPIES, Ring};
 use returns::Returns;
 use seal::until_next_hour;
 use storing::Storing;
-pub use writers::Safety;
+pub(crate) use writers::Safety;
 use writers::Writers;
 
 /// Readings gather for this long before they go to the replicas.
@@ -309,7 +309,7 @@ impl History {
     }
 
     /// True if a new gateway has a history, and [`on_members`](Self::on_members) should be called.
-    pub fn wants_members(&self, now: Mono) -> bool {
+    pub(crate) fn wants_members(&self, now: Mono) -> bool {
         self.members_due <= now
     }
 
@@ -553,7 +553,7 @@ impl History {
 
     /// The set of gateways with a history has changed. `steady` is `alive` plus the recently dead. `is_lost` identifies
     /// stores that will send nothing more.
-    pub fn on_members(
+    pub(crate) fn on_members(
         &mut self,
         cx: &mut Cx<'_>,
         alive: BTreeSet<NodeId>,
@@ -621,17 +621,17 @@ impl History {
     }
 
     /// Other gateways that hold blocks of `node`.
-    pub fn holders_of(&self, node: &NodeId) -> BTreeSet<NodeId> {
+    pub(crate) fn holders_of(&self, node: &NodeId) -> BTreeSet<NodeId> {
         self.fetching.holders_of(node).cloned().collect()
     }
 
     /// The gateways that keep what this one measures.
-    pub fn replicas(&self) -> impl Iterator<Item = &NodeId> {
+    pub(crate) fn replicas(&self) -> impl Iterator<Item = &NodeId> {
         self.replicas_of(&self.me.node)
     }
 
     /// Why writes to disk currently fail, if they do.
-    pub fn trouble(&self) -> Option<&str> {
+    pub(crate) fn trouble(&self) -> Option<&str> {
         self.trouble.as_deref()
     }
 }

@@ -169,7 +169,7 @@ impl History {
     }
 
     /// A rollup of our chain is done, or none is due until the next block.
-    pub fn on_summed_up(&mut self, cx: &mut Cx<'_>, sums: Option<Sealed>) {
+    pub(crate) fn on_summed_up(&mut self, cx: &mut Cx<'_>, sums: Option<Sealed>) {
         match sums {
             Some(sums) => {
                 self.append(cx, vec![sums], self.covered_by_blocks(&self.me));

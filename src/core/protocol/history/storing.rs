@@ -60,7 +60,7 @@ impl Storing {
 
 impl History {
     /// Writes everything that is not on disk yet. Returns the number of the write that makes it all durable.
-    pub fn keep_tail(&mut self, cx: &mut Cx<'_>) -> u64 {
+    pub(crate) fn keep_tail(&mut self, cx: &mut Cx<'_>) -> u64 {
         let mut items = self.unwritten_tail(cx);
         self.storing.due = Mono::NEVER;
         items.extend(self.unwritten_copies());

@@ -22,7 +22,7 @@ const WAIT_MAX: Duration = Duration::from_secs(200);
 
 /// The durability that a write requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Safety {
+pub(crate) struct Safety {
     /// Whether the write must reach this gateway's disk. It also must if the region has fewer replicas than `copies`.
     pub own_disk: bool,
     /// Number of replicas required. There are at most two.
@@ -82,7 +82,7 @@ impl History {
     }
 
     /// Reports by [`Fact::Secured`] when all that was taken after the segment `after` is safe.
-    pub fn secure(&mut self, cx: &mut Cx<'_>, request: RequestId, after: TailPosition, safety: Safety) {
+    pub(crate) fn secure(&mut self, cx: &mut Cx<'_>, request: RequestId, after: TailPosition, safety: Safety) {
         let safety = Safety { copies: safety.copies.min(COPIES), ..safety };
         if safety.copies == 0 {
             self.cut(cx);

@@ -183,7 +183,7 @@ impl Liveness {
     }
 
     /// A node's state; `None` if it is not known.
-    pub fn state_of(&self, node: &NodeId) -> Option<Life> {
+    pub(crate) fn state_of(&self, node: &NodeId) -> Option<Life> {
         self.members.get(node).map(|member| member.state)
     }
 
@@ -381,7 +381,7 @@ impl Liveness {
     /// A dial to a member, begun at `since`, failed. `refused` means that its host refused the connection.
     ///
     /// The dial does not count if the member has published something since then (L8).
-    pub fn on_dial_failed(&mut self, cx: &mut Cx<'_>, own: &NodeId, node: &NodeId, since: Mono, refused: bool) {
+    pub(crate) fn on_dial_failed(&mut self, cx: &mut Cx<'_>, own: &NodeId, node: &NodeId, since: Mono, refused: bool) {
         let now = cx.now.mono;
         if !self.is_linked(node) && self.member(now, node).announced_at <= since {
             let evidence = self.evidence(now, node);
@@ -454,7 +454,7 @@ impl Liveness {
     /// Another node suspects a member. `own` is our name, and the stamp of our newest `@node` entry.
     ///
     /// For an old suspicion (not `is_news`), the refutation may still be in flight (L6).
-    pub fn on_suspicion(
+    pub(crate) fn on_suspicion(
         &mut self,
         cx: &mut Cx<'_>,
         own: (&NodeId, Option<Hlc>),
@@ -504,7 +504,7 @@ impl Liveness {
     }
 
     /// A message came on this link.
-    pub fn on_frame(&mut self, cx: &mut Cx<'_>, link: LinkId) {
+    pub(crate) fn on_frame(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         let now = cx.now.mono;
         let Some(watched) = self.links.get_mut(&link) else { return };
         watched.last_seen = now;
@@ -518,7 +518,7 @@ impl Liveness {
     }
 
     /// A member published an `@node` entry with this stamp.
-    pub fn on_member(&mut self, cx: &mut Cx<'_>, own: &NodeId, node: &NodeId, info: &NodeInfo, stamp: Hlc) {
+    pub(crate) fn on_member(&mut self, cx: &mut Cx<'_>, own: &NodeId, node: &NodeId, info: &NodeInfo, stamp: Hlc) {
         let now = cx.now.mono;
         let is_foreign = info.region != self.params.region;
         let member = self.member(now, node);
@@ -565,7 +565,7 @@ impl Liveness {
     }
 
     /// A node's entries were forgotten, or are too old to be kept.
-    pub fn on_forgotten(&mut self, node: &NodeId) {
+    pub(crate) fn on_forgotten(&mut self, node: &NodeId) {
         if let Some(evidence) = self.members.remove(node).and_then(|member| member.evidence) {
             self.due.remove(&(evidence.due, node.clone()));
         }

@@ -99,7 +99,7 @@ const TRIAL_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// All links of one node.
 #[derive(Debug)]
-pub struct Sessions {
+pub(crate) struct Sessions {
     params: Params,
     store: StoreId,
     start: Option<Hlc>,
@@ -169,7 +169,7 @@ enum State {
 
 impl Sessions {
     /// No links yet. `cluster` is the one to which this store belongs.
-    pub fn new(params: &Params, store: StoreId, incarnation: u32, cluster: Option<ClusterId>) -> Self {
+    pub(crate) fn new(params: &Params, store: StoreId, incarnation: u32, cluster: Option<ClusterId>) -> Self {
         Self {
             params: params.clone(),
             store,
@@ -192,17 +192,17 @@ impl Sessions {
     }
 
     /// Takes what happened since the last call, in order.
-    pub fn take_facts(&mut self) -> Vec<Fact> {
+    pub(crate) fn take_facts(&mut self) -> Vec<Fact> {
         std::mem::take(&mut self.facts)
     }
 
     /// The cluster to which this store belongs.
-    pub fn cluster(&self) -> Option<ClusterId> {
+    pub(crate) fn cluster(&self) -> Option<ClusterId> {
         self.cluster
     }
 
     /// The reason that a peer gave when it last refused us; `None` once a peer accepts us.
-    pub fn refused(&self) -> Option<&str> {
+    pub(crate) fn refused(&self) -> Option<&str> {
         self.refused.as_deref()
     }
 
@@ -212,7 +212,7 @@ impl Sessions {
     }
 
     /// Peers that were refused lately, and why.
-    pub fn refusals(&self, now: Mono) -> Vec<String> {
+    pub(crate) fn refusals(&self, now: Mono) -> Vec<String> {
         self.refusals.recent(now).into_iter().map(|(_, why)| why.to_owned()).collect()
     }
 
@@ -222,7 +222,7 @@ impl Sessions {
     }
 
     /// Peers with flapping links.
-    pub fn breaking(&self, now: Mono) -> Vec<NodeId> {
+    pub(crate) fn breaking(&self, now: Mono) -> Vec<NodeId> {
         self.breaks.many(now)
     }
 
@@ -232,24 +232,24 @@ impl Sessions {
     }
 
     /// The link to `node` that is in use.
-    pub fn link_of(&self, node: &NodeId) -> Option<LinkId> {
+    pub(crate) fn link_of(&self, node: &NodeId) -> Option<LinkId> {
         self.in_use.get(node).copied()
     }
 
     /// A link to `node` that is not in use yet.
-    pub fn known_link_of(&self, node: &NodeId) -> Option<LinkId> {
+    pub(crate) fn known_link_of(&self, node: &NodeId) -> Option<LinkId> {
         let mut links = self.links.iter();
         links.find(|(_, link)| link.state == State::Known && link.leads_to(node)).map(|(id, _)| *id)
     }
 
     /// The peer on `link`, if it is in use.
-    pub fn peer_on(&self, link: LinkId) -> Option<Peer> {
+    pub(crate) fn peer_on(&self, link: LinkId) -> Option<Peer> {
         let state = self.links.get(&link)?;
         (state.state == State::Ready).then(|| peer(link, state)).flatten()
     }
 
     /// The name of the peer on `link`, once its HELLO has come.
-    pub fn name_on(&self, link: LinkId) -> Option<&NodeId> {
+    pub(crate) fn name_on(&self, link: LinkId) -> Option<&NodeId> {
         self.links.get(&link)?.peer.as_ref().map(|hello| &hello.node)
     }
 
@@ -263,27 +263,27 @@ impl Sessions {
     }
 
     /// True if no HELLO has come on `link` yet.
-    pub fn awaits_hello(&self, link: LinkId) -> bool {
+    pub(crate) fn awaits_hello(&self, link: LinkId) -> bool {
         self.links.get(&link).is_some_and(|link| link.state == State::Greeting)
     }
 
     /// Names of all peers with a link in use.
-    pub fn peers(&self) -> Vec<NodeId> {
+    pub(crate) fn peers(&self) -> Vec<NodeId> {
         self.in_use.keys().cloned().collect()
     }
 
     /// Number of links, in use or not.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.links.len()
     }
 
     /// When the last frame came from `node` on a link in use.
-    pub fn heard(&self, node: &NodeId) -> Option<Mono> {
+    pub(crate) fn heard(&self, node: &NodeId) -> Option<Mono> {
         self.links.get(self.in_use.get(node)?).map(|link| link.last_seen)
     }
 
     /// First voters that have not been met yet; none once this store belongs to a cluster.
-    pub fn waiting_for(&self) -> Vec<NodeId> {
+    pub(crate) fn waiting_for(&self) -> Vec<NodeId> {
         if self.cluster.is_some() {
             return Vec::new();
         }
@@ -298,7 +298,7 @@ impl Sessions {
     }
 
     /// The node may now issue stamps: sends HELLO on the established links.
-    pub fn begin(&mut self, cx: &mut Cx<'_>, start: Hlc) {
+    pub(crate) fn begin(&mut self, cx: &mut Cx<'_>, start: Hlc) {
         self.start = Some(start);
         self.greet_all(cx);
         let early: Vec<(LinkId, Hello)> =
@@ -310,7 +310,7 @@ impl Sessions {
     }
 
     /// A connection is established.
-    pub fn on_link_up(&mut self, cx: &mut Cx<'_>, link: LinkId, dialed: Option<Addr>) {
+    pub(crate) fn on_link_up(&mut self, cx: &mut Cx<'_>, link: LinkId, dialed: Option<Addr>) {
         let now = cx.now.mono;
         let current = Link {
             dialed,
@@ -397,7 +397,7 @@ impl Sessions {
     }
 
     /// A frame came on this link. Returns true if the link is in use.
-    pub fn on_frame(&mut self, cx: &mut Cx<'_>, link: LinkId) -> bool {
+    pub(crate) fn on_frame(&mut self, cx: &mut Cx<'_>, link: LinkId) -> bool {
         let Some(state) = self.links.get_mut(&link) else { return false };
         state.last_seen = cx.now.mono;
         let ready = state.state == State::Ready;
@@ -446,7 +446,7 @@ impl Sessions {
     }
 
     /// Handles a HELLO, the first on a link or a repeated one.
-    pub fn on_hello(&mut self, cx: &mut Cx<'_>, link: LinkId, hello: Hello) {
+    pub(crate) fn on_hello(&mut self, cx: &mut Cx<'_>, link: LinkId, hello: Hello) {
         let Some(state) = self.links.get_mut(&link) else { return };
         if state.state == State::Closing {
             return;
@@ -658,7 +658,7 @@ impl Sessions {
     }
 
     /// This store belongs to a cluster from now on: says so on every link, and takes links to its other nodes into use.
-    pub fn join(&mut self, cx: &mut Cx<'_>, cluster: ClusterId) {
+    pub(crate) fn join(&mut self, cx: &mut Cx<'_>, cluster: ClusterId) {
         assert!(self.cluster.is_none_or(|ours| ours == cluster), "a store joins one cluster");
         self.cluster = Some(cluster);
         self.greet_all(cx);
@@ -674,12 +674,12 @@ impl Sessions {
     }
 
     /// Something is committed in our cluster, so it will never be given up for another (T8).
-    pub fn on_committed(&mut self) {
+    pub(crate) fn on_committed(&mut self) {
         self.committed = true;
     }
 
     /// This store no longer belongs to a cluster: closes the links to the nodes of that one.
-    pub fn let_go(&mut self, cx: &mut Cx<'_>) {
+    pub(crate) fn let_go(&mut self, cx: &mut Cx<'_>) {
         self.cluster = None;
         self.awaited = None;
         self.refusals.clear();
@@ -690,7 +690,7 @@ impl Sessions {
     }
 
     /// A peer refused us, or one of our messages.
-    pub fn on_error(&mut self, cx: &mut Cx<'_>, link: LinkId, error: &ErrorMessage) {
+    pub(crate) fn on_error(&mut self, cx: &mut Cx<'_>, link: LinkId, error: &ErrorMessage) {
         let why: String = error.message.chars().take(500).collect();
         cx.notice(Notice::RefusedByPeer { link, why: why.clone() });
         let was_denied = self.is_denied;
@@ -707,7 +707,7 @@ impl Sessions {
     }
 
     /// Ends the link of a peer that is not on the roster of a closed cluster.
-    pub fn keep_out(&mut self, cx: &mut Cx<'_>, link: LinkId, why: String) {
+    pub(crate) fn keep_out(&mut self, cx: &mut Cx<'_>, link: LinkId, why: String) {
         let is_in_use = self.links.get(&link).is_some_and(|current| current.state == State::Ready);
         if is_in_use {
             cx.notice(Notice::PeerRefused { link, why: why.clone() });
@@ -759,12 +759,12 @@ impl Sessions {
     }
 
     /// When to call [`Sessions::on_deadline`] next. It may turn out that nothing is due.
-    pub fn deadline(&self) -> Mono {
+    pub(crate) fn deadline(&self) -> Mono {
         self.deadlines.first().map_or(Mono::NEVER, |(due, _)| *due)
     }
 
     /// Closes links without HELLO, repeats our own, and ends trials in which the older link stayed silent.
-    pub fn on_deadline(&mut self, cx: &mut Cx<'_>) {
+    pub(crate) fn on_deadline(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         let now_due: Vec<LinkId> =
             self.deadlines.iter().take_while(|(due, _)| *due <= now).map(|(_, link)| *link).collect();

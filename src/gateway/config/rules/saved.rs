@@ -25,7 +25,7 @@ pub fn render_file(tables: &[Table], complete_at: Option<Wall>) -> String {
 }
 
 /// When the newest saved rule was made.
-pub fn newest(tables: &[Table]) -> Option<Wall> {
+pub(crate) fn newest(tables: &[Table]) -> Option<Wall> {
     tables.iter().filter_map(saved_at).max()
 }
 
@@ -68,7 +68,7 @@ pub(crate) fn after_edit(base: &[Table], tables: &[Table], at: Wall) -> Vec<Tabl
 }
 
 /// The saved rules that the file never contained, and that applying it therefore keeps.
-pub fn kept(base: &[Table], file: &RulesFile) -> Vec<Table> {
+pub(crate) fn kept(base: &[Table], file: &RulesFile) -> Vec<Table> {
     let in_file = ByName::new(&file.tables);
     let mut retained = Vec::new();
     for old in base.iter().filter(|old| saved_at(old) > file.complete_at) {
@@ -111,7 +111,7 @@ pub fn names(tables: &[Table]) -> Vec<String> {
 }
 
 /// The tables of a file together with the `retained` ones. A saved rule that was copied into the file becomes the file's.
-pub fn after_apply(base: &[Table], file: &RulesFile, retained: &[Table]) -> Vec<Table> {
+pub(crate) fn after_apply(base: &[Table], file: &RulesFile, retained: &[Table]) -> Vec<Table> {
     let base = ByName::new(base);
     let of_file = file.tables.iter().map(|table| {
         let exported = base.find(table, |old| replaces(old, table) && saved_at(old) <= file.complete_at);

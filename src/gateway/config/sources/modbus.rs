@@ -262,7 +262,7 @@ impl Source for ModbusSource {
 
 /// Suggests the setting for a register number from a manual, where 40001 and 400001 both mean the first holding
 /// register.
-pub fn meant(table: Table, number: u32) -> Option<String> {
+pub(crate) fn meant(table: Table, number: u32) -> Option<String> {
     let tables = [(1, Table::Discrete), (3, Table::Input), (4, Table::Holding)];
     let mut tables = tables.into_iter().filter(|(_, other)| other.has_bits() == table.has_bits());
     tables.find_map(|(digit, table)| {
@@ -275,7 +275,7 @@ pub fn meant(table: Table, number: u32) -> Option<String> {
 
 /// Why a device's address is invalid. The message follows the name of the setting.
 #[derive(Debug, PartialEq, thiserror::Error)]
-pub enum AddressError {
+pub(crate) enum AddressError {
     #[error("is missing; write the address of the device")]
     Missing,
     #[error("is {text:?}; write HOST or HOST:PORT, for instance \"127.0.0.1:{PORT}\"")]
@@ -283,7 +283,7 @@ pub enum AddressError {
 }
 
 /// Reads `HOST[:PORT]`.
-pub fn server(text: &str) -> Result<(String, u16), AddressError> {
+pub(crate) fn server(text: &str) -> Result<(String, u16), AddressError> {
     if text.is_empty() {
         return Err(AddressError::Missing);
     }

@@ -125,7 +125,7 @@ fn is_node(text: &str) -> bool {
 
 /// Why a server's address is invalid. The message follows the name of the setting.
 #[derive(Debug, PartialEq, thiserror::Error)]
-pub enum AddressError {
+pub(crate) enum AddressError {
     #[error("is missing; write the address of the server")]
     Missing,
     #[error("is not a valid address; write HOST or {SCHEME}HOST:{PORT}/PATH")]
@@ -135,7 +135,7 @@ pub enum AddressError {
 }
 
 /// Parses `[opc.tcp://]HOST[:PORT][/PATH]` into the full URL, host and port.
-pub fn server(text: &str) -> Result<(String, String, u16), AddressError> {
+pub(crate) fn server(text: &str) -> Result<(String, String, u16), AddressError> {
     if text.is_empty() {
         return Err(AddressError::Missing);
     }

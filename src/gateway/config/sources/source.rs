@@ -181,6 +181,6 @@ pub(super) fn picked_channels(picks: &[Pick]) -> Vec<(String, String)> {
     picked.map(|pick| (pick.channel.clone(), pick.unit.clone())).collect()
 }
 
-pub fn not_negative(key: &'static str, value: f64) -> Finding {
+pub(crate) fn not_negative(key: &'static str, value: f64) -> Finding {
     (!(value >= 0.0 && value.is_finite())).then(|| (key, format!("is {value}; it must not be negative")))
 }

@@ -5,7 +5,7 @@ use sysinfo::System;
 use sensorctl_core::vec_map::VecSet;
 
 /// The host name, alone and with each search domain, and its aliases in `/etc/hosts`.
-pub fn names() -> Vec<String> {
+pub(crate) fn names() -> Vec<String> {
     let name = System::host_name().unwrap_or_default();
     let [hosts, resolv] =
         ["/etc/hosts", "/etc/resolv.conf"].map(|path| std::fs::read_to_string(path).unwrap_or_default());

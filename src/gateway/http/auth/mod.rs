@@ -1,9 +1,9 @@
 //! Authentication and authorization of requests.
 
 pub mod access;
-pub mod auth_failures;
-pub mod callers;
-pub mod host_names;
+pub(crate) mod auth_failures;
+pub(crate) mod callers;
+pub(crate) mod host_names;
 pub mod origin;
 mod refusal;
 pub(super) mod revocation;

@@ -15,7 +15,7 @@ use sensorctl_core::time::Wall;
 /// A part of a file that was read at once. Rereading the same chunk gives its lines the same timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "(u64, u64, u64, u64)", into = "(u64, u64, u64, u64)")]
-pub struct Chunk {
+pub(crate) struct Chunk {
     /// Where it ends in the file.
     pub end: u64,
     /// When it was read.
@@ -52,7 +52,7 @@ pub(super) struct ParsedLines {
 impl Chunk {
     /// Widens the time range to a millisecond per line, at most up to the read time: the history stores one reading per
     /// channel and timestamp.
-    pub fn make_room(&mut self, lines: usize) {
+    pub(crate) fn make_room(&mut self, lines: usize) {
         let needed = self.from + Duration::from_millis(lines as u64);
         self.to = self.to.max(needed.min(self.read));
     }

@@ -27,7 +27,7 @@ const FILE: &str = "positions";
 
 /// A file that is being read, or whose readings are not all durable yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FilePosition {
+pub(crate) struct FilePosition {
     /// Device and inode.
     pub id: (u64, u64),
     /// The length and SHA-256 of the file's first bytes, by which it is recognized.
@@ -59,7 +59,7 @@ struct Line {
 
 /// The file positions of one gateway. Cheap to clone. Its methods do blocking writes.
 #[derive(Clone, Default)]
-pub struct Positions(Option<Arc<PositionFile>>, Owners, Option<NodeHandle>);
+pub(crate) struct Positions(Option<Arc<PositionFile>>, Owners, Option<NodeHandle>);
 
 struct PositionFile {
     file: PathBuf,
@@ -79,7 +79,7 @@ struct State {
 impl Positions {
     /// Loads the positions of the previous run from this data directory. Durability of new readings is checked once per
     /// `interval`.
-    pub fn open(dir: &Path, interval: Duration) -> Self {
+    pub(crate) fn open(dir: &Path, interval: Duration) -> Self {
         let file = dir.join(FILE);
         let mut current = State::default();
         // The end may be torn.
@@ -111,7 +111,7 @@ impl Positions {
     }
 
     /// Whether positions are stored on disk.
-    pub fn are_kept(&self) -> bool {
+    pub(crate) fn are_kept(&self) -> bool {
         self.0.is_some()
     }
 
@@ -121,30 +121,30 @@ impl Positions {
     }
 
     /// Interval between durability checks.
-    pub fn interval(&self) -> Duration {
+    pub(crate) fn interval(&self) -> Duration {
         self.0.as_ref().map_or(Duration::MAX, |saved| saved.interval)
     }
 
     /// When the previous run last read these files, as far as is known.
-    pub fn last_read(&self, positions: &[FilePosition]) -> Wall {
+    pub(crate) fn last_read(&self, positions: &[FilePosition]) -> Wall {
         let alive = self.0.as_ref().and_then(|saved| saved.alive).map(wall);
         let lines = positions.iter().flat_map(|position| &position.chunks).map(|chunk| chunk.to);
         lines.chain(alive).max().unwrap_or_default()
     }
 
     /// The files of the source that reads `path`, the oldest first.
-    pub fn of(&self, path: &str) -> Vec<FilePosition> {
+    pub(crate) fn of(&self, path: &str) -> Vec<FilePosition> {
         let positions = self.0.as_ref().and_then(|saved| saved.state().by_path.get(path).cloned());
         positions.unwrap_or_default()
     }
 
     /// Records a chunk read from the file with this id.
-    pub fn add_piece(&self, path: &str, id: (u64, u64), chunk: Chunk) {
+    pub(crate) fn add_piece(&self, path: &str, id: (u64, u64), chunk: Chunk) {
         self.add(path, Update::Chunk(id, chunk));
     }
 
     /// Replaces the positions of the source that reads `path`.
-    pub fn set(&self, path: &str, positions: Vec<FilePosition>) {
+    pub(crate) fn set(&self, path: &str, positions: Vec<FilePosition>) {
         self.add(path, Update::Files(positions));
     }
 
@@ -162,7 +162,7 @@ impl Positions {
     }
 
     /// Writes everything anew. It is on disk when this returns.
-    pub fn save(&self) {
+    pub(crate) fn save(&self) {
         let Some(position_file) = &self.0 else { return };
         let mut current = position_file.state();
         let saved = position_file.write_all(&mut current);

@@ -4,4 +4,4 @@
 mod run;
 
 #[cfg(feature = "opcua")]
-pub use run::run;
+pub(crate) use run::run;

@@ -20,7 +20,7 @@ use sensorctl_runtime::backoff::Backoff;
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
-pub async fn run(config: OpcuaSource, feed: &Feed) {
+pub(crate) async fn run(config: OpcuaSource, feed: &Feed) {
     let channel = |variable: &Variable| Channel::new(&variable.channel).ok();
     // Validation guarantees a channel for each variable.
     let channels: Vec<Channel> = config.read.iter().filter_map(channel).collect();

@@ -25,7 +25,7 @@ use crate::verbs::cluster::start::prepare::Prepared;
 use sensorctl_gateway::api::model::Status;
 
 #[derive(Args)]
-pub struct StartArgs {
+pub(crate) struct StartArgs {
     /// Start a simulated site: three rooms, a day of history, a sensor that drifts, and an alarm
     #[arg(long, conflicts_with_all = ["config", "nodes", "regions"])]
     demo: bool,
@@ -71,7 +71,7 @@ impl StartArgs {
     }
 }
 
-pub fn run(cx: &Context, args: StartArgs) -> Result<(), CliError> {
+pub(crate) fn run(cx: &Context, args: StartArgs) -> Result<(), CliError> {
     if args.in_process && args.detach {
         let why = "--detach cannot be used with --in-process: the gateways would stop when this command exits";
         return Err(CliError::usage(why).hint(
