@@ -501,11 +501,11 @@ fn origin<'a>(profiles: &'a Profiles, topic: &str, message: &Value) -> Option<Or
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::topics::{self, Message};
+    use crate::topics::tests::{self as messages, Message};
 
     /// The readings of a message, with their units.
     fn read(announced: &Announced, topic: &str, payload: &str) -> Vec<String> {
-        let message = topics::read(topic, payload.as_bytes(), Wall::from_millis(1));
+        let message = messages::read(topic, payload.as_bytes(), Wall::from_millis(1));
         let Ok(Message::Readings(_, mut readings)) = message else { panic!("{message:?}") };
         announced.complete(&mut readings);
         let rendered = readings.iter().map(|(channel, reading)| (channel, reading.unit.as_deref().unwrap_or("-")));

@@ -3,8 +3,6 @@
 //! A table is *wide* if each sensor has a column, and *long* if one column has all values and others identify the
 //! sensor.
 
-use std::borrow::Cow;
-
 use jiff::tz::Offset;
 
 use crate::names::{composed, part};
@@ -167,12 +165,6 @@ const BARE_UNITS: &[&str] =
 /// Quantities and units that meters report per phase, as in `Energy Wh (A)`.
 const ELECTRIC: &[&str] = &["voltage", "current", "power", "energy", "factor", "frequency", "phase"];
 const ELECTRIC_UNITS: &[&str] = &["V", "W", "kW", "Wh", "kWh", "VA", "kVA", "var", "kvar", "Hz"];
-
-/// Parses a header. `requested` lists the time columns that the user has named, if any.
-pub(crate) fn find(header: &[Cow<'_, str>], requested: &[String]) -> Option<Columns> {
-    let header: Vec<String> = header.iter().map(|field| field.to_string()).collect();
-    classify(&header, find_times(&header, requested, &[])?, &[], &[])
-}
 
 /// The column that the user means.
 pub(crate) fn position(header: &[String], name: &str) -> Option<usize> {
@@ -516,8 +508,8 @@ mod tests {
     use super::*;
 
     fn found(header: &str) -> Option<Columns> {
-        let header: Vec<Cow<'_, str>> = header.split(';').map(Into::into).collect();
-        find(&header, &[])
+        let header: Vec<String> = header.split(';').map(Into::into).collect();
+        classify(&header, find_times(&header, &[], &[])?, &[], &[])
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! A [`Fuser`] subscribes to the node's changes, collects new readings, and groups them on each query. It unsubscribes
 //! when idle.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -179,18 +179,6 @@ impl Fuser {
             (view, steady)
         });
         Ok(verdicts.results().cloned().collect())
-    }
-
-    /// The sensors of the wanted estimates.
-    pub(crate) async fn sensors(&self, wanted: &EstimateFilter) -> Result<BTreeSet<Sensor>, AskError> {
-        let mut state = ResetOnPanic(self.state.lock().await);
-        self.catch_up(&mut state).await?;
-        let groups = &state.as_ref().expect("the state was just updated").groups;
-
-        let sensors = groups.sensors().map(|(sensor, _)| sensor).filter(|sensor| {
-            groups.of(sensor).iter().any(|(key, region)| wanted.takes(&key.subject(Some(region), None)))
-        });
-        Ok(sensors.cloned().collect())
     }
 
     /// Calls `inspect` with the groups and the node's wall time.

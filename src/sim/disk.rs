@@ -186,11 +186,6 @@ impl Disk {
         self.store.roster = Roster::default();
     }
 
-    /// Identity of the store, under which the gateway votes.
-    pub(crate) fn id(&self) -> StoreId {
-        self.identity.id
-    }
-
     /// What is durable now.
     pub(crate) fn store(&self) -> &Store {
         &self.store
@@ -418,6 +413,6 @@ mod tests {
         let (identity, recovered) = disk.recover();
         assert!(!identity.fresh && recovered.clock_mark.wall().as_millis() == 2);
         disk.wipe(StoreId(2));
-        assert_eq!((marked(&disk), disk.id(), disk.recover().0.fresh), (0, StoreId(2), true));
+        assert_eq!((marked(&disk), disk.identity.id, disk.recover().0.fresh), (0, StoreId(2), true));
     }
 }

@@ -496,7 +496,8 @@ impl Network {
     }
 
     /// Number of messages in flight, including those that are held back.
-    pub(crate) fn in_flight(&self) -> usize {
+    #[cfg(test)]
+    fn in_flight(&self) -> usize {
         self.conns.iter().flat_map(|conn| &conn.directions).map(|direction| direction.flights.len()).sum()
     }
 

@@ -21,8 +21,6 @@ pub struct Hlc(u64);
 impl Hlc {
     /// Below every stamp ever issued.
     pub const ZERO: Self = Self(0);
-    /// Above every stamp that can be issued.
-    pub(crate) const MAX: Self = Self(u64::MAX);
 
     /// Makes a timestamp; milliseconds beyond 48 bits are clipped.
     pub const fn new(wall: Wall, counter: u16) -> Self {

@@ -1,6 +1,47 @@
 use super::*;
+use crate::Readings;
+use crate::payload::Decoded;
+use crate::profile::{Availability, Content, Envelope, Origin, Profiles, Transport};
 use sensorctl_values::id::Channel;
 use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
+
+/// The content of a message.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Message {
+    /// These readings of a device.
+    Readings(String, Readings),
+    /// This device does not answer its bridge.
+    Gone(String),
+    /// Nothing about sensors.
+    Other,
+}
+
+/// A message as the built-in profiles read it.
+///
+/// # Errors
+/// What is wrong with the message, if nothing of it can be read.
+pub(crate) fn read(topic: &str, payload: &[u8], now: Wall) -> Result<Message, String> {
+    let parsed = parse(topic, payload).map_err(|error| error.to_string());
+    match Profiles::default().classify(&Envelope::new(Transport::Mqtt, topic), parsed.as_ref().unwrap_or(&Value::Null))
+    {
+        (Some(Availability { name, is_bridge: false, is_online: false }), _) => Ok(Message::Gone(name)),
+        (_, Content::Data(origin)) => message(payload::all(&origin, &parsed?, now)),
+        (_, Content::Ignored(..) | Content::Nothing) => Ok(Message::Other),
+    }
+}
+
+fn message(decoded: Decoded) -> Result<Message, String> {
+    let Decoded { device, values, refused, .. } = decoded;
+    if values.is_empty() {
+        return refused.into_iter().next().map_or(Ok(Message::Other), Err);
+    }
+    Ok(Message::Readings(device, values.into_iter().map(|value| (value.channel, value.reading)).collect()))
+}
+
+fn pick(picks: &[Pick], open: &[&str], topic: &str, payload: &[u8], now: Wall) -> Result<Message, String> {
+    message(payload::pick(picks, open, &Origin::named(topic), topic, &parse(topic, payload).unwrap(), now))
+}
 
 fn render(message: Result<Message, String>) -> Vec<String> {
     let one = |(channel, reading): &(Channel, Reading)| {

@@ -32,7 +32,6 @@ use crate::diagnosis::pace::{Pace, Passed};
 use crate::diagnosis::runs::{Runs, Steps};
 use crate::diagnosis::scatter::Scatter;
 use crate::diagnosis::words::{Reason, Words};
-use crate::estimate::Estimate;
 use crate::kind::Kind;
 use crate::units::{self, Conversion};
 use sensorctl_values::time::Wall;
@@ -89,14 +88,6 @@ pub struct Peers {
     pub value: f64,
     /// Its standard uncertainty.
     pub sigma: f64,
-}
-
-impl Peers {
-    /// Converts an estimate to a sensor's unit; `None` if it has no uncertainty or the unit does not convert.
-    pub(crate) fn of(estimate: &Estimate, unit: Option<&str>) -> Option<Self> {
-        let to_own = Conversion::between(estimate.subject.unit.as_deref(), unit.unwrap_or_default()).ok()?;
-        Some(Self { value: to_own.value(estimate.value?), sigma: to_own.sigma(estimate.sigma?) })
-    }
 }
 
 /// A fault.

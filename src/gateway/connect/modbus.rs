@@ -39,15 +39,6 @@ const SECOND_ANSWER_WAIT: Duration = Duration::from_millis(250);
 /// clients.
 const OTHER_CLIENT_SECS: u64 = 60;
 
-/// Why there is no value.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
-    /// No response.
-    Silent(String),
-    /// The device answers, and refuses.
-    Refused(Refusal),
-}
-
 /// The reason that a device gives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal(pub u8);
@@ -78,7 +69,7 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// Like [`Failure`], but distinguishes an unanswered request from an unreachable server.
+/// Why there is no value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ReadError {
     /// There is no connection.
@@ -131,7 +122,6 @@ impl Device {
 
 /// A server or a serial line. Some accept only one connection, so all requests of a process are serialized over one.
 pub(crate) struct Server {
-    endpoint: Endpoint,
     line: tokio::sync::Mutex<Line>,
 }
 
@@ -150,23 +140,6 @@ struct Line {
 static SERVERS: Mutex<VecMap<(String, u16), Weak<Server>>> = Mutex::new(VecMap::new());
 
 impl Server {
-    /// The Modbus TCP server at an address. Connects on the first request.
-    pub(crate) fn at(host: &str, port: u16) -> Arc<Self> {
-        Self::of(&Endpoint::Network { host: host.to_owned(), port, framing: Framing::Tcp })
-    }
-
-    /// Reads `count` registers or switches from `first` on. A switch that is on is 1.
-    ///
-    /// # Errors
-    /// If there is no response within five seconds, or the device refuses the request.
-    pub(crate) async fn read(&self, unit: u8, table: Table, first: u16, count: usize) -> Result<Vec<u16>, Failure> {
-        let timing = Timing { timeout: Duration::from_secs(5), pause: Duration::ZERO, connect_pause: Duration::ZERO };
-        self.query(&self.endpoint, timing, unit, (table, first, count)).await.map_err(|error| match error {
-            ReadError::Unreachable(why) | ReadError::Unanswered(why) => Failure::Silent(why),
-            ReadError::Refused(why) => Failure::Refused(why),
-        })
-    }
-
     fn of(endpoint: &Endpoint) -> Arc<Self> {
         let key = match endpoint {
             Endpoint::Network { host, port, .. } => (host.clone(), *port),
@@ -176,7 +149,7 @@ impl Server {
         servers.retain(|_, server| server.strong_count() > 0);
         let known = servers.entry(key).or_default();
         known.upgrade().unwrap_or_else(|| {
-            let server = Arc::new(Self { endpoint: endpoint.clone(), line: tokio::sync::Mutex::default() });
+            let server = Arc::new(Self { line: tokio::sync::Mutex::default() });
             *known = Arc::downgrade(&server);
             server
         })

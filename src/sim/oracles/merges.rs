@@ -60,11 +60,6 @@ impl Merges {
         Ok(())
     }
 
-    /// Stamp of the entry that a gateway holds for a key now.
-    pub(crate) fn held(&self, member: usize, key: &Key) -> Option<Hlc> {
-        self.held.get(member)?.get(key).map(|entry| entry.stamp)
-    }
-
     /// Number of gateways, without `except`, that have ever held this stamp of a key or a newer one.
     pub(crate) fn holders(&self, except: usize, key: &Key, stamp: Hlc) -> usize {
         let others = self.ever.iter().enumerate().filter(|(member, _)| *member != except);

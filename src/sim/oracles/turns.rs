@@ -9,7 +9,6 @@ use sensorctl_core::vec_map::VecMap;
 pub(crate) struct Turns {
     /// Each such gateway, its region, and when it took the lease, in microseconds.
     away: VecMap<usize, (RegionId, u64)>,
-    taken: u64,
 }
 
 impl Turns {
@@ -19,7 +18,6 @@ impl Turns {
     /// If another gateway of the region is offline under its own lease.
     pub(crate) fn taken(&mut self, gateway: usize, region: &RegionId, at: u64, longest: u64) -> OracleResult {
         self.away.retain(|_, (_, since)| at < *since + longest);
-        self.taken += 1;
         let other = self.away.iter().find(|(other, (home, _))| **other != gateway && home == region);
         let answer = match other {
             Some((other, (_, since))) => Err(format!(
@@ -35,11 +33,6 @@ impl Turns {
     /// A gateway runs again.
     pub(crate) fn back(&mut self, gateway: usize) {
         self.away.remove(&gateway);
-    }
-
-    /// Number of leases taken.
-    pub(crate) fn count(&self) -> u64 {
-        self.taken
     }
 }
 

@@ -140,8 +140,6 @@ fn print_origins(readings: &Readings, is_for_people: bool) {
     }
 }
 
-pub(crate) use sensorctl_core::spelling::encode;
-
 /// Columns of readings.
 pub(crate) const COLUMNS: &[Column<ReadingRow>] = &[
     text("node", gateway_label),

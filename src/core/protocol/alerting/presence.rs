@@ -479,7 +479,7 @@ impl Survey<'_> {
         }
     }
 
-    /// Whether this region reports the others. The first running hub does. If that runs an older version or lacks the rule,
+    /// Whether this region reports the others. The first running hub does. If that lacks the rule,
     /// the first running region by name does. Without a hub, a filtered or metered region reaches nobody, and comes last.
     fn is_first_reporter(
         &mut self,

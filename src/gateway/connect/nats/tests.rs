@@ -84,7 +84,7 @@ async fn publishing_is_confirmed_with_and_without_a_stream() {
     assert_eq!(link.plain.iter().collect::<Vec<_>>(), ["heard.a", "none.a", "none.b"]);
     let refused = link.publish(&messages(&["kept.a", "wrong.a", "kept.b"])).await;
     assert_eq!(refused, Ok(vec!["its stream says: it is wrong".into()]));
-    assert_eq!(link.publish_each(&messages(&["denied.a", "kept.a", "denied.a"])).await.unwrap().len(), 2);
+    assert_eq!(link.publish(&messages(&["denied.a", "kept.a", "denied.a"])).await.unwrap().len(), 2);
     let unreachable = link.publish(&messages(&["leaf.a"])).await;
     assert!(matches!(unreachable, Err(PublishError(why, _)) if why.contains("JetStream does not answer")));
     let long = Message { payload: "x".repeat(200), ..messages(&["kept.a"])[0].clone() };
