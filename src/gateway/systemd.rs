@@ -18,20 +18,12 @@ use rustix::cmsg_space;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use tracing::{debug, warn};
 
+use crate::machine::service;
 use crate::status::reasons;
 use sensorctl_runtime::runner::NodeHandle;
 
 /// Interval for polling a gateway that is not ready yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The variable that names the service manager's socket.
-const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
-
-/// Advice to add these lines to the unit, if this process runs as a service.
-pub(crate) fn edit_hint(lines: &str) -> Option<String> {
-    std::env::var_os(SOCKET_VARIABLE).filter(|name| !name.is_empty())?;
-    Some(format!("run `sudo systemctl edit sensorctl`, add {lines} below [Service], and restart the service"))
-}
 
 /// The service manager's notification socket, if there is one.
 #[derive(Clone)]
@@ -40,7 +32,7 @@ pub struct Manager(Option<Arc<(UnixDatagram, SocketAddr)>>);
 impl Manager {
     /// The one that `$NOTIFY_SOCKET` names.
     pub fn find() -> Self {
-        let Some(name) = std::env::var_os(SOCKET_VARIABLE).filter(|name| !name.is_empty()) else { return Self(None) };
+        let Some(name) = service::notify_socket() else { return Self(None) };
         match open(&name) {
             Ok(found) => Self(Some(Arc::new(found))),
             Err(error) => {

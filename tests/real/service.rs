@@ -118,3 +118,21 @@ fn a_store_of_a_newer_version_ends_like_a_wrong_configuration() {
     let output = c.fails(78, &["node", "--config", &file]);
     assert!(output.contains("newer version (layout 99"), "{output}");
 }
+
+#[test]
+fn a_command_that_the_sandbox_may_have_ended_leads_to_the_lines_for_the_unit() {
+    let c = Cluster::prepare();
+    let source = |name: &str, script: &str| {
+        format!("[[sources]]\nkind = 'exec'\nname = '{name}'\ncommand = ['sh', '-c', '{script}']\n")
+    };
+    let hints = |sources: String, socket: &str| {
+        fs::write(c.file(), sources).unwrap();
+        let output = c.command(&["source", "try", &c.file()]).env("NOTIFY_SOCKET", socket).output().unwrap();
+        String::from_utf8_lossy(&output.stderr).contains("add MemoryDenyWriteExecute=no below [Service]")
+    };
+
+    // A shell ends with 133 if its command has got SIGTRAP.
+    assert!(hints(source("Zähler", "exit 133"), "@manager"));
+    assert!(!hints(source("Zähler", "exit 133"), ""));
+    assert!(!hints(source("Zähler", "exit 1"), "@manager"));
+}

@@ -80,7 +80,7 @@ fn hint(dir: &Path, error: &io::Error) -> String {
         io::ErrorKind::PermissionDenied if is_in_home => Some(format!("ProtectHome=no and ReadWritePaths=\"{dir}\"")),
         _ => None,
     };
-    if let Some(hint) = unit_lines.as_deref().and_then(crate::systemd::edit_hint) {
+    if let Some(hint) = unit_lines.as_deref().and_then(crate::machine::service::edit_hint) {
         return format!("the service may not write to {dir} ({error}); {hint}");
     }
 

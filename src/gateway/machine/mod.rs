@@ -2,5 +2,6 @@
 
 pub(crate) mod ports;
 pub mod process;
+pub(crate) mod service;
 pub mod socket_owner;
 pub(crate) mod time_sync;

@@ -15,8 +15,8 @@ use crate::formats::json::{read_line, split};
 use crate::formats::text::{decode, utf8};
 use crate::formats::value::{NumberError, ParsedValue};
 use crate::formats::{Readings, value};
+use crate::machine::service;
 use crate::sensors::feed::{Feed, InternalError};
-use crate::systemd;
 use sensorctl_core::fusion::units::{Conversion, UnitError};
 use sensorctl_core::id::{Channel, NameError};
 use sensorctl_core::reading::{Reading, ReadingError};
@@ -102,7 +102,7 @@ async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, CommandE
     if !status.success() {
         let stderr_text = decode(&stderr_text);
         let last_line = stderr_text.lines().rfind(|line| !line.trim().is_empty());
-        let hint = systemd::edit_hint("MemoryDenyWriteExecute=no").filter(|_| is_trapped(status));
+        let hint = service::edit_hint("MemoryDenyWriteExecute=no").filter(|_| is_trapped(status));
         let hint = hint.map(|hint| format!("; for Node.js, {hint}"));
         let detail = hint.or(last_line.map(|line| format!(": {}", excerpt(line)))).unwrap_or_default();
         return Err(CommandError::Failed { program: program.to_owned(), status, detail });
