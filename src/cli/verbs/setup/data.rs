@@ -343,7 +343,7 @@ fn admission_error(error: &JoinError) -> CliError {
 fn failed(path: &Path, error: &io::Error) -> CliError {
     let failed = CliError::because(format!("cannot write {}", path.display()), error);
     match error.kind() {
-        io::ErrorKind::PermissionDenied => failed.hint("run it as root: sudo sensorctl setup"),
+        io::ErrorKind::PermissionDenied => failed.hint("run the same command with sudo"),
         _ => failed,
     }
 }

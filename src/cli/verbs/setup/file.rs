@@ -186,7 +186,7 @@ impl ConfigFile {
     fn failed(&self, done: &str, error: &io::Error) -> CliError {
         let failed = CliError::because(format!("{} cannot be {done}", self.path.display()), error);
         if error.kind() == io::ErrorKind::PermissionDenied {
-            failed.hint("run it as root: sudo sensorctl setup")
+            failed.hint("run the same command with sudo")
         } else {
             failed
         }
