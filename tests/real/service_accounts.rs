@@ -66,6 +66,8 @@ fn service_accounts_need_a_token_after_init_and_join_until_that_is_undone() {
     assert_eq!((read_as(NOBODY, &api), is_advised()), (200, true));
     first.ok(&["secure", "services"]);
     assert_eq!((read_as(NOBODY, &joined), is_advised()), (401, false));
+    let table = first.ok(&["events"]);
+    assert_eq!(table.matches("was closed").count(), 1, "the founding is one row: {table}");
     let events = first.json(&["events"]).to_string();
     assert!(events.contains("opened to service accounts, by the owner on gw-2"), "{events}");
 }

@@ -119,8 +119,10 @@ fn rows(format: Format, mut events: Vec<Event>) -> Vec<Event> {
     let mut founders: Vec<String> =
         events.iter().filter(|event| is_joining(event, &time)).filter_map(|event| event.gateway.clone()).collect();
     founders.sort_by(|a, b| natural(a, b));
-    events[position].text = format!("the cluster was founded with {}", first_few(founders, FOUNDERS_LISTED));
-    events.retain(|event| !is_joining(event, &time));
+    let text = format!("the cluster was founded with {}", first_few(founders, FOUNDERS_LISTED));
+    events[position].text.clone_from(&text);
+    let is_first_setting = |event: &Event| event.kind == "admin" && event.time == time && event.text != text;
+    events.retain(|event| !is_joining(event, &time) && !is_first_setting(event));
     events
 }
 
