@@ -11,12 +11,14 @@ const TIMEOUT_MS = 60000;
 export class Browser {
   #process; #home; #next = 0; #waiting = new Map(); #heard = new Set(); #contexts = [];
 
-  constructor(program) {
+  /** `host` is the only one that it may reach. `launcher` is a command that runs it, as in another network namespace. */
+  constructor(program, { host = '127.0.0.1', launcher = [] } = {}) {
     this.#home = mkdtempSync(join(tmpdir(), 'sensorctl-page-'));
     const options = ['--headless', '--no-sandbox', '--disable-gpu', '--disable-dev-shm-usage', '--remote-debugging-pipe', '--disable-background-networking',
-      '--disable-component-update', '--no-first-run', '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1',
+      '--disable-component-update', '--no-first-run', `--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE ${host}`,
       '--ignore-certificate-errors', `--user-data-dir=${this.#home}`, 'about:blank'];
-    this.#process = spawn(program, options, { stdio: ['ignore', 'ignore', 'ignore', 'pipe', 'pipe'] });
+    const [command, ...args] = [...launcher, program, ...options];
+    this.#process = spawn(command, args, { stdio: ['ignore', 'ignore', 'ignore', 'pipe', 'pipe'] });
     let rest = '';
     this.#process.stdio[4].setEncoding('utf8').on('data', text => {
       const messages = (rest + text).split('\0');

@@ -2,16 +2,13 @@
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { appendFileSync, existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { appendFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { Browser } from './browser.mjs';
+import { AXE, authorize, browser, check, downloaded, folder, inspect, look, startBrowser } from './check_steps.mjs';
 import { Cluster, User } from './cluster.mjs';
 import { WRONG, start } from './many.mjs';
 
-const folder = process.argv[2];
-const SIZES = [[390, false], [390, true], [1280, true], [1280, false]];
-const AXE = { withAxe: true };
 /** Requests that a proxy has passed on do not count as those of this machine. */
 const ELSEWHERE = { 'X-Forwarded-For': '127.0.0.9' };
 /** Budget of the first useful view, over the network. */
@@ -20,69 +17,8 @@ const FIRST_BYTES_MAX = 80 * 1024;
 const FIRST_REQUESTS_MAX = 6;
 const MARKUP = '<img src=x onerror=alert(1)>';
 
-const [browser, cluster] = [new Browser('chromium'), new Cluster('greenhouse', 0)];
-let failed = 0;
-
-async function check(name, what) {
-  try {
-    await what();
-    console.log(`ok      ${name}`);
-  } catch (error) {
-    failed += 1;
-    console.log(`FAILED  ${name}\n${error.stack}`);
-  }
-  await browser.closeTabs();
-}
-
-/** Runs on the page: the words of ordinary length that are split over two lines. */
-function brokenWords() {
-  const [walker, range, found] = [document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT), new Range(), []];
-  while (walker.nextNode()) {
-    for (const { 0: word, index } of walker.currentNode.data.matchAll(/\b[a-z]{2,14}\b/gi)) {
-      range.setStart(walker.currentNode, index);
-      range.setEnd(walker.currentNode, index + word.length);
-      if (new Set([...range.getClientRects()].map(box => box.top)).size > 1) found.push(word);
-    }
-  }
-  return found;
-}
-
-const axe = existsSync(process.env.AXE) && readFileSync(process.env.AXE, 'utf8');
-
-/** Checks what a tab shows in all sizes and themes. */
-async function inspect(name, tab, { withAxe = false } = {}) {
-  if (axe && withAxe && !(await tab.get('"axe" in window'))) await tab.get(axe);
-  for (const [width, dark] of SIZES) {
-    await tab.resize(width, 900);
-    await tab.setDark(dark);
-    await tab.until(`dispatchEvent(new Event('resize')) && document.documentElement.scrollWidth <= ${width}`);
-    await tab.until('[...document.querySelectorAll("time-chart")].every(chart => chart.querySelector("canvas"))');
-    if (folder) await tab.picture(join(folder, `${name}-${width}-${dark ? 'dark' : 'light'}.png`));
-    if (!dark) assert.deepEqual(await tab.get(`(${brokenWords})()`), [], `${name}, ${width} wide`);
-    if (axe && withAxe && width > 390) {
-      const run = dark ? 'axe.run({ runOnly: ["color-contrast", "link-in-text-block"] })' : 'axe.run()';
-      assert.deepEqual(await tab.get(`${run}.then(({ violations }) => violations.map(one => one.help + one.nodes.slice(0, 3).map(node => node.html)))`), [], name);
-    }
-  }
-}
-
-async function look(name, url, text, options) {
-  const tab = await browser.tab();
-  await tab.open(url);
-  await tab.sees(text);
-  await inspect(name, tab, options);
-  assert.deepEqual(tab.errors, []);
-  const foreign = tab.asked.filter(asked => !asked.startsWith(new URL('/', url).href) && !asked.startsWith('data:'));
-  assert.deepEqual(foreign, [], 'it asks nobody else');
-  return tab;
-}
-
-/** Enters a token after a change was refused. */
-async function authorize(tab, cluster, failure = 'Not saved') {
-  await tab.sees(`${failure}. It needs a token`);
-  await tab.fill({ token: cluster.run('token', 'admin') });
-  await tab.click('Try again');
-}
+startBrowser();
+const cluster = new Cluster('greenhouse', 0);
 
 async function fromElsewhere(url) {
   const tab = await browser.tab({ width: 390 });
@@ -224,9 +160,20 @@ await check('a gateway that is silent is named, and its last words stay', async 
   const tab = await browser.tab();
   await tab.open(here);
   await tab.sees('Gateway gw-2 is offline');
+  const icon = await tab.get('icon.href');
+  const hidden = await browser.tab();
+  await hidden.open(here);
+  await hidden.sees('Gateway gw-2 is offline');
+  await hidden.get('Object.defineProperty(document, "hidden", { value: true }); 0');
+  await tab.resize(390, 400);
+  await tab.until('scrollTo(0, 1e4) ?? scrollY > 200');
+
   cluster.kill('gw-1');
   assert.match(await tab.sees('gw-1 has not answered for'), /Gateway gw-2 is offline/);
-  if (folder) await tab.picture(join(folder, 'silent.png'));
+  assert.ok(await tab.get('{ const { top, bottom } = lost.getBoundingClientRect(); scrollY > 200 && top >= 0 && bottom < innerHeight }'));
+  assert.notEqual(await tab.get('document.querySelector("#time b").textContent'), 'Now');
+  for (const one of [tab, hidden]) await one.until(`icon.href !== ${JSON.stringify(icon)} && document.title.startsWith('(no answer)')`);
+  if (folder) await tab.picture(join(folder, 'silent.png'), false);
 });
 
 cluster.leave();
@@ -274,7 +221,7 @@ await check('a limit is tried and saved as an alarm, and a room is added, edited
   await authorize(tab, harvest);
   await tab.sees('Watches temp of ');
   await tab.open(room);
-  await tab.sees('too high” rings above 150');
+  await tab.sees('too high in hamburg” rings above 150');
   await tab.click('Rooms');
   await tab.click('Add a room');
   await tab.fill({ name: 'porto-cold-store', channels: 'cold-store/shlef-*/temp' });
@@ -348,11 +295,7 @@ await check('a sensor has a chart, is compared with another, and is downloaded',
   await tab.get('compare.selectedIndex = 1; compare.dispatchEvent(new Event("change", { bubbles: true }))');
   await tab.sees('remove');
   await tab.until('document.querySelector("time-chart").plot.data.slice(1).filter(values => values.some(Boolean)).length === 2');
-  const csv = await tab.get(`new Promise(done => {
-    HTMLAnchorElement.prototype.click = () => {};
-    URL.createObjectURL = blob => blob.text().then(done);
-    document.querySelector('[data-download]').dispatchEvent(new Event('click', { bubbles: true }));
-  })`);
+  const csv = await downloaded(tab);
   assert.match(csv, /^time,region,node,channel,value,unit,sigma,quality,note,interval_s,kind\r\n/);
   assert.match(csv, /Z,hamburg,hamburg-2,cold-store\/shelf-2\/temp,6\.\d+,°C,/);
   assert.match(csv, /cold-store\/back\/temp,[34]/);
@@ -368,7 +311,8 @@ await check('a room shows its limit and its alarm', async () => {
   for (const spot of ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h']) harvest.run('--node', 'porto-1', 'put', `cold-store/${spot}/temp`, '9', '--unit', '°C');
   await tab.sees('too warm, porto');
   for (const spot of 'ijklmnopqrstuv') harvest.run('--node', 'porto-1', 'put', `cold-store/${spot}/temp`, '9', '--unit', '°C');
-  await tab.sees('The download has only the sensors that are listed below: 15 of 25.');
+  await tab.sees('and 10 more sensors');
+  assert.match(await downloaded(tab), /cold-store\/v\/temp/);
   await tab.open(`${porto}?span=15m`);
   await tab.until('document.querySelector(".legend .alarm") !== null');
   await tab.open(there);
@@ -471,4 +415,3 @@ await check('the list of sensors shows the past', async () => {
 
 await browser.close();
 many.leave();
-process.exitCode = failed ? 1 : 0;

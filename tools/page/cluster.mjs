@@ -19,6 +19,12 @@ export class User {
     return execFileSync(PROGRAM, args, { env: this.#env, encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe'] }).trim();
   }
 
+  /** Writes readings `{channel, value, …}` in °C. `options` go to `put`. */
+  put(readings, ...options) {
+    const input = readings.map(reading => JSON.stringify({ unit: '°C', sigma: 0.2, ...reading })).join('\n');
+    execFileSync(PROGRAM, ['put', '--lines', ...options], { env: this.#env, input, stdio: ['pipe', 'ignore', 'pipe'] });
+  }
+
   /** Starts a command that goes on, and gives the first line that it prints. */
   async start(...args) {
     const running = spawn(PROGRAM, args, { env: this.#env, stdio: ['ignore', 'pipe', 'ignore'] });
@@ -32,6 +38,20 @@ export class User {
 
   leave() {
     rmSync(this.#home, { recursive: true, force: true });
+  }
+}
+
+/** A machine with one gateway. `command` is `init greenhouse`, or `join` with a token. */
+export class Machine extends User {
+  constructor(name, place, command, address = '127.0.0.1') {
+    super();
+    this.run(...command, '--name', name, '--address', address, '--port', String(PORT + 200 + place));
+    this.api = JSON.parse(this.run('status', '--json')).nodes.find(node => node.id === name).api;
+  }
+
+  leave() {
+    this.run('cluster', 'destroy', '--name', 'greenhouse', '--yes');
+    super.leave();
   }
 }
 
