@@ -109,6 +109,10 @@ pub(super) struct CacheState {
     /// Whether its device has ever sent a link quality in JSON.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_link_quality: bool,
+    /// Whether the device had no known bridge then. If it has none now, a link quality without this mark is that of another
+    /// device, which once fed the same picked channel.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    heard_without_bridge: bool,
     /// How many messages of its device in a row have lacked that, and have changed a value.
     #[serde(skip_serializing_if = "is_zero")]
     cached_changes: u8,
@@ -127,6 +131,11 @@ struct Disputed {
 }
 
 impl CacheState {
+    /// Whether any of it is in the source's file.
+    pub(super) fn is_stored(&self) -> bool {
+        self.has_link_quality || self.disputed.is_some()
+    }
+
     /// Takes note of the sensor's last reading before the source has started.
     pub(super) fn restore(&mut self, reading: &Reading) {
         if !reading.may_be_cached() {
@@ -196,15 +205,20 @@ pub(super) fn has_link_quality(message: &Value) -> bool {
 
 /// Whether a message is JSON without a link quality, of a device that has sent one.
 pub(super) fn is_cache(origin: &Origin<'_>, message: &Value, tracker: &mut Tracker) -> bool {
-    message.is_object() && !has_link_quality(message) && states_of(origin, tracker).any(|state| state.has_link_quality)
+    let has_bridge = origin.bridge.is_some();
+    message.is_object()
+        && !has_link_quality(message)
+        && states_of(origin, tracker).any(|state| state.has_link_quality && (has_bridge || state.heard_without_bridge))
 }
 
 /// Takes note of a message with a link quality, once its device's sensors are known.
 pub(super) fn on_heard(origin: &Origin<'_>, tracker: &mut Tracker) {
+    let lacks_bridge = origin.bridge.is_none();
     let mut is_new = false;
     for state in states_of(origin, tracker) {
-        is_new |= !state.has_link_quality || state.cached_changes > 0;
+        is_new |= !state.has_link_quality || state.cached_changes > 0 || state.heard_without_bridge != lacks_bridge;
         state.has_link_quality = true;
+        state.heard_without_bridge = lacks_bridge;
         state.cached_changes = 0;
     }
     if is_new {

@@ -242,7 +242,11 @@ impl TrackedSensor {
     /// be stored again.
     pub(super) fn update(&mut self, value: &Measured, message: &Decoded, unlisted_hash: u64) -> bool {
         let may_lose_changes = value.on_change && message.is_at_most_once;
-        let must_store = self.identity.profile.as_ref() != Some(&message.profile)
+        // Another device may take over a picked channel.
+        let is_replaced = !self.device.name.is_empty() && self.device.name != message.device;
+        let has_forgotten_cache = is_replaced && std::mem::take(&mut self.cache).is_stored();
+        let must_store = has_forgotten_cache
+            || self.identity.profile.as_ref() != Some(&message.profile)
             || self.identity.entry_id != value.entry_id
             || self.listing.is_listed != value.is_listed
             || self.device.sleeps != message.sleeps

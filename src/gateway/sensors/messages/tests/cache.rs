@@ -64,6 +64,43 @@ async fn the_cache_is_known_without_the_start_of_its_bridge_with_any_base_topic_
     }
 }
 
+/// A reader that feeds one channel from all topics.
+fn picking(mut reader: Reader) -> Reader {
+    let picks = vec![Pick { path: "t".into(), channel: "t".into(), unit: String::new() }];
+    reader.messages = Messages::new(&["#".to_owned()], picks, Profiles::default(), Identity::default());
+    reader
+}
+
+async fn expect_reports_without_link_quality(reader: &mut Reader, topic: &str) {
+    for value in [1, 2, 3, 4, 4] {
+        reader.expect(&[(topic, &format!(r#"{{"t":{value}}}"#), &format!("t {value}"))]).await;
+    }
+    assert!(reader.feed.status().ok);
+}
+
+#[tokio::test]
+async fn a_device_that_takes_over_a_picked_channel_needs_no_link_quality() {
+    for (former, successor) in [(SINK, "esp/Kühltruhe"), ("haus/Kühltruhe", "esp/freezer"), ("haus/truhe", SINK)] {
+        let mut reader = picking(Reader::new());
+        reader.expect(&[(former, r#"{"linkquality":9,"t":0}"#, "t 0")]).await;
+
+        let mut reader = picking(reader.restarted());
+        reader.expect(&[(former, r#"{"t":9}"#, "t uncertain")]).await;
+        expect_reports_without_link_quality(&mut reader, successor).await;
+        expect_reports_without_link_quality(&mut picking(reader.restarted()), successor).await;
+    }
+}
+
+#[tokio::test]
+async fn a_stored_link_quality_of_a_former_device_makes_no_report_a_cache() {
+    let mut reader = picking(Reader::new());
+    reader.expect(&[("esp/freezer", r#"{"t":0}"#, "t 0")]).await;
+    for (_, known) in reader.feed.tracker().sensors_mut() {
+        known.cache = serde_json::from_str(r#"{"has_link_quality":true}"#).unwrap();
+    }
+    expect_reports_without_link_quality(&mut reader, "esp/freezer").await;
+}
+
 #[tokio::test]
 async fn last_seen_does_not_make_the_cache_a_report() {
     for (cache_ms, expected) in [(-60_000, ""), (0, ""), (5000, "sink/water_leak uncertain")] {
