@@ -23,6 +23,8 @@ pub(super) struct Timestamps {
     pub heard: Wall,
     /// The time of its channel's newest reading.
     pub newest: Wall,
+    /// The same without the failures since the source has started, which mostly have the time of their arrival.
+    pub newest_value: Wall,
     stated: Option<Stated>,
 }
 
@@ -44,6 +46,14 @@ impl Stated {
 }
 
 impl Timestamps {
+    /// Takes note of a reading that its channel gets.
+    pub(super) fn record(&mut self, reading: &Reading) {
+        self.newest = self.newest.max(reading.time);
+        if reading.value.is_some() {
+            self.newest_value = self.newest_value.max(reading.time);
+        }
+    }
+
     /// The time for a reading with a device timestamp. The same timestamp and value are a duplicate. A new value with
     /// the same timestamp indicates a clock with whole seconds or, if that persists, a timestamp that is not the
     /// measurement time.

@@ -156,7 +156,7 @@ impl Tracker {
     pub(super) fn record_inferred(&mut self, readings: &Readings) {
         for (channel, reading) in readings {
             if let Some(known) = self.known.get_mut(channel) {
-                known.times.newest = known.times.newest.max(reading.time);
+                known.times.record(reading);
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Finds the sensors whose device's clock is behind. Their messages keep arriving, and none gives a current reading.
 //!
-//! A reading is *outdated* if it is older than its channel's newest one, or than its `ttl`. So are those of a backlog, but
+//! A reading is *outdated* if it is older than its channel's last value, or than its `ttl`. So are those of a backlog, but
 //! its lag shrinks as it catches up. Only a clock that is behind gives rising times with a steady lag.
 //!
 //! Invariant: every reading keeps its time. A sensor that is behind gets a bad reading besides.
@@ -135,8 +135,10 @@ impl Tracker {
         for (channel, reading) in newest {
             let known = self.known.entry(channel.clone()).or_default();
             let stated = reading.time.max(of_batch.unwrap_or_default());
+            // Readings that take a while to arrive are older than a failure that the gateway has dated.
+            let latest = if known.lag.is_behind() { known.times.newest } else { known.times.newest_value };
             // A newest reading in the future shows that the gateway's own clock was set back.
-            let is_superseded = stated < known.times.newest && known.times.newest <= now;
+            let is_superseded = stated < latest && latest <= now;
             let is_expired = stated < now && stated + ttl(channel, reading.interval_s) < now;
             if !is_superseded && !is_expired {
                 has_recovered |= std::mem::take(&mut known.lag).messages.is_some();

@@ -220,13 +220,14 @@ impl TrackedSensor {
         }
 
         let has_ended_dispute = self.times.newest <= reading.time && self.cache.record(reading);
-        self.times.newest = self.times.newest.max(reading.time);
+        self.times.record(reading);
         has_new_unit || has_ended_dispute
     }
 
     /// Takes note of the latest reading that the gateway has of the sensor when the source starts.
     pub(super) fn restore(&mut self, latest: &Reading) {
         self.times.newest = latest.time;
+        self.times.newest_value = latest.time;
         let held = if latest.may_be_cached() {
             latest.clone()
         } else if let Some(value) = latest.usable_value() {

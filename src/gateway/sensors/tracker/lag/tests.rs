@@ -116,6 +116,19 @@ fn a_lag_within_the_ttl_a_backlog_and_a_repeated_upload_are_no_clock_that_is_beh
 }
 
 #[test]
+fn one_failure_among_delayed_readings_is_no_clock_that_is_behind_and_hides_no_step_back() {
+    for (lag_after, expected) in [(120, &[][..]), (240, &[50])] {
+        let mut source = Source::default();
+        source.failures("kühl/t", [(0, 120)]);
+        let failure = vec![(Channel::new("kühl/t").unwrap(), crate::formats::description::bad("no answer", at(10)))];
+        source.0.record_stated(&failure, TimesOf::Device, &ttl, at(10));
+
+        assert_eq!(source.failures("kühl/t", every(10, 20..=100, lag_after)), expected);
+        assert_eq!(source.fault(100).is_some(), !expected.is_empty());
+    }
+}
+
+#[test]
 fn a_batch_counts_by_its_newest_time_in_one_message_or_in_several() {
     for (newest_lag, count) in [(1, 0), (HOUR, 2)] {
         let mut source = Source::default();
