@@ -136,6 +136,29 @@ await check('an alarm is added, acknowledged on a phone, silenced, edited and de
   assert.match(await tab.sees('silenced "frost"'), /silenced "frost" from [^TZ]*\d\d:\d\d until [^TZ]*\d\d:\d\d, by/);
 });
 
+await check('the silence of a sensor without a value leaves the rest of its room watched', async () => {
+  const cellar = new Cluster('cellar', 1, '--nodes', '1');
+  try {
+    appendFileSync(cellar.fileOf('gw-1'), `
+[[fusion.group]]\nname = "cellar"\nchannels = ["keller/**"]
+[[alarm]]\nname = "leak"\ngroup = "cellar"\nquantity = "water_leak"\nabove = 0.5\n`);
+    cellar.run('restart');
+    cellar.run('put', 'keller/sink/water_leak', '0');
+    cellar.run('put', 'keller/spüle/water_leak', '0', '--quality', 'bad');
+
+    const tab = await browser.tab();
+    await tab.open(`http://${cellar.api}/#/alarms`);
+    await tab.sees('leak, gw-1:keller/spüle/water_leak');
+    await tab.click('1 hour');
+    await authorize(tab, cellar, 'Not silenced');
+    await tab.sees('Silences');
+    const { silences } = JSON.parse(cellar.run('alarms', '-o', 'json'));
+    assert.deepEqual(silences.map(({ about }) => about), ['gw-1:keller/spüle/water_leak']);
+  } finally {
+    cellar.leave();
+  }
+});
+
 await check('a failing source, output and receiver are shown', async () => {
   appendFileSync(cluster.fileOf('gw-3'), `
 [[sources]]\nkind = "exec"\nname = "boiler"\nchannel = "boiler"\ncommand = ["false"]

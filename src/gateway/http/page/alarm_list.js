@@ -37,8 +37,9 @@ function activeAlarm(alarm, overview, alarms) {
   const { key, title, more, act, to } = ring(alarm, overview);
   const state = alarm.seen ? `acknowledged at ${clock(alarm.seen)}` : alarm.silenced ? 'silenced' : alarm.state;
   const deliveries = alarm.told.map(({ to, at, failed }) => `${to}: ${failed ?? (at ? `sent at ${clock(at)}` : 'not sent yet')}`);
+  // The alarm of a room's member names both. Silencing the room would hide its other members.
   return entry(key, to ? make('a', { href: to }, title) : title, [state, state === 'ringing' ? 'bad' : 'warn'], [more, ...deliveries], act,
-    alarm.group && silenceMenu({ name: alarm.name, room: alarm.group, region: alarm.region }, overview, alarms));
+    alarm.group && silenceMenu({ name: alarm.name, room: alarm.sensor ?? alarm.group, region: alarm.region }, overview, alarms));
 }
 
 /** @param {AlarmKeys} keys */

@@ -24,7 +24,7 @@ const literal = name => name.replace(/[[*?]/g, '[$&]');
 export const silencesOf = (name, { silences = [] }) => silences.filter(({ alarm }) => alarm === literal(name));
 
 /**
- * `room` restricts the silence to one room. `region` is chosen at first, and `only` are the regions that can be chosen, if not all.
+ * `room` restricts the silence to one room or sensor. `region` is chosen at first, and `only` are the regions that can be chosen, if not all.
  * @type {(what: { name: string, label?: string, room?: string, region?: string | null, only?: string[] }, overview: Overview, alarms: Alarms) => Element}
  */
 export function silenceMenu({ name, label = 'Silence', room, region: first, only }, overview, alarms) {
