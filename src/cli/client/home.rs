@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::client::local_address;
 use crate::error::CliError;
-use crate::local::address;
 use sensorctl_core::id::Hash;
 use sensorctl_gateway::config::paths;
 use sensorctl_runtime::access::{ClusterIdentity, seed};
@@ -307,8 +307,8 @@ impl LocalNode {
     /// Where its API is reached now, which an edit of its file may have changed.
     pub(crate) fn current_api(&self) -> String {
         // The loopback address of another namespace cannot be reached from here.
-        let found = self.namespace.is_none().then(|| address::of(&self.config_file())).flatten();
-        found.map_or_else(|| self.api.clone(), address::dialed)
+        let found = self.namespace.is_none().then(|| local_address::of(&self.config_file())).flatten();
+        found.map_or_else(|| self.api.clone(), local_address::dialed)
     }
 
     /// Its configuration file.

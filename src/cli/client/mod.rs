@@ -6,6 +6,7 @@ mod failover;
 pub(crate) mod gateways;
 pub mod home;
 pub(crate) mod identity;
+pub(crate) mod local_address;
 pub(crate) mod refusal;
 pub(crate) mod retry;
 pub(crate) mod tokens;
@@ -27,7 +28,6 @@ use crate::client::home::{Home, LocalCluster, LocalNode, SavedToken};
 use crate::client::identity::Expected;
 use crate::client::refusal::{RequestError, checked};
 use crate::error::{CliError, chain};
-use crate::local;
 use crate::print::output::print_note;
 use sensorctl_gateway::api::OWNER_PROOF;
 use sensorctl_gateway::api::endpoints;
@@ -133,7 +133,7 @@ impl Target {
         }
 
         let Some(name) = home.selected_if_any(name.as_deref())? else {
-            let api = local::address::of(Path::new(SERVICE_FILE)).map(local::address::dialed);
+            let api = local_address::of(Path::new(SERVICE_FILE)).map(local_address::dialed);
             let api = api.unwrap_or_else(|| DEFAULT_API.to_owned());
             return Ok(Self { addrs: vec![api], cluster: None });
         };

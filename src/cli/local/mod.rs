@@ -1,6 +1,5 @@
 //! Clusters on this machine: their files, keys and processes.
 
-pub(crate) mod address;
 pub(crate) mod edit;
 pub(crate) mod files;
 pub(crate) mod keys;

@@ -13,9 +13,8 @@ use rustix::process::{Signal, kill_process};
 use sysinfo::{Pid, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System, UpdateKind};
 
 use crate::client::home::{LocalCluster, LocalNode, ProcessRef, read_json, write_json};
-use crate::client::{Client, Target};
+use crate::client::{Client, Target, local_address};
 use crate::error::CliError;
-use crate::local::address;
 use crate::poll::until_every;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_runtime::storage::is_in_use;
@@ -193,12 +192,12 @@ pub fn running(cluster: &LocalCluster) -> Vec<(&LocalNode, u32)> {
 /// Whether the gateway runs in a process that no `cluster` command has started. Only the lock on its store shows
 /// that. Its pid is not known, so it is never signalled.
 pub(crate) fn runs_by_hand(node: &LocalNode) -> bool {
-    Processes::running(node).is_none() && is_in_use(&address::data_dir(&node.config_file()))
+    Processes::running(node).is_none() && is_in_use(&local_address::data_dir(&node.config_file()))
 }
 
 /// Whether the gateway runs, however it was started.
 pub(crate) fn runs(node: &LocalNode) -> bool {
-    Processes::running(node).is_some() || is_in_use(&address::data_dir(&node.config_file()))
+    Processes::running(node).is_some() || is_in_use(&local_address::data_dir(&node.config_file()))
 }
 
 /// Fails if one of these gateways was started by hand. `consequence` says what the command has therefore not done.

@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use toml::Table;
 
-use crate::client::{Client, Target};
+use crate::client::{Client, Target, local_address};
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::local::address;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::fleet::{ConfigFile, RunningConfig};
 use sensorctl_gateway::config::RawNode;
@@ -61,7 +60,7 @@ pub(super) async fn find_gateway(
 
 /// Where this machine reaches the API of the gateway that has this file.
 pub(super) fn api_in(file: &Path) -> Option<String> {
-    address::of(file).or_else(|| address::in_file(file)).map(address::dialed)
+    local_address::of(file).or_else(|| local_address::in_file(file)).map(local_address::dialed)
 }
 
 /// The file's text, and its settings.

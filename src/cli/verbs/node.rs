@@ -8,9 +8,9 @@ use std::time::Duration;
 use clap::Args;
 use tracing::{error, info, warn};
 
+use crate::client::local_address::Record;
 use crate::context::Context;
 use crate::error::{CliError, Kind, chain};
-use crate::local::address::Record;
 use crate::local::member;
 use crate::signals::GatewaySignals;
 use crate::verbs::membership::{first, rejoin};
