@@ -6,6 +6,7 @@
 mod delivery;
 mod exec;
 mod bridge_cache;
+mod cache_state;
 mod feed;
 mod file;
 mod held;

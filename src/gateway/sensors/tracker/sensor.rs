@@ -11,7 +11,7 @@ use super::lag::Lag;
 use super::{LOCAL, TEMPERATURE, is_within};
 use crate::formats::description::bad;
 use crate::formats::payload::{Decoded, Measured};
-use crate::sensors::bridge_cache::CacheState;
+use crate::sensors::cache_state::CacheState;
 use crate::sensors::held::Held;
 use crate::sensors::succession::Succession;
 use crate::sensors::timestamps::Timestamps;
