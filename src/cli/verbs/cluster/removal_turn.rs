@@ -3,7 +3,7 @@
 //! A command has the turn while a majority of the region's first running gateways grant it. Two such majorities have a
 //! gateway in common, and the turn expires unless the command renews it.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -16,6 +16,7 @@ use crate::verbs::majority::{is_majority, settled_status};
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::{NodeStatus, Status};
 use sensorctl_gateway::membership::removal_turn::EXPIRES_AFTER;
+use sensorctl_runtime::entropy;
 
 /// Maximum gateways that are asked for the turn.
 const GRANTERS_MAX: usize = 5;
@@ -41,8 +42,7 @@ enum Obstacle {
 impl Turn {
     /// Waits for the turn to remove a gateway. No other removal counts on a dead one, and `force` waits for nothing.
     pub(super) async fn take(client: &Client, gateway: &str, force: bool) -> Result<Self, CliError> {
-        let nanos = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
-        let mut turn = Self { id: format!("{gateway}-{}-{nanos}", std::process::id()), granters: Vec::new() };
+        let mut turn = Self { id: format!("{gateway}-{:x}", entropy::seed()), granters: Vec::new() };
         if force {
             return Ok(turn);
         }
