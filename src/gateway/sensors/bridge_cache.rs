@@ -24,8 +24,8 @@ use crate::formats::payload::{Decoded, Measured, mark_uncertain};
 use crate::formats::profile::Origin;
 use crate::sensors::cache_state::{CHANGES_MAX, CacheState, Disputed};
 use crate::sensors::tracker::{CHANNELS_MAX, Tracker};
-use sensorctl_core::reading::note::CACHED;
 use sensorctl_core::reading::Quality;
+use sensorctl_core::reading::note::CACHED;
 use sensorctl_core::time::{Mono, Wall};
 
 /// Where a bridge with the usual base topic says that it has started or stopped.
