@@ -60,6 +60,15 @@ impl Client {
 
     /// The first response from any address, regardless of its status.
     pub(super) async fn reach(&self, build: impl Fn(&str) -> RequestBuilder) -> Result<Response, CliError> {
+        self.reach_within(None, build).await
+    }
+
+    /// Like [`Client::reach`]. Each address has `head_timeout` to begin its response, which may then take any time.
+    pub(super) async fn reach_within(
+        &self,
+        head_timeout: Option<Duration>,
+        build: impl Fn(&str) -> RequestBuilder,
+    ) -> Result<Response, CliError> {
         let mut addrs = self.addrs().await?;
         addrs.sort_by_key(|addr| self.unresponsive.addrs().contains(gateway_of(addr)));
 
@@ -90,11 +99,16 @@ impl Client {
                 continue;
             }
 
-            match self.try_at(&addr, &build).await {
+            let attempt = Box::pin(self.try_at(&addr, &build));
+            let outcome = match head_timeout {
+                Some(timeout) => tokio::time::timeout(timeout, attempt).await.unwrap_or(Err(NoAnswer::NoHead)),
+                None => attempt.await,
+            };
+            match outcome {
                 // The gateway behind the proxy is offline. The next address may lead to another.
                 Ok(response) if response.status() == StatusCode::BAD_GATEWAY => offline = Some(response),
                 Ok(response) => return Ok(response),
-                Err(error @ NoAnswer::Unanswered(_)) if method != Method::GET => {
+                Err(error @ (NoAnswer::Unanswered(_) | NoAnswer::NoHead)) if method != Method::GET => {
                     return Err(CliError::unreachable(unreachable(&addr, &error))
                         .hint("the request may have been carried out, so it was not sent to another gateway"));
                 }
@@ -230,6 +244,34 @@ mod tests {
 
         assert!(answers.iter().all(Result::is_ok), "{answers:?}");
         assert_eq!(spare.requests.load(Ordering::SeqCst), 0);
+    }
+
+    #[tokio::test]
+    async fn a_long_answer_that_does_not_begin_is_asked_of_the_next_gateway() {
+        let (first, second) = (mock(Duration::ZERO, NEVER).await, mock(Duration::ZERO, NEVER).await);
+        let spare = mock(Duration::ZERO, Duration::ZERO).await;
+        let (request, timeout) = (endpoints::STATUS.request, Duration::from_secs(2));
+
+        client(&[&first.addr, &second.addr, &spare.addr]).begin(&request, timeout).await.unwrap();
+        assert_eq!(spare.requests.load(Ordering::SeqCst), 1);
+
+        let failure = client(&[&first.addr]).begin(&request, timeout / 10).await.unwrap_err();
+        assert_eq!(failure.message, format!("{} did not answer in time", first.addr));
+    }
+
+    #[tokio::test]
+    async fn a_long_answer_that_has_begun_may_outlast_the_timeout() {
+        let timeout = Duration::from_secs(2);
+        let slow = async move || {
+            axum::body::Body::from_stream(futures_util::stream::once(async move {
+                tokio::time::sleep(timeout + timeout / 4).await;
+                Ok::<_, std::io::Error>("°C")
+            }))
+        };
+        let client = Client::of_mock(Router::new().fallback(slow)).await;
+
+        let response = client.begin(&endpoints::STATUS.request, timeout).await.unwrap();
+        assert_eq!(response.text().await.unwrap(), "°C");
     }
 
     /// A mock gateway that closes the connection of each request, and of each check unless it `passes_checks`.

@@ -85,6 +85,9 @@ enum NoAnswer {
     /// The request may have arrived.
     #[error(transparent)]
     Unanswered(reqwest::Error),
+    /// The request may have arrived, and the head of its answer is overdue.
+    #[error("did not answer in time")]
+    NoHead,
 }
 
 impl NoAnswer {
@@ -389,10 +392,9 @@ impl Client {
         Ok(checked(self.ask(&call.request).await?).await?)
     }
 
-    /// Begins an answer that may take long to read, so that `timeout` applies only to its head.
+    /// Begins an answer that may take long to read, so that `timeout` applies only to its head, at each gateway.
     pub(crate) async fn begin(&self, request: &Request, timeout: Duration) -> Result<Response, CliError> {
-        let response = tokio::time::timeout(timeout, self.ask(request)).await;
-        Ok(checked(response.map_err(|_| CliError::unreachable("the answer did not come in time"))??).await?)
+        Ok(checked(self.reach_within(Some(timeout), |addr| self.request(addr, request)).await?).await?)
     }
 
     /// A client pinned to the first address that responds, and that response.
