@@ -296,6 +296,11 @@ impl Table {
         self.layout.delimiter == b';'
     }
 
+    /// Whether it is read as 0.1.7 read it.
+    pub(crate) fn is_legacy(&self) -> bool {
+        self.is_legacy
+    }
+
     /// Whether a decimal comma would end a cell.
     pub(crate) fn has_commas(&self) -> bool {
         self.layout.delimiter == b','

@@ -254,7 +254,8 @@ impl Logger {
         }
 
         // A split number moves all later cells into the wrong columns.
-        let first_split = if cells.is_too_wide() { row_ends::first_split(&self.header, cells) } else { None };
+        let may_be_moved = cells.is_too_wide() && !self.table.is_legacy();
+        let first_split = if may_be_moved { row_ends::first_split(&self.header, cells) } else { None };
         let content = |column: usize| match cells.check_decimals(first_split.unwrap_or(column).min(column)) {
             Err(why) if cell::is_value(&cells.text(column)) => Content::Ambiguous(row_ends::advice(&why, cells)),
             _ => {

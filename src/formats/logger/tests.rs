@@ -458,6 +458,18 @@ fn a_decimal_comma_is_noticed_also_in_a_row_that_ends_in_a_separator() {
 }
 
 #[test]
+fn the_cells_behind_a_split_number_are_read_only_to_undo_an_import_of_0_1_7() {
+    let table = "time,Kühlung,Feuchte\n1700000000,21,5,von Hand\n1700000060,20,40\n";
+    let values = |is_legacy| {
+        let parsed = parse_with(table, Options { is_legacy, ..Options::default() }).unwrap();
+        Vec::from_iter(parsed.readings.iter().map(|reading| reading.2))
+    };
+
+    assert_eq!(values(false), [20.0, 40.0]);
+    assert_eq!(values(true), [5.0, 20.0, 40.0]);
+}
+
+#[test]
 fn whole_numbers_before_a_separator_are_read_with_a_remark_beside_decimals() {
     for (row, is_doubtful) in [("3.3,21,5,", true), ("3.3,21.5,40,", false), ("3.3,21,5", false)] {
         let file = tempfile::NamedTempFile::new().unwrap();
