@@ -91,7 +91,7 @@ mod tests {
                 Some(items) => items.iter().map(full).collect(),
                 None => vec![full(&schema["items"]); schema["minItems"].as_u64().unwrap_or(1) as usize].into(),
             },
-            "string" => "a".into(),
+            "string" => schema["enum"].get(0).cloned().unwrap_or("a".into()),
             "boolean" => true.into(),
             _ => 1.into(),
         }
