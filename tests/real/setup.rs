@@ -80,6 +80,28 @@ impl Drop for Image {
     }
 }
 
+/// Runs the README's commands for real machines, on two images.
+pub(crate) fn follow_the_readme(commands: &[Vec<&str>]) {
+    let commands = Vec::from_iter(commands.iter().map(|command| command.strip_prefix(&["sudo", "sensorctl"]).unwrap()));
+    let [["setup", address, _], token, ["setup", join, _]] = commands[..] else { panic!("other steps: {commands:#?}") };
+    let run = |options: &[&str]| {
+        let mut image = Image::new();
+        image.begin();
+        let (code, output) = image.setup(options);
+        assert_eq!(code, Some(0), "{output}");
+        image.start();
+        image
+    };
+
+    let first = run(&[address, "127.0.0.1"]);
+    let printed = first.machine.ok(&[token, &["--node", &first.api]].concat());
+    let _second = run(&[join, printed.split_whitespace().last().unwrap()]);
+    until("both are there", || {
+        let status = first.machine.json(&["status", "--node", &first.api]);
+        status["healthy"] == true && status["nodes"].as_array().is_some_and(|nodes| nodes.len() == 2)
+    });
+}
+
 #[test]
 fn a_machine_is_set_up_once_and_its_gateway_runs_closed() {
     let mut image = Image::new();

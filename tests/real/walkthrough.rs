@@ -131,7 +131,8 @@ fn readme_commands() -> Vec<Vec<&'static str>> {
 
 fn follow_the_readme(c: &Cluster, second: &Machine, measurements: Measurements) {
     let commands = readme_commands();
-    let [demo, export, status, fuse, alarms, start_regions, regions, get, bench, load, init, join] = &commands[..]
+    let [demo, export, status, fuse, alarms, start_regions, regions, get, bench, load, real_machines @ ..] =
+        &commands[..]
     else {
         panic!("other steps: {commands:#?}")
     };
@@ -177,10 +178,13 @@ fn follow_the_readme(c: &Cluster, second: &Machine, measurements: Measurements) 
     }
     c.ok(&quoted(README, "cluster stop"));
 
+    #[cfg(target_os = "linux")]
+    crate::setup::follow_the_readme(real_machines);
+
     // Outside a namespace, nothing is to listen on the machine's real network.
     let address: &[&str] = if std::env::var_os(ISOLATED).is_some() { &[] } else { &["--address", "127.0.0.1"] };
-    let printed = c.ok(&[init, address].concat());
-    second.ok(&[join[0], printed.split_whitespace().find(|word| word.starts_with("sctl_")).unwrap()]);
+    let printed = c.ok(&[&quoted(README, "init")[..], &["greenhouse"], address].concat());
+    second.ok(&[quoted(README, "join")[0], printed.split_whitespace().find(|word| word.starts_with("sctl_")).unwrap()]);
 }
 
 /// Runs the README's script with a thermometer that is too warm, until `alarms` prints what the README shows.
