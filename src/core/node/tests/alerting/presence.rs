@@ -200,7 +200,13 @@ fn the_expiry_of_the_warm_sensor_of_a_group_is_no_all_clear() {
                 fleet.world.told.drain(..).all(|(_, it)| it.alarm.state != State::Over || it.alarm.ended.is_some())
             );
         }
-        assert!(fleet.world.nodes["gw-1"].alarms().unwrap().alarms.iter().any(|it| it.is_on() && it.missing.is_some()));
+        let alarm = fleet.world.nodes["gw-1"].alarms().unwrap().alarms.iter().find(|it| it.is_firing()).unwrap();
+        if channel == "door" {
+            // Like a sensor's, the alarm of a maximum outlasts an acknowledgement while its member is still listed.
+            assert!(alarm.sight.is_outdated() && alarm.missing.is_none(), "{alarm:?}");
+        } else {
+            assert!(alarm.missing.is_some(), "{alarm:?}");
+        }
         put(&mut fleet, "gw-2", channel, 1.0);
         assert_eq!(fleet.states(10), [State::Over]);
     }
