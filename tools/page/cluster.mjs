@@ -45,8 +45,9 @@ export class User {
 export class Machine extends User {
   constructor(name, place, command, address = '127.0.0.1') {
     super();
-    this.run(...command, '--name', name, '--address', address, '--port', String(PORT + 200 + place));
-    this.api = JSON.parse(this.run('status', '--json')).nodes.find(node => node.id === name).api;
+    const port = PORT + 200 + place;
+    this.run(...command, '--name', name, '--address', address, '--port', String(port));
+    this.api = `${address}:${port + 100}`;
   }
 
   leave() {

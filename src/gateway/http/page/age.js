@@ -21,6 +21,12 @@ export const gatewayNow = () => Date.now() + offsetMs;
  */
 export const ageOf = (time, overview) => span(Math.max(2000, Date.parse(overview.time) - Date.parse(time)));
 
+/**
+ * In an overview of the past, a sensor that had stopped by then has the time zero.
+ * @param {string} time
+ */
+export const isKnown = time => Date.parse(time) > 0;
+
 /** @param {RoomRow} row */
 export const offlineCount = row => row.stale + (row.lost ?? 0);
 
@@ -40,10 +46,11 @@ export function sensorsOf(row) {
 }
 
 /**
- * Why a latest reading is not current, or nothing.
+ * Why a latest reading is not current. One that still counts may be of a gateway that is down.
  * @param {Reading} reading
  */
 export function whyStopped({ stopped, liveness }) {
   if (stopped === 'replaced') return 'read by another gateway';
-  return stopped && (liveness === 'dead' || liveness === 'left' ? 'gateway offline' : 'offline');
+  if (stopped) return liveness === 'dead' || liveness === 'left' ? 'gateway offline' : 'offline';
+  return liveness === 'dead' ? 'its gateway does not answer' : undefined;
 }

@@ -46,7 +46,7 @@ export function rejected(row) {
 }
 
 /** What to think of a room, in a few words, and how bad it is. */
-export function verdict(row) {
+export function verdict(row, gateways) {
   const [out, gone, all] = [rejected(row), offlineCount(row), row.n + row.stale];
   const offline = [gone === all ? 'all sensors offline' : `${gone} of ${all} sensors offline`, 'warn'];
   if (row.old || row.n === 0) return offline;
@@ -56,6 +56,8 @@ export function verdict(row) {
   if (out === 1 && first) return [`${spotOf(row)(first)} rejected`, 'warn'];
   if (out > 0) return [`${Count(out, 'sensor')} of ${row.n} rejected`, 'warn'];
   if (gone > 0) return offline;
+  const down = gateways.filter(({ id, liveness }) => liveness === 'dead' && row.sensors.some(({ node }) => node === id));
+  if (down.length) return [down.length > 1 ? `${down.length} gateways do not answer` : `${down[0].id} does not answer`, 'soft'];
   if (row.value == null) return [row.kind === 'counter' ? count(row.n, 'counter') : 'accuracy unknown', 'soft'];
   return [row.n === 1 ? 'one sensor' : `all ${row.n} agree`, 'soft'];
 }

@@ -1,6 +1,8 @@
 // Readings of the past: summed up for a chart, or all of them as CSV.
 
 import { ask } from './ask.js';
+import { keyOf } from './place.js';
+import { list } from './words.js';
 
 /** @typedef {{ time: string, node: string, region: string, channel: string, value: number | null, unit: string | null, sigma: number | null, quality: string, note: string | null, summary?: string, last?: number, min?: number, max?: number, interval_s?: number, kind?: string, kind_by_rule?: string }} Row */
 /** @typedef {{ from: number, to: number }} Period */
@@ -79,20 +81,34 @@ function field(value) {
 }
 
 /**
- * Lets the browser save all readings of these sensors as a file. Returns the gateways whose readings may be missing in it.
+ * Lets the browser save all readings of these sensors as a file. Returns sentences about what may be missing in it.
  * @param {Selection[]} selections
+ * @param {string[]} listed the sensors that a room lists
  * @param {Period} period
  */
-export async function download(selections, period) {
-  const answers = await Promise.all(selections.map(selection => askHistory(selection, period)));
+export async function download(selections, listed, period) {
+  // A room of another region may be made by a rule in the files of its gateways, which this gateway does not have.
+  const asked = await Promise.all(selections.map(selection =>
+    askHistory(selection, period).catch(error => (selection.room && error.status === 404 ? null : Promise.reject(error)))));
+  const selected = asked.filter(answer => answer !== null);
+  const found = new Set(selected.flatMap(answer => answer.rows.map(keyOf)));
+  const further = await Promise.all(listed.filter(key => !found.has(key)).map(key => askHistory(selectSensor(key), period)));
+  const answers = [...selected, ...further];
+
   const silent = [...new Set(answers.flatMap(answer => answer.silent))];
+  const lacks = [];
+  if (silent.length) lacks.push(`The download may lack readings of ${list(silent)}: a gateway that keeps them is unreachable.`);
+  if (asked.includes(null) || further.some(answer => answer.rows.length)) {
+    lacks.push('This gateway does not have the rule of the room, so the download may lack sensors that are not listed below. A gateway of its region has all.');
+  }
+
   const rows = answers.flatMap(answer => answer.rows).sort((a, b) => Date.parse(a.time) - Date.parse(b.time));
   const lines = [COLUMNS, ...rows.map(row => COLUMNS.map(name => field((name === 'kind' && row.kind_by_rule) || row[name])))].map(fields => `${fields.join(',')}\r\n`);
   const anchor = document.createElement('a');
   // Without the byte order mark, Excel does not read UTF-8.
   anchor.href = URL.createObjectURL(new Blob(['\uFEFF', ...lines], { type: 'text/csv' }));
-  anchor.download = silent.length ? 'readings-incomplete.csv' : 'readings.csv';
+  anchor.download = lacks.length ? 'readings-incomplete.csv' : 'readings.csv';
   anchor.click();
   setTimeout(() => URL.revokeObjectURL(anchor.href), 60e3);
-  return silent;
+  return lacks;
 }

@@ -1,6 +1,6 @@
 // The first screen: whether anything needs you, what to do then, and what is measured.
 
-import { ageOf, offlineCount } from './age.js';
+import { ageOf, isKnown, offlineCount } from './age.js';
 import { ringingIn, waitingIn, waits } from './alarms.js';
 import { fromEvents, isAboutRoom } from './annotations.js';
 import { boundsOf, chart, sketch } from './chart.js';
@@ -83,7 +83,7 @@ const isBeyondLimit = ({ value, limits = [] }) => value != null && limits.some((
 
 function rooms(overview, alarms) {
   const { rooms, regions, gateways, events, history_missing: missing } = overview;
-  const urgency = row => (ringingIn(row, alarms).length ? 5 : waitingIn(row, alarms).length ? 4 : isBeyondLimit(row) ? 3 : { bad: 2, warn: 1 }[verdict(row)[1]] ?? 0);
+  const urgency = row => (ringingIn(row, alarms).length ? 5 : waitingIn(row, alarms).length ? 4 : isBeyondLimit(row) ? 3 : { bad: 2, warn: 1 }[verdict(row, gateways)[1]] ?? 0);
   const sorted = rooms.toSorted((a, b) => urgency(b) - urgency(a) || byName(a, b));
   const sections = [...regions, null].map(region => ({ region, rows: sorted.filter(row => (regions.find(({ id }) => id === row.region) ?? null) === region) }));
   return sections.filter(({ rows }) => rows.length).sort((a, b) => urgency(b.rows[0]) - urgency(a.rows[0])).map(({ region, rows }) => {
@@ -118,7 +118,7 @@ export function roomLine(row, overview, alarms, { before, withRegion }) {
   const isSame = before && !isAutomatic(row) && nameOf(before) === nameOf(row);
   const isUnreachable = overview.regions.some(({ id, state }) => id === row.region && state === 'unreachable');
   const [[ringing], [waiting]] = [ringingIn(row, alarms), waitingIn(row, alarms)];
-  const [words, level] = isUnreachable ? ['unreachable', 'warn'] : ringing ? [`alarm: ${ringing.name}`, 'bad'] : waiting ? [waits(waiting, overview), 'warn'] : verdict(row);
+  const [words, level] = isUnreachable ? ['unreachable', 'warn'] : ringing ? [`alarm: ${ringing.name}`, 'bad'] : waiting ? [waits(waiting, overview), 'warn'] : verdict(row, overview.gateways);
   const kind = [nameOf(row) !== quantity(row.quantity) && quantity(row.quantity), withRegion && regionName(overview, row.region)];
   return make('a', { class: `room${isSame ? ' same' : ''}${ringing ? ' ringing' : waiting ? ' waiting' : ''}`, href: roomLink(row), 'data-key': roomLink(row) },
     make('div', { class: 'what' }, breakable(nameOf(row))),
@@ -130,9 +130,9 @@ export function roomLine(row, overview, alarms, { before, withRegion }) {
 /** A room's value. If it has no current one, its last in grey, with the age. */
 export function value(row, overview) {
   const [kind, main, more] = parts({ ...row, ...row.old });
-  const age = row.old && ageOf(row.old.time, overview);
-  const after = !age ? more : main === '–' ? ` no reading for ${age}` : `${unit(row)}, old (${age})`;
-  return make('div', { class: `value ${kind}${row.old ? ' gone' : ''}` }, make('b', {}, main), make('span', {}, after));
+  const age = row.old && isKnown(row.old.time) && ageOf(row.old.time, overview);
+  const old = main === '–' ? ` no reading${age ? ` for ${age}` : ''}` : `${unit(row)}, old${age ? ` (${age})` : ''}`;
+  return make('div', { class: `value ${kind}${row.old ? ' gone' : ''}` }, make('b', {}, main), make('span', {}, row.old ? old : more));
 }
 
 /** The style of an estimate, its number, and what follows that. */

@@ -82,7 +82,7 @@ async function look() {
   const screen = SCREENS[place.screen] ?? SCREENS.now;
   try {
     const of = `${place.at} ${place.span}`;
-    if (place.at == null || held.of !== of) {
+    if (place.at == null || held.of !== of || held.failure) {
       const alarms = place.at == null ? askAlarms(held.overview ? 0 : ALARMS_MS, place.screen === 'alarms') : { rules: 1, alarms: [] };
       const askedAt = Date.now();
       const overview = await askOverview(place);

@@ -5,7 +5,6 @@ import { gatewayNow } from './age.js';
 import { make } from './dom.js';
 import { download } from './history.js';
 import { SPANS, link, read, spanMs } from './place.js';
-import { list } from './words.js';
 
 /** @typedef {{ at: number | null, span: string | null, from: number | null, to: number | null }} Place */
 
@@ -25,8 +24,9 @@ const local = time => (time == null ? '' : new Date(time - new Date(time).getTim
  * The controls above a chart.
  * @param {Place} place
  * @param {import('./history.js').Selection[]} sensors those that a download holds
+ * @param {string[]} [listed] the sensors that a room lists
  */
-export function periodBar(place, sensors) {
+export function periodBar(place, sensors, listed = []) {
   const isUsual = place.from == null && place.to == null;
   /** @type {(name: 'from' | 'to', label: string) => Element} */
   const date = (name, label) => make('label', {}, `${label} `,
@@ -34,7 +34,7 @@ export function periodBar(place, sensors) {
   return make('div', { class: 'spans', role: 'group', 'aria-label': 'Period' },
     Object.entries(SPANS).map(([span, name]) => make('a', { href: link({ span, from: null, to: null }), 'aria-current': isUsual && span === place.span && 'true' }, name)),
     make('details', { class: 'dates' }, make('summary', {}, 'Dates and download'), date('from', 'From'), date('to', 'to'),
-      make('button', { 'data-download': JSON.stringify(sensors) }, 'Download CSV')),
+      make('button', { 'data-download': JSON.stringify({ sensors, listed }) }, 'Download CSV')),
     !isUsual && make('a', { class: 'button', href: link({ from: null, to: null }) }, 'Reset zoom'),
     make('span', { class: 'soft', role: 'status' }, status.hash === location.hash && status.text));
 }
@@ -52,8 +52,9 @@ export function listenToPeriod(go, draw) {
     if (time >= 0 || !target.value) go(link({ [target.name]: target.value ? time : null }));
   });
   document.addEventListener('click', async ({ target }) => {
-    const sensors = target instanceof HTMLElement && target.dataset.download;
-    if (!sensors) return;
+    const wanted = target instanceof HTMLElement && target.dataset.download;
+    if (!wanted) return;
+    const { sensors, listed } = JSON.parse(wanted);
     const { hash } = location;
     /** @param {string} text */
     const report = text => {
@@ -61,8 +62,8 @@ export function listenToPeriod(go, draw) {
       draw();
     };
     report('Downloading…');
-    const silent = await download(JSON.parse(sensors), periodOf(read())).catch(error => notify('download', 'bad', `No download: ${error.message}`));
-    if (silent?.length) notify('download', 'warn', `The download may lack readings of ${list(silent)}: a gateway that keeps them is unreachable.`);
+    const lacks = await download(sensors, listed, periodOf(read())).catch(error => notify('download', 'bad', `No download: ${error.message}`));
+    if (lacks?.length) notify('download', 'warn', lacks.join(' '));
     report('');
   });
 }

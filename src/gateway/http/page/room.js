@@ -1,6 +1,6 @@
 // One room: its value, what that proves, its past, and who says what.
 
-import { ageOf, offlineCount, sensorsOf } from './age.js';
+import { ageOf, isKnown, offlineCount, sensorsOf } from './age.js';
 import { ring, ringingIn, waitingIn } from './alarms.js';
 import { askEventsOf, fromEstimates, fromEvents, isAboutRoom } from './annotations.js';
 import { ask } from './ask.js';
@@ -74,7 +74,10 @@ export function room({ overview, alarms, answer, trouble, place, redraw, isSearc
   const active = [...ringingIn(row, alarms), ...waitingIn(row, alarms)];
   const watching = place.at == null ? [...new Set([...limits, ...active].map(({ name }) => name))] : [];
   const silence = name => silenceMenu({ name, label: watching.length > 1 ? `Silence “${name}”` : 'Silence', room: row.group, region: row.region }, overview, alarms);
-  const selection = isAutomatic(row) ? selectSensor(row.quantity, row.region) : { room: row.group, ...(row.region && { region: row.region }) };
+  const listed = Object.values(sensorsOf(row)).flat();
+  // A rule may give its room the name of the region, which automatic rooms have too.
+  const isOfChannel = isAutomatic(row) && listed.every(({ channel }) => channel === row.quantity);
+  const selection = isOfChannel ? selectSensor(row.quantity, row.region) : { room: row.group, ...(row.region && { region: row.region }) };
   const tried = answer && row.kind === 'amount' ? trial(row, overview, periodOf(place), redraw) : { bounds: [], marks: [] };
   const bounds = [...tried.bounds, ...boundsOf(row)];
   return [
@@ -84,7 +87,7 @@ export function room({ overview, alarms, answer, trouble, place, redraw, isSearc
       !isAutomatic(row) && make('a', { class: 'button', href: link({ screen: 'edit-room', of: [row.group, row.region ?? ''] }) }, 'Edit the room'))),
     make('div', { class: 'big' }, value(row, overview), make('p', {}, proof(row))),
     make('div', {}, active.length > 0 && make('ul', { class: 'needs' }, active.map(alarm => need(ring(alarm, overview))))),
-    periodBar(place, [selection]),
+    periodBar(place, [selection], listed.map(keyOf)),
     make('p', { class: 'warn' }, answer?.isPartial && 'Readings may be missing: a gateway that keeps them is unreachable. ',
       answer?.notes.map(note => `${sentence(note)}. `),
       answer?.lacksEvents && 'Marks of alarms may be missing. '),
@@ -100,7 +103,7 @@ export function room({ overview, alarms, answer, trouble, place, redraw, isSearc
 
 /** What can be said for certain, and what would make it more certain. */
 function proof(row) {
-  if (row.old) return make('span', { class: 'warn' }, `There is no current value. The last reading is from ${moment(row.old.time)}.`);
+  if (row.old) return make('span', { class: 'warn' }, 'There is no current value.', isKnown(row.old.time) && ` The last reading is from ${moment(row.old.time)}.`);
   const [spot, gone] = [spotOf(row), offlineCount(row)];
   const out = sensorsOf(row).rejected.map(sensor => `${spot(sensor)} is rejected${sensor.value == null ? '' : `: it reads ${number(sensor.value, row.sigma)}`}. `);
   const doubted = make('span', { class: 'warn' }, gone > 0 && `${gone} of ${row.n + row.stale} sensors ${gone === 1 ? 'is' : 'are'} offline. `,
@@ -126,7 +129,7 @@ function table(row, overview) {
   const [spot, sigma] = [spotOf(row), row.old?.sigma ?? row.sigma];
   const signed = off => `${off > 0 ? '+' : ''}${number(off, sigma)}`;
   const line = ({ node, channel, value: says, weight, off, reason, time }) => {
-    const fault = time ? `offline, last reading ${ageOf(time, overview)} ago` : reason && `rejected: ${rejection(reason)}`;
+    const fault = time ? `offline${isKnown(time) ? `, last reading ${ageOf(time, overview)} ago` : ''}` : reason && `rejected: ${rejection(reason)}`;
     const distance = time || row.old ? null : off ?? (says == null || row.value == null ? null : says - row.value);
     return make('tr', { 'data-key': `${node}:${channel}`, title: channel },
       cell([make('a', { href: sensorLink({ node, channel }) }, breakable(spot({ node, channel }))), make('small', {}, node), fault && make('small', { class: 'warn' }, fault)], 'name'),
