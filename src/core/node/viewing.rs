@@ -77,7 +77,6 @@ impl Node {
     }
 
     /// When another node came into that state.
-    #[doc(hidden)]
     pub fn liveness_since(&self, node: &NodeId) -> Option<Mono> {
         self.replication.liveness.since(node)
     }

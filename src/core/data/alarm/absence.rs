@@ -21,7 +21,6 @@ use crate::reading::Reading;
 use crate::time::Wall;
 
 /// A gateway that is away for less than this may be restarting, so its last values still count.
-#[doc(hidden)]
 pub const RESTART_MAX: Duration = Duration::from_secs(45);
 /// Maximum number of gateways that a detail names.
 const NAMED_MAX: usize = 3;
@@ -122,13 +121,11 @@ fn absent_sensors<'a>(is_absent: impl Fn(&Key, &Reading) -> bool, scene: &Scene<
 }
 
 /// Whether a reading has outlasted its `ttl`, or is of a `lost` gateway.
-#[doc(hidden)]
 pub fn has_stopped(lost: &BTreeSet<NodeId>, key: &Key, reading: &Reading, scene: &Scene<'_>) -> bool {
     lost.contains(&key.origin) || !scene.is_current(key, reading)
 }
 
 /// The channels that have stopped while another gateway reads their sensor.
-#[doc(hidden)]
 pub fn replaced_sensors(lost: &BTreeSet<NodeId>, scene: &Scene<'_>) -> Vec<Key> {
     let live = LiveReaders::new(|key, _| lost.contains(&key.origin), scene);
     let stopped = scene.readings.iter().filter(|(key, reading)| has_stopped(lost, key, reading, scene));
