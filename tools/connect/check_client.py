@@ -36,11 +36,13 @@ severity = "critical"
 READING = {"channel": "freezer/temp", "value": -5.0, "unit": "°C"}
 LINES = b"air temp=21.5"
 BODIES: dict[str, Any] = {
+    "delete_baselines": {"sensors": ["gw-1:none"]},
     "patch_regions_region": {"votes": True},
     "patch_rules": {"table": "alarm", "keys": {"name": "thaw", "above": -14.0}},
     "post_alarms_try": {},
     "post_api_v2_write": LINES,
     "post_api_v3_write_lp": LINES,
+    "post_forget": {"sensors": ["gw-1:none"]},
     "post_history_corrections": {"what": "a test", "write": []},
     "post_history_import": {"templates": [READING], "readings": [[0, 1_700_000_000_000, -20.0]]},
     "post_outputs_name_resend": {"from_ms": 0, "to_ms": 1},
