@@ -187,6 +187,14 @@ impl Liveness {
         self.members.get(node).map(|member| member.state)
     }
 
+    /// Like [`Self::state_of`], except that a node whose `@node` entry has not arrived is alive only while it is linked.
+    /// No suspicion of ours can name it (L2).
+    pub(crate) fn evident_state_of(&self, node: &NodeId) -> Option<Life> {
+        let member = self.members.get(node)?;
+        let is_unfounded = member.state == Life::Alive && member.known == Hlc::ZERO && !self.is_linked(node);
+        (!is_unfounded).then_some(member.state)
+    }
+
     /// Whether a suspect's machine has refused a connection: the network works, and the process is not running.
     pub(crate) fn refuses_connections(&self, node: &NodeId) -> bool {
         let evidence = self.members.get(node).and_then(|member| member.evidence.as_ref());

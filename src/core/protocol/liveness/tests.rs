@@ -426,3 +426,17 @@ fn a_link_that_has_stood_for_the_longest_delay_ends_it_and_a_shorter_one_does_no
         assert_eq!(world.state("a"), Some(state), "after {stood:?}");
     }
 }
+
+#[test]
+fn a_node_without_its_entry_is_alive_only_while_it_is_linked() {
+    let mut world = World::new();
+    let states = |world: &World| ["known", "new"].map(|node| world.live.evident_state_of(&name(node)));
+    world.known("known", 1);
+    world.linked("known", 1);
+    world.linked("new", 2);
+    assert_eq!(states(&world), [Some(Life::Alive); 2]);
+
+    world.cut(1);
+    world.cut(2);
+    assert_eq!(states(&world), [Some(Life::Alive), None]);
+}

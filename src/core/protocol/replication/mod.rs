@@ -179,7 +179,7 @@ impl Replication {
 
     /// The state of another node; `None` if it is not known.
     pub(crate) fn liveness_of(&self, node: &NodeId) -> Option<Life> {
-        self.liveness.state_of(node)
+        self.liveness.evident_state_of(node)
     }
 
     /// All known nodes, from their `@node` entries.
