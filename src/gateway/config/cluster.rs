@@ -144,10 +144,12 @@ impl ClusterConfig {
         let mut warnings = at.hidden();
         let mut reported = BTreeSet::new();
         let mut alone = self.clone();
+        // A node alone needs a voter. But a founder that has moved to another region is among the listed ones already.
+        let lists_voters = self.defaults.get("cluster").is_some_and(|cluster| cluster.get("voters").is_some());
 
         // Validate each node alone first, so that its errors are not also reported for nodes that refer to it.
         for (i, node) in self.nodes.iter().enumerate() {
-            alone.nodes = vec![ClusterNode { voter: true, ..node.clone() }];
+            alone.nodes = vec![ClusterNode { voter: node.voter || !lists_voters, ..node.clone() }];
             let note = format!(": node {}", node.id);
             let own =
                 alone.check_node(0, at.under(roots(i), note.clone()), has_file.then_some(&self.folder), missing)?;
@@ -423,5 +425,23 @@ fn overlay(base: &mut Table, over: &Table) {
                 base.insert(key.clone(), value.clone());
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_founder_may_be_in_another_region_unless_it_founds_that_too() {
+        let parse = |region: &str, voter: bool| {
+            let text = format!(
+                "name = 'fleet'\n[defaults.cluster]\nbootstrap = ['127.0.0.1:1']\nvoters = {{ hub = ['hub-1'] }}\n\
+                 [[nodes]]\nid = 'hub-1'\nregion = '{region}'\nvoter = {voter}\n"
+            );
+            ClusterConfig::parse(&text, "fleet").map(drop).map_err(|error| error.to_string())
+        };
+        assert_eq!([parse("hub", false), parse("shop", false)], [Ok(()), Ok(())]);
+        assert!(parse("shop", true).unwrap_err().contains("listed already"));
     }
 }
