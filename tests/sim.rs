@@ -63,6 +63,16 @@ fn rules_hold_under_a_storm_of_faults() {
     assert!(on.keys().all(|fault| struck.contains_key(fault)), "every kind of fault must strike: {struck:?}");
 }
 
+#[test]
+fn the_gateways_of_a_founded_cluster_form_no_islands() {
+    let load = Load { channels: 0, puts_per_s: 0.0, reads_per_s: 0.0, ..Load::default() };
+    let idle = Scenario { load, swarm: false, broken_rest: false, duration_s: 10.0, ..Scenario::default() };
+    let scenario = Scenario { regions: 6, voters: 1, founded: true, ..idle };
+    for seed in 1..=8 {
+        assert_eq!(go(&scenario, seed).violation, None, "seed {seed}");
+    }
+}
+
 fn assert_seeds_pass(name: &str, seeds: &[u64]) {
     let path = format!("{}/configs/scenarios/{name}.toml", env!("CARGO_MANIFEST_DIR"));
     let scenario = Scenario { name: name.into(), ..toml::from_str(&std::fs::read_to_string(path).unwrap()).unwrap() };

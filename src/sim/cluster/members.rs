@@ -74,7 +74,8 @@ impl Cluster {
             .collect()
     }
 
-    /// Writes the cluster's first document to the disks of its voters, and gives each of them a few addresses.
+    /// Writes the cluster's first document to the disks of its voters, and gives each of them a few addresses. The
+    /// voters of the first regions know each other, and every other voter knows one of them.
     fn found(&mut self, initial: &BTreeMap<RegionId, Vec<NodeId>>) {
         let voters_of =
             |nodes: &[NodeId]| nodes.iter().map(|node| self.members[self.by_name[node]].voter.clone()).collect();
@@ -85,9 +86,10 @@ impl Cluster {
         for (region, nodes) in initial {
             for node in nodes {
                 let m = self.by_name[node];
-                let known = nodes.iter().chain(self.rng.pick(&first).copied());
+                let contact = self.rng.pick(&first).copied();
+                let known = if first.contains(&node) { first.clone() } else { nodes.iter().chain(contact).collect() };
                 if !self.plan.scenario.week {
-                    self.members[m].params.bootstrap = addresses_except(node, known);
+                    self.members[m].params.bootstrap = addresses_except(node, known.into_iter());
                 }
 
                 let groups =
