@@ -18,18 +18,21 @@ use sensorctl_core::effect::{Effect, StopReason};
 use sensorctl_core::event::{Command, Event, Reply};
 use sensorctl_core::hard_state::{Record, Recovered, StoreIdentity};
 use sensorctl_core::id::{Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, RequestId, StoreId};
+use sensorctl_core::ledger::document::Document;
 use sensorctl_core::message::Message;
 use sensorctl_core::message::content::Content;
 use sensorctl_core::node::Node;
 use sensorctl_core::params::Params;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::rng::Rng;
+use sensorctl_core::roster::Roster;
 use sensorctl_core::state::entry::{Key, KeyedEntry};
 use sensorctl_core::system::{self, Addr};
 use sensorctl_core::time::{Mono, Now, Wall};
 use sensorctl_core::view::Activity;
 use sensorctl_core::work::Done;
 
+pub use hub::{HUB, Sites};
 pub use places::{Crossings, Places};
 
 /// How links behave.
@@ -163,7 +166,8 @@ struct Gateway {
     wake_at: u64,
     /// Its dials wait until then.
     dials_from: u64,
-    documents: BTreeMap<Hash, Vec<u8>>,
+    /// Gateways share equal documents.
+    documents: BTreeMap<Hash, Document>,
     bodies: BTreeMap<Hash, Vec<u8>>,
 }
 
@@ -182,8 +186,9 @@ pub struct ScaleSim {
     places: Places,
     /// Number of regions that found the cluster. The others join later.
     first_regions: usize,
-    /// The setting `node.direct_links` of all gateways.
-    direct_links: Option<bool>,
+    sites: Sites,
+    /// The roster with which each gateway starts. It is empty in an open cluster.
+    roster: Roster,
     /// True if regions make checkpoints as often as while a client waits for one.
     has_frequent_checkpoints: bool,
     /// What was sent since the last [`ScaleSim::take_crossings`].
@@ -256,7 +261,8 @@ impl ScaleSim {
             crossings: Crossings::default(),
             partition: None,
             first_regions: plan.regions,
-            direct_links: None,
+            sites: Sites::default(),
+            roster: Roster::default(),
             plan,
         }
     }
@@ -381,9 +387,9 @@ impl ScaleSim {
         known as f64 / (nodes * nodes) as f64
     }
 
-    /// True if this update has reached every gateway since the last [`ScaleSim::take_held`].
-    pub fn all_hold(&self, update: u64) -> bool {
-        self.held.iter().all(|stored| stored.iter().rev().any(|(noted, _, _)| *noted == update))
+    /// True if this update has reached a gateway since the last [`ScaleSim::take_held`].
+    pub fn holds(&self, node: usize, update: u64) -> bool {
+        self.held[node].iter().rev().any(|(noted, _, _)| *noted == update)
     }
 
     /// Takes the updates that have reached each gateway: number, writer, and time of arrival in µs.
@@ -420,8 +426,8 @@ impl ScaleSim {
             }
             ScaleEvent::Accept { conn, dialed } => {
                 let [(from, near), (to, far)] = self.conns[conn].ends;
-                self.step(to, Event::LinkUp { link: far, dialed: None, key: None });
-                self.step(from, Event::LinkUp { link: near, dialed: Some(dialed), key: None });
+                self.step(to, Event::LinkUp { link: far, dialed: None, key: self.key_of(from) });
+                self.step(from, Event::LinkUp { link: near, dialed: Some(dialed), key: self.key_of(to) });
             }
             ScaleEvent::Deliver { conn, side, message } => {
                 let (node, link) = self.conns[conn].ends[1 - side];
@@ -440,8 +446,11 @@ impl ScaleSim {
             ScaleEvent::Persisted { node, seq } => self.step(node, Event::Persisted { seq }),
             ScaleEvent::Loaded { node, content, hash } => {
                 let member = &self.members[node];
-                let stored = if content == Content::Document { &member.documents } else { &member.bodies };
-                let bytes = stored.get(&hash).cloned();
+                let bytes = if content == Content::Document {
+                    member.documents.get(&hash).map(|document| document.bytes().as_bytes().to_vec())
+                } else {
+                    member.bodies.get(&hash).cloned()
+                };
                 self.step(node, Event::Loaded { content, hash, bytes });
             }
             ScaleEvent::Computed { node, done } => self.step(node, Event::Computed { done }),
@@ -457,14 +466,19 @@ impl ScaleSim {
         let seed = self.rng.bits();
         let mut params = self.plan.params(node, self.first_regions);
         params.software = SOFTWARE.to_owned();
-        params.uplink.direct_links = self.direct_links;
+        params.key = self.key_of(node);
+        if self.plan.region_of(node) >= self.first_regions {
+            params.uplink.filtered = self.sites.are_filtered;
+        }
+        params.uplink.direct_links = self.sites.direct_links;
         if self.has_frequent_checkpoints {
             params.consensus.checkpoint_interval = params.consensus.checkpoint_wait;
         }
         if let Some(tuning) = &self.tuning {
             tuning(&mut params);
         }
-        let started = Node::recover(params, identity, Recovered::default(), seed, self.clock());
+        let recovered = Recovered { roster: self.roster.clone(), ..Recovered::default() };
+        let started = Node::recover(params, identity, recovered, seed, self.clock());
         self.members[node].node = Some(started);
         self.step(node, Event::Wake);
     }
@@ -606,7 +620,7 @@ impl ScaleSim {
 fn keep(member: &mut Gateway, record: Record) {
     match record {
         Record::Document(document) => {
-            member.documents.insert(document.hash(), document.bytes().as_bytes().to_vec());
+            member.documents.insert(document.hash(), document);
         }
         Record::Body(body) => {
             member.bodies.insert(body.hash(), body.packed().to_vec());

@@ -72,6 +72,17 @@ fn a_reading_enters_each_joined_region_once_and_on_the_shortest_way() {
 }
 
 #[test]
+fn only_the_hub_of_a_fleet_votes_at_the_top() {
+    let fleet = Fleet::around_hub(6, 3, 1, true);
+    let hub = fleet.sim.node(HUB).unwrap();
+    let header = hub.top().unwrap().committed().unwrap().header();
+
+    assert!(hub.roster().is_closed());
+    assert_eq!(header.voters.regions().keys().collect::<Vec<_>>(), [&fleet.sim.plan.region(HUB)]);
+    assert_eq!(header.all_regions().count(), 3);
+}
+
+#[test]
 fn a_hub_that_falls_silent_delays_no_reading_between_sites_that_reach_each_other() {
     for seed in 1..=3 {
         let mut fleet = Fleet::around_hub(9, 3, seed, false);
@@ -113,12 +124,12 @@ fn readings_of_twelve_sites_behind_nat_wait_at_most_eight_seconds_for_a_hub_gate
 #[test]
 #[ignore = "takes a minute"]
 fn opt_in_a_hundred_sites_behind_nat_exchange_readings_soon_after_the_border_gateway_of_the_hub_hangs() {
-    let mut fleet = Fleet::around_hub(300, 100, 1, true);
-    assert_eq!(fleet.border_links().len(), 99);
+    let mut fleet = Fleet::around_hub(303, 101, 1, true);
+    assert_eq!(fleet.border_links().len(), 100);
 
     let deaths = fleet.watch_deaths(0);
     let (longest_us, recovered_us) = fleet.measure_failure(0, true);
-    println!("the longest delay is {longest_us} µs, and {} gateways were taken for dead", deaths.borrow().len());
+    println!("the longest delay is {longest_us} µs; taken for dead: {:?}", deaths.borrow());
     assert!(recovered_us <= 15 * SECOND, "updates were late for {recovered_us} µs");
 }
 

@@ -18,22 +18,13 @@ pub struct Places {
     seed: u64,
     /// True if only the first place, the hub's, accepts connections from others.
     is_behind_nat: bool,
-    /// True while the hub can dial them all the same.
-    pub(super) is_open_to_hub: bool,
     /// One-way delays between cities in µs, a row for each. Without them, all places are about equally far apart.
     cities: Option<Arc<[Vec<u64>]>>,
 }
 
 impl Places {
     pub fn new(count: usize, plan: &Plan) -> Self {
-        Self {
-            count,
-            links: plan.links,
-            seed: Rng::new(plan.seed).bits(),
-            is_behind_nat: false,
-            is_open_to_hub: false,
-            cities: None,
-        }
+        Self { count, links: plan.links, seed: Rng::new(plan.seed).bits(), is_behind_nat: false, cities: None }
     }
 
     /// These places, of which all but the first only connect outwards.
@@ -62,8 +53,7 @@ impl Places {
     }
 
     pub(super) fn can_dial(&self, from: usize, to: usize) -> bool {
-        let is_from_hub = self.is_open_to_hub && !self.are_apart(from, HUB);
-        !self.is_behind_nat || !self.are_apart(from, to) || !self.are_apart(to, HUB) || is_from_hub
+        !self.is_behind_nat || !self.are_apart(from, to) || !self.are_apart(to, HUB)
     }
 
     pub(super) fn are_apart(&self, node: usize, other: usize) -> bool {

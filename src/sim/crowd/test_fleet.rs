@@ -29,7 +29,7 @@ impl Fleet {
         let plan = Plan { regions, seed, ..plan(nodes) };
         let places = Places::new(regions, &plan);
         let places = if is_behind_nat { places.behind_nat() } else { places };
-        Self::warmed_up(ScaleSim::around_hub(plan, 1000, places, None).unwrap())
+        Self::warmed_up(ScaleSim::around_hub(plan, 1000, places, Sites::default()).unwrap())
     }
 
     pub(super) fn warmed_up(sim: ScaleSim) -> Self {

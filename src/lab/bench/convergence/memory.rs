@@ -9,6 +9,8 @@ use sensorctl_cli::print::output::size;
 const BYTES_PER_PAIR: u64 = 800;
 /// A gateway also holds the reading and the tree of each writer.
 const BYTES_PER_WRITER: u64 = 400;
+/// A gateway also holds the entries that each region's leader publishes, and a line of each global document.
+const BYTES_PER_REGION: u64 = 4000;
 /// In a partition, a gateway gets suspicions of most others.
 const BYTES_PER_PAIR_IN_PARTITION: u64 = 2000;
 /// The log of when each write arrived at a gateway.
@@ -41,7 +43,8 @@ fn estimate(phases: &Phases) -> u64 {
     }
 
     let per_pair = BYTES_PER_PAIR + if options.partition.is_some() { BYTES_PER_PAIR_IN_PARTITION } else { 0 };
-    nodes * (nodes * per_pair + phases.writers() as u64 * BYTES_PER_WRITER + options.writes * BYTES_PER_ARRIVAL)
+    let of_others = nodes * per_pair + setting.regions as u64 * BYTES_PER_REGION;
+    nodes * (of_others + phases.writers() as u64 * BYTES_PER_WRITER + options.writes * BYTES_PER_ARRIVAL)
 }
 
 #[cfg(test)]
@@ -59,6 +62,7 @@ mod tests {
     fn only_a_run_that_cannot_fit_is_refused() {
         assert!(check_in_8_gb(Transport::Sim, 2000, 10).is_ok());
         assert!(check_in_8_gb(Transport::Model, 5_000_000, 1).is_ok());
+        assert!(check_in_8_gb(Transport::Sim, 2000, 2000).is_err(), "regions count");
 
         let refusal = |regions| format!("{:?}", check_in_8_gb(Transport::Sim, 10_000, regions).unwrap_err());
         assert!(refusal(1).contains("needs about") && refusal(1).contains("--transport model"), "{}", refusal(1));

@@ -49,7 +49,7 @@ const PROBE_TIMEOUT_S: f64 = 5.0;
 const PARTITION_S: std::ops::RangeInclusive<f64> = 0.1..=3600.0;
 
 /// Options for the gateways that this command starts.
-const OF_STARTED_CLUSTERS: [&str; 22] = [
+const OF_STARTED_CLUSTERS: [&str; 23] = [
     "compare",
     "partition",
     "full",
@@ -62,6 +62,7 @@ const OF_STARTED_CLUSTERS: [&str; 22] = [
     "regions",
     "hub",
     "joined",
+    "filtered",
     "places",
     "degree",
     "payload",
@@ -113,6 +114,7 @@ pub(super) struct ConvergenceArgs {
     #[arg(long, value_enum, value_delimiter = ',', default_value = "tcp", default_value_if("compare", "true", "sim"))]
     #[arg(default_value_if("partition", IsPresent, "sim"), default_value_if("hub", "true", "sim"))]
     #[arg(default_value_if("joined", "true", "sim"), default_value_if("places", IsPresent, "sim"))]
+    #[arg(default_value_if("filtered", "true", "sim"))]
     transport: Vec<Transport>,
     /// Run the gateways in this many processes, or each in its own if no number is given [default: all in this process]
     #[arg(long, value_name = "P", num_args = 0..=1, default_missing_value = "0")]
@@ -131,14 +133,18 @@ pub(super) struct ConvergenceArgs {
     /// a row and a column for each place. If there are more regions than places, several share a place, a few ms apart
     #[arg(long, value_name = "world|FILE", conflicts_with = "far_ms")]
     places: Option<PathBuf>,
-    /// Simulate a fleet as `init` and `join` make it, whose regions can all dial each other, and have set
-    /// node.direct_links = true
+    /// Simulate a fleet as `init` and `join` make it: only the first region, the hub, votes at the top level. All
+    /// regions can dial each other, and have set node.direct_links = true
     #[arg(long, conflicts_with_all = ["compare", "partition", "sweep"])]
     joined: bool,
-    /// Like --joined, but only the first region, the hub, accepts connections. The others are behind NAT, and do not set
+    /// Like --joined, but only the hub accepts connections. The sites are behind NAT, and do not set
     /// node.direct_links
     #[arg(long, conflicts_with_all = ["compare", "partition", "sweep", "joined"])]
     hub: bool,
+    /// With --hub or --joined: the sites have filtered uplinks. Only they write, and a reading is measured until all
+    /// gateways of the hub hold it. Alone, it implies --hub
+    #[arg(long, conflicts_with_all = ["compare", "partition", "sweep"])]
+    filtered: bool,
     /// Number of neighbours that a gateway keeps in its region
     #[arg(long, default_value = "6", value_name = "D,...")]
     degree: List<usize>,
@@ -197,6 +203,7 @@ impl ConvergenceArgs {
 pub(super) async fn run(driver: &Driver<'_>, mut args: ConvergenceArgs) -> Result<(), CliError> {
     args.compare |= args.partition.is_some();
     args.sweep |= args.compare;
+    args.hub |= args.filtered && !args.joined;
     figure::check(&args.threshold, FIGURES)?;
     let baseline = args.baseline.as_deref().map(table::read_baseline).transpose()?;
 
@@ -290,14 +297,12 @@ fn partition(args: &ConvergenceArgs) -> Result<Option<Duration>, CliError> {
 fn settings(args: &ConvergenceArgs, cities: Option<&Cities>) -> Result<Vec<Setting>, CliError> {
     let has_joined_regions = args.hub || args.joined;
     if (has_joined_regions || cities.is_some()) && args.transport != [Transport::Sim] {
-        return Err(
-            CliError::usage("--places, --joined and --hub need a simulated network").hint("leave out --transport")
-        );
+        return Err(CliError::usage("--places, --joined, --hub and --filtered need a simulated network")
+            .hint("leave out --transport"));
     }
     if has_joined_regions && args.regions.is_none() && cities.is_none() {
-        return Err(
-            CliError::usage("--joined and --hub need several regions").hint("add --regions 3, or --places world")
-        );
+        return Err(CliError::usage("--joined, --hub and --filtered need several regions")
+            .hint("add --regions 3, or --places world"));
     }
 
     let mut settings = setting::grid(args, cities);

@@ -73,7 +73,7 @@ impl Phases {
 
     /// Number of gateways that write.
     pub(super) fn writers(&self) -> usize {
-        self.setting.nodes.div_ceil(self.writer_step())
+        self.setting.possible_writers().div_ceil(self.writer_step())
     }
 
     /// Number of writes before a cluster is measured.

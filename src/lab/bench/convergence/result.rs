@@ -128,7 +128,7 @@ pub(super) struct BetweenPlaces {
     pub direct: Percentiles,
     /// Bytes of all frames between places.
     pub bytes_per_update: f64,
-    /// How often an update entered each other place.
+    /// How often an update entered each other place; with `filtered`, the hub.
     pub copies_per_place: f64,
     /// `direct` of every repetition.
     #[serde(default)]
@@ -141,7 +141,7 @@ pub(super) struct BetweenPlaces {
 impl BetweenPlaces {
     /// `None` if all gateways are at one place.
     pub(super) fn of(setting: &Setting, repetitions: &[Repetition], worst_pair: Option<Pair>) -> Option<Self> {
-        let other_places = setting.place_count() - 1;
+        let other_places = if setting.filtered { 1 } else { setting.place_count() - 1 };
         if other_places == 0 {
             return None;
         }
@@ -324,7 +324,8 @@ pub(crate) const FIGURES: &[Figure<Run>] = &[
     // The writer receives nothing.
     number("copies", 2, |run| {
         let nodes = run.setting.nodes as f64;
-        (nodes > 1.0 && run.live.is_none()).then(|| run.data_messages_per_node_update * nodes / (nodes - 1.0))
+        (nodes > 1.0 && run.live.is_none() && !run.setting.filtered)
+            .then(|| run.data_messages_per_node_update * nodes / (nodes - 1.0))
     }),
     number("bytes", 0, |run| Some(run.bytes_per_node_update).filter(|bytes| *bytes > 0.0)),
     number("bytes_per_s", 0, |run| Some(run.bytes_per_node_second).filter(|bytes| *bytes > 0.0)),
@@ -367,7 +368,7 @@ impl Run {
         let all_writes = (writes * repetitions.len() as u64).max(1);
         let raw = raw_percentiles(repetitions);
         let accepted_to_all = median_of(|r| &r.times.accepted_to_all);
-        let regional = setting.regions > 1 && !repetitions.is_empty();
+        let regional = setting.regions > 1 && !setting.filtered && !repetitions.is_empty();
 
         let mut total = Times::default();
         for repetition in repetitions {

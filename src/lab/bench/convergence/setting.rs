@@ -60,6 +60,9 @@ pub(super) struct Setting {
     /// With `sim`: true if all regions but the first have joined later, can dial each other, and want direct links.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub joined: bool,
+    /// With `hub` or `joined`: true if the sites are filtered. Only they write, and only the hub's gateways are awaited.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub filtered: bool,
     /// With `sim`: number of places over which a flat cluster is spread, or of those of `--places` that are in use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub places: Option<usize>,
@@ -104,6 +107,9 @@ impl fmt::Display for Setting {
         }
         if self.joined {
             write!(f, " joined")?;
+        }
+        if self.filtered {
+            write!(f, ", filtered")?;
         }
         // A run in a live cluster sets no degree.
         if self.degree != DEFAULT_DEGREE && self.degree > 0 {
@@ -157,6 +163,16 @@ impl Setting {
     /// True if the first region founds the cluster alone.
     pub(super) fn has_joined_regions(&self) -> bool {
         self.hub || self.joined
+    }
+
+    /// The number of gateways that may write.
+    pub(super) fn possible_writers(&self) -> usize {
+        if self.filtered { self.nodes - self.nodes.div_ceil(self.regions) } else { self.nodes }
+    }
+
+    /// The number of the gateway that has this number among those that may write.
+    pub(super) fn gateway_of_writer(&self, writer: usize) -> usize {
+        if self.filtered { writer + writer / (self.regions - 1) + 1 } else { writer }
     }
 
     /// Says how far apart the places are.
@@ -240,6 +256,7 @@ pub(super) fn grid(args: &ConvergenceArgs, cities: Option<&Cities>) -> Vec<Setti
             regions,
             hub: args.hub && regions > 1,
             joined: args.joined && regions > 1,
+            filtered: args.filtered && regions > 1,
             ..it
         });
         settings = combine(&settings, &args.degree.0, |it, degree| Setting { degree, ..it });
@@ -320,6 +337,16 @@ mod tests {
         assert_eq!(sizes(&["--nodes=4"]), (4, 4, Some(4), 4));
         assert_eq!(sizes(&["--regions=40"]), (120, 40, Some(10), 40));
         assert_eq!(sizes(&["--regions=1", "--nodes=50"]), (50, 1, Some(10), 10));
+    }
+
+    #[test]
+    fn in_a_filtered_fleet_all_gateways_write_except_those_of_the_hub() {
+        let writers = |filtered| {
+            let setting = Setting { nodes: 7, regions: 3, filtered, ..Setting::default() };
+            (0..setting.possible_writers()).map(|writer| setting.gateway_of_writer(writer)).collect::<Vec<_>>()
+        };
+        assert_eq!(writers(true), [1, 2, 4, 5]);
+        assert_eq!(writers(false), [0, 1, 2, 3, 4, 5, 6]);
     }
 
     #[test]

@@ -245,11 +245,18 @@ fn column_notes(report: &Report) -> Vec<String> {
     if let Some(run) = report.runs.iter().find(|run| run.between_places.is_some()) {
         notes.push(format!(
             "Each region is at one place{}, with {}. DIRECT is the p99 of the network delay to \
-             the farthest place{}, a lower bound. FAR BYTES is all traffic between places, with heartbeats, per write.",
+             the {}, a lower bound. FAR BYTES is all traffic between places, with heartbeats, per write.",
             if report.sweep { ", and the flat cluster is spread over the same places" } else { "" },
             distances(report, run),
-            if run.setting.hub { " through the hub" } else { "" },
+            match run.setting {
+                Setting { filtered: true, .. } => "hub",
+                Setting { hub: true, .. } => "farthest place through the hub",
+                _ => "farthest place",
+            },
         ));
+    }
+    if report.runs.iter().any(|run| run.setting.filtered) {
+        notes.push("Only the filtered sites write, and ALL means all gateways of the hub.".into());
     }
     notes
 }

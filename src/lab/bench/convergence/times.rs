@@ -65,21 +65,23 @@ impl Times {
         logs: &[ArrivalLog],
         region_of: impl Fn(usize) -> usize,
     ) -> Result<Self, NotReceived> {
-        Self::of_each(schedule, logs, region_of, |_, _| {})
+        Self::of_each(schedule.updates(), schedule.nodes, logs, region_of, |_, _| {})
     }
 
-    /// Like [`Times::of`]. Also calls `on_update` with each update's writer, and its delay at each gateway.
+    /// Like [`Times::of`], for [updates](Schedule::updates) in a cluster of `nodes` gateways. Also calls `on_update` with
+    /// each update's writer, and its delay at each gateway that has a log.
     pub(super) fn of_each(
-        schedule: Schedule,
+        updates: impl IntoIterator<Item = (u64, usize, u64)>,
+        nodes: usize,
         logs: &[ArrivalLog],
         region_of: impl Fn(usize) -> usize,
         mut on_update: impl FnMut(usize, &[(usize, u64)]),
     ) -> Result<Self, NotReceived> {
         let received: Vec<(usize, ByWriter)> = logs.iter().map(|log| (log.node_index, by_writer(log))).collect();
-        let mut times = Self { heat: HeatMap::new(schedule.nodes), ..Self::default() };
+        let mut times = Self { heat: HeatMap::new(nodes), ..Self::default() };
         let mut delays = Vec::with_capacity(received.len());
 
-        for (update, writer, due) in schedule.updates() {
+        for (update, writer, due) in updates {
             delays.clear();
             let mut accepted = 0;
             let mut last_in_region = 0;

@@ -19,7 +19,7 @@ use crate::host::resident_kib;
 use crate::stats::{record, whole_us};
 use sensorctl_cli::error::CliError;
 use sensorctl_core::rng::Rng;
-use sensorctl_sim::crowd::{DISK_US, Links, Places, Plan, ScaleSim};
+use sensorctl_sim::crowd::{DISK_US, HUB, Links, Places, Plan, ScaleSim, Sites};
 use sensorctl_sim::flood;
 use sensorctl_sim::flood::Flood;
 
@@ -122,14 +122,15 @@ impl<'a> Cluster<'a> {
             let on_prepared = |prepared| starting.reach(prepared as f64 / setting.nodes as f64);
             ScaleSim::with_known_members(plan.clone(), START_INTERVAL_US, places.clone(), on_prepared)
         } else if setting.has_joined_regions() {
-            ScaleSim::around_hub(plan.clone(), START_INTERVAL_US, places.clone(), setting.joined.then_some(true))
+            let sites = Sites { direct_links: setting.joined.then_some(true), are_filtered: setting.filtered };
+            ScaleSim::around_hub(plan.clone(), START_INTERVAL_US, places.clone(), sites)
                 .ok_or_else(|| CliError::unreachable("a region did not join the hub in five virtual minutes"))?
         } else {
             ScaleSim::at_places(plan.clone(), START_INTERVAL_US, places.clone())
         };
 
-        // Regions that have added each other also hold entries that stay in each region.
-        let is_one_cluster = |sim: &ScaleSim| sim.is_whole() || (setting.has_joined_regions() && sim.are_equal());
+        // A hub has added all its sites by now.
+        let is_one_cluster = |sim: &ScaleSim| setting.has_joined_regions() || sim.is_whole();
         let timeout = sim.now() + CONVERGE_TIMEOUT_US;
         while !(is_one_cluster(&sim) && sim.has_all_leaders()) {
             // Links within a region may be too slow for any election. Readings spread all the same.
@@ -176,20 +177,32 @@ impl<'a> Cluster<'a> {
         self.await_delivery(schedule);
         received.add(&self.take_traffic());
 
-        let arrivals = self.sim.take_held().into_iter().enumerate();
+        let arrivals = self.sim.take_held().into_iter().enumerate().filter(|(node, _)| self.is_awaited(*node));
         let logs: Vec<ArrivalLog> =
             arrivals.map(|(node_index, arrivals)| ArrivalLog { node_index, arrivals }).collect();
+        let updates = self.updates(schedule);
+        let direct_us = updates.iter().filter_map(|(_, writer, _)| self.direct_us(*writer)).collect();
         let on_update = |writer, delays_us: &[(usize, u64)]| self.pair_times.record(writer, delays_us);
         Ok(Repetition {
-            times: Times::of_each(schedule, &logs, |index| self.plan.region_of(index), on_update)?,
+            times: Times::of_each(updates, self.plan.nodes, &logs, |index| self.plan.region_of(index), on_update)?,
             received,
             bytes_while_writing,
             writing_us: schedule.duration_us(),
             rss_kib: resident_kib(),
-            direct_us: schedule.updates().filter_map(|(_, writer, _)| self.places.farthest_us(writer)).collect(),
+            direct_us,
             crossings: self.sim.take_crossings(),
             ..Repetition::default()
         })
+    }
+
+    /// True if a reading has to reach this gateway.
+    fn is_awaited(&self, node: usize) -> bool {
+        !self.phases.setting.filtered || self.plan.region_of(node) == HUB
+    }
+
+    /// The network delay from a writer to the farthest gateway that is awaited.
+    fn direct_us(&self, writer: usize) -> Option<u64> {
+        if self.phases.setting.filtered { self.places.direct_us(writer, HUB) } else { self.places.farthest_us(writer) }
     }
 
     /// The worst pair of places in all repetitions so far.
@@ -250,12 +263,18 @@ impl<'a> Cluster<'a> {
         let updates = self.written..self.written + count;
         self.written = updates.end;
         let schedule = self.phases.setting.schedule(self.sim.now() + 1000, updates, self.plan.seed);
-        Schedule { writer_step: self.phases.writer_step(), ..schedule }
+        Schedule { nodes: self.phases.setting.possible_writers(), writer_step: self.phases.writer_step(), ..schedule }
+    }
+
+    /// For each update: its number, the gateway that writes it, and when it is due in µs.
+    fn updates(&self, schedule: Schedule) -> Vec<(u64, usize, u64)> {
+        let setting = &self.phases.setting;
+        schedule.updates().map(|(update, writer, due)| (update, setting.gateway_of_writer(writer), due)).collect()
     }
 
     /// Writes all updates of a schedule.
     fn write(&mut self, schedule: Schedule, phase: &Phase<'_>) {
-        for (update, writer, due) in schedule.updates() {
+        for (update, writer, due) in self.updates(schedule) {
             self.sim.write_at(due, writer, update_of(update, schedule.payload, ScaleSim::wall_at(due)));
         }
         run_until(&mut self.sim, schedule.begin_us + schedule.duration_us(), phase);
@@ -270,8 +289,9 @@ impl<'a> Cluster<'a> {
         // Writers have different trees, so an earlier update may arrive after the very last one.
         let last_updates: BTreeMap<usize, u64> =
             schedule.updates().map(|(update, writer, _)| (writer, update)).collect();
+        let awaited: Vec<usize> = (0..self.plan.nodes).filter(|node| self.is_awaited(*node)).collect();
         for update in last_updates.into_values() {
-            while !self.sim.all_hold(update) && self.sim.now() < timeout {
+            while !awaited.iter().all(|node| self.sim.holds(*node, update)) && self.sim.now() < timeout {
                 self.sim.run_until(self.sim.now() + CHECK_INTERVAL_US);
             }
         }
@@ -392,6 +412,17 @@ mod tests {
 
         assert_eq!(joined.copies_per_place, 1.0);
         assert!(founded.direct.max_us < 38_000 && joined.direct.max_us > 45_000, "{founded:?}, {joined:?}");
+    }
+
+    #[test]
+    fn a_reading_of_a_filtered_site_is_measured_until_the_hub_holds_it() {
+        let fleet = Setting { hub: true, ..setting(7, 3) };
+        let [unfiltered, filtered] = [false, true].map(|filtered| run(Setting { filtered, ..fleet }, options()));
+        let between = filtered.between_places.unwrap();
+
+        assert!(between.direct.p50_us < filtered.to_all.p50_us && filtered.to_all.max_us < 50_000, "{between:?}");
+        assert!(unfiltered.to_all.max_us > 50_000);
+        assert!(filtered.bytes_per_node_update < unfiltered.bytes_per_node_update);
     }
 
     #[test]
