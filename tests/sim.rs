@@ -263,8 +263,15 @@ struct Region {
 impl Region {
     fn new(nodes: usize) -> Self {
         let links = Links { near_us: 500, far_us: 0, jitter: 0.5, loss: 0.0 };
-        let plan =
-            sensorctl_sim::crowd::Plan { nodes, regions: 1, voters: 3, degree: 6, links, disk_us: DISK_US, seed: 4 };
+        let plan = sensorctl_sim::crowd::Plan {
+            nodes,
+            regions: 1,
+            voters: 3,
+            gossip: Default::default(),
+            links,
+            disk_us: DISK_US,
+            seed: 4,
+        };
         Self { crowd: ScaleSim::new(plan, 1000), nodes, alive: vec![true; nodes] }
     }
 

@@ -22,7 +22,7 @@ use sensorctl_core::ledger::document::Document;
 use sensorctl_core::message::Message;
 use sensorctl_core::message::content::Content;
 use sensorctl_core::node::Node;
-use sensorctl_core::params::Params;
+use sensorctl_core::params::{GossipParams, Params};
 use sensorctl_core::reading::Reading;
 use sensorctl_core::rng::Rng;
 use sensorctl_core::roster::Roster;
@@ -84,8 +84,7 @@ pub struct Plan {
     pub regions: usize,
     /// Number of voters of each region.
     pub voters: usize,
-    /// Number of neighbours that a gateway keeps in its region.
-    pub degree: usize,
+    pub gossip: GossipParams,
     pub links: Links,
     /// Time until a write is durable, in µs.
     pub disk_us: u64,
@@ -113,7 +112,7 @@ impl Plan {
         let mut params = Params::new("crowd", name(node), self.region(node), addr(node));
         params.bootstrap = voters.values().flatten().map(|id| id.as_str().into()).collect();
         params.initial_voters = voters;
-        params.gossip.overlay_degree = self.degree;
+        params.gossip = self.gossip.clone();
         params
     }
 }
@@ -661,7 +660,7 @@ mod tests {
 
     pub(super) fn plan(nodes: usize) -> Plan {
         let links = Links { near_us: 1000, far_us: 30_000, jitter: 0.1, loss: 0.0 };
-        Plan { nodes, regions: 1, voters: 3, degree: 6, links, disk_us: DISK_US, seed: 7 }
+        Plan { nodes, regions: 1, voters: 3, gossip: GossipParams::default(), links, disk_us: DISK_US, seed: 7 }
     }
 
     /// Lets a gateway write an update after `after_us`.

@@ -228,8 +228,15 @@ mod tests {
         });
         let of_model = median(of_model.collect());
 
-        let plan =
-            crowd::Plan { nodes, regions: 1, voters: 3, degree: 6, links: LINKS, disk_us: crowd::DISK_US, seed: 3 };
+        let plan = crowd::Plan {
+            nodes,
+            regions: 1,
+            voters: 3,
+            gossip: Default::default(),
+            links: LINKS,
+            disk_us: crowd::DISK_US,
+            seed: 3,
+        };
         let mut sim = ScaleSim::new(plan, 1000);
         while !sim.is_whole() {
             sim.run_until(sim.now() + 500_000);

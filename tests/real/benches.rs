@@ -29,6 +29,24 @@ fn convergence_is_measured_beside_plain_tcp_in_processes_of_their_own() {
 }
 
 #[test]
+fn anti_entropy_is_measured_alone_over_tcp_at_each_interval() {
+    let c = Cluster::prepare();
+    let few = ["--writes", "10", "--repetitions", "1", "--rate", "50"];
+    let report = c.json(&[&["bench", "convergence", "--no-push", "--repair-interval", "50ms,0.2"], &few[..]].concat());
+
+    let runs = report["runs"].as_array().unwrap();
+    assert_eq!(runs.iter().map(|run| run["repair_interval_ms"].as_u64().unwrap()).collect::<Vec<_>>(), [50, 200]);
+    for run in runs {
+        assert!(run["no_push"] == true && run["rounds"]["p99"].as_f64() > Some(0.0), "{run}");
+        assert!(run["traffic"]["STATE_UPDATE"]["bytes"].as_f64() > Some(30.0), "repairs carry the readings: {run}");
+    }
+
+    for wrong in [&["--repair-interval", "0"][..], &["--no-push", "--transport", "model"], &["--no-push", "--live"]] {
+        c.fails(2, &[&["bench", "convergence"], wrong].concat());
+    }
+}
+
+#[test]
 fn a_sweep_in_one_process_leaves_a_page_a_baseline_and_a_verdict() {
     let c = Cluster::prepare();
     let (page, old) = (c.home.path().join("report.html"), c.home.path().join("old.json"));

@@ -258,7 +258,15 @@ mod simulated {
     /// Takes two regions with these settings through a start, a split, its healing, a stop and a crash.
     pub(super) fn run_cluster(settings: &Params) {
         let links = Links { near_us: 1000, far_us: 30_000, jitter: 0.1, loss: 0.0 };
-        let plan = Plan { nodes: GATEWAYS, regions: 2, voters: 3, degree: 6, links, disk_us: DISK_US, seed: 1 };
+        let plan = Plan {
+            nodes: GATEWAYS,
+            regions: 2,
+            voters: 3,
+            gossip: Default::default(),
+            links,
+            disk_us: DISK_US,
+            seed: 1,
+        };
         let mut sim = ScaleSim::at_places(plan.clone(), 1000, Places::new(2, &plan));
 
         let settings = settings.clone();

@@ -10,7 +10,7 @@ use crate::data::fusion::params::Rules;
 use crate::data::ledger::document::PROTOCOL_VERSION;
 use crate::data::state::entry::Scope;
 use crate::data::system::Addr;
-use crate::id::{Hash, NodeId, RegionId};
+use crate::id::{Channel, Hash, NodeId, RegionId};
 
 /// Up to this many nodes on one machine keep the usual timeouts.
 pub const CROWD: usize = 100;
@@ -90,6 +90,8 @@ pub struct GossipParams {
     pub push_delay: Duration,
     /// Byte budget of one flush.
     pub flush_bytes: usize,
+    /// False leaves readings to repair alone, which benchmarks measure. No setting of a gateway changes it.
+    pub pushes_readings: bool,
     /// Time between repairs, jittered.
     pub repair_interval: Duration,
     /// Entries younger than this are left to push.
@@ -250,6 +252,7 @@ impl Default for GossipParams {
             cross_links: 2,
             push_delay: Duration::from_millis(2),
             flush_bytes: 256 * 1024,
+            pushes_readings: true,
             repair_interval: Duration::from_secs(1),
             settle_after: Duration::from_secs(1),
             sketch_symbols_max: 8192,
@@ -257,6 +260,13 @@ impl Default for GossipParams {
             redial_max: Duration::from_secs(10),
             swap_interval: Duration::from_secs(600),
         }
+    }
+}
+
+impl GossipParams {
+    /// True if push carries the entries of this channel.
+    pub(crate) fn pushes(&self, channel: &Channel) -> bool {
+        self.pushes_readings || channel.is_system()
     }
 }
 

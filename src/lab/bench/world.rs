@@ -16,6 +16,7 @@ use crate::bench::pool::orders::Leave;
 use crate::bench::pool::plan::{PoolPlan, name};
 use crate::stats::whole_us;
 use sensorctl_cli::error::CliError;
+use sensorctl_core::params::GossipParams;
 use sensorctl_runtime::clock::machine_micros;
 use sensorctl_sim::crowd::{Links, Plan, ScaleSim};
 
@@ -101,7 +102,7 @@ impl WorldArgs {
             nodes: (nodes * regions) as usize,
             regions: regions as usize,
             voters: nodes as usize,
-            degree: 6,
+            gossip: GossipParams::default(),
             links: Links { near_us: whole_us(self.link_ms), far_us: whole_us(far_ms), jitter: 0.1, loss: 0.0 },
             disk_us: whole_us(self.disk_ms),
             seed,
@@ -119,7 +120,7 @@ pub(super) struct Cluster {
 }
 
 enum Gateways {
-    Real(WorkerPool),
+    Real(Box<WorkerPool>),
     Simulated { sim: Box<ScaleSim>, marks: Rc<RefCell<Vec<Marked>>> },
 }
 
@@ -136,7 +137,7 @@ impl Cluster {
             ..PoolPlan::processes((nodes * regions) as usize)
         };
         let regions = (0..plan.nodes).map(|index| plan.region_name(index)).collect();
-        Self::start(Gateways::Real(WorkerPool::start(plan).await?), regions).await
+        Self::start(Gateways::Real(Box::new(WorkerPool::start(plan).await?)), regions).await
     }
 
     /// Starts a cluster in virtual time.
@@ -258,5 +259,5 @@ impl Cluster {
 #[cfg(test)]
 pub(super) fn three_regions(far_us: u64, jitter: f64, disk_us: u64, seed: u64) -> Plan {
     let links = Links { near_us: 1_000, far_us, jitter, loss: 0.0 };
-    Plan { nodes: 9, regions: 3, voters: 3, degree: 6, links, disk_us, seed }
+    Plan { nodes: 9, regions: 3, voters: 3, gossip: GossipParams::default(), links, disk_us, seed }
 }

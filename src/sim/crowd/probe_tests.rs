@@ -16,7 +16,12 @@ const INTERVAL_US: u64 = 100_000;
 
 fn crowd(jitter: f64, loss: f64) -> ScaleSim {
     let flat = plan(NODES);
-    warmed_up(Plan { regions: 3, degree: 4, links: Links { jitter, loss, ..flat.links }, ..flat })
+    warmed_up(Plan {
+        regions: 3,
+        gossip: GossipParams { overlay_degree: 4, ..GossipParams::default() },
+        links: Links { jitter, loss, ..flat.links },
+        ..flat
+    })
 }
 
 /// Sends probes. Returns each arrival with the true time until the gateway held that probe or a newer one.

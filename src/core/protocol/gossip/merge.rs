@@ -92,7 +92,7 @@ impl Gossip {
                     self.update_tree(cx.now, &arrival, &meaning);
                     if is_left_to_repair {
                         has_news_for_repair = true;
-                    } else {
+                    } else if self.params.gossip.pushes(&key.channel) {
                         self.forward(cx.now, &arrival, (&key, entry.scope, home), &meaning, is_newcomer);
                     }
                     self.offer_to_uplinks(replica, &key, entry.scope, Some(link), false);
@@ -194,7 +194,7 @@ impl Gossip {
         // An entry that should have come on the shared tree says nothing about its origin's own tree.
         let suits_shared_tree = arrival.is_reading || is_batch(&key.channel);
         let has_own_tree = !suits_shared_tree || !self.push.uses_shared_tree(now.mono);
-        if arrival.mechanism != Mechanism::Repair || !has_own_tree {
+        if arrival.mechanism != Mechanism::Repair || !has_own_tree || !self.params.gossip.pushes(&key.channel) {
             return;
         }
 

@@ -260,6 +260,10 @@ impl Gossip {
     /// Sends new entries of our own. With `confirm`, neighbours confirm that they hold them.
     pub(crate) fn on_local(&mut self, cx: &mut Cx<'_>, replica: &Replica, keys: &[(Key, Scope)], confirm: bool) {
         for (key, scope) in keys {
+            if !self.params.gossip.pushes(&key.channel) {
+                continue;
+            }
+
             // Every neighbour is asked to confirm, also on a spare link (P13).
             let is_spare = |link| !confirm && self.routes.is_spare(Some(&self.params.region), link);
             let offer = Offer::Own { confirm };

@@ -499,7 +499,7 @@ impl Repair {
         // A peer that lacks an old reading may hold a newer one, which push fails to bring us (see `stale`).
         // A new peer lacks old entries anyway, and on an overloaded node push is late, not broken. Further comparisons
         // would only add to the load of a cluster that has just started.
-        let is_push_expected = partner.equal.is_some() && self.delay.is_zero();
+        let is_push_expected = self.params.gossip.pushes_readings && partner.equal.is_some() && self.delay.is_zero();
         if partner.share == Share::All && is_push_expected {
             let settled_by = cx.now.wall - self.params.gossip.settle_after;
             let due = cx.now.mono + self.params.gossip.settle_after + self.delay;

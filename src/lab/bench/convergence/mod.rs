@@ -47,9 +47,11 @@ const PROBE_TIMEOUT_S: f64 = 5.0;
 
 /// The range of `--partition`, in seconds.
 const PARTITION_S: std::ops::RangeInclusive<f64> = 0.1..=3600.0;
+/// The range of `--repair-interval`, in seconds.
+const REPAIR_INTERVAL_S: std::ops::RangeInclusive<f64> = 0.01..=60.0;
 
 /// Options for the gateways that this command starts.
-const OF_STARTED_CLUSTERS: [&str; 23] = [
+const OF_STARTED_CLUSTERS: [&str; 25] = [
     "compare",
     "partition",
     "full",
@@ -65,6 +67,8 @@ const OF_STARTED_CLUSTERS: [&str; 23] = [
     "filtered",
     "places",
     "degree",
+    "no_push",
+    "repair_interval",
     "payload",
     "loss",
     "link_ms",
@@ -148,6 +152,13 @@ pub(super) struct ConvergenceArgs {
     /// Number of neighbours that a gateway keeps in its region
     #[arg(long, default_value = "6", value_name = "D,...")]
     degree: List<usize>,
+    /// Measure anti-entropy alone: readings are not pushed, and gossip.settle_after is 0. The times are also given in
+    /// rounds
+    #[arg(long, conflicts_with = "filtered")]
+    no_push: bool,
+    /// The setting gossip.repair_interval: the length of a round of anti-entropy, from 10ms to 1m [default: 1s]
+    #[arg(long, value_parser = repair_interval_ms, value_delimiter = ',', value_name = "TIME,...")]
+    repair_interval: Vec<u64>,
     /// Writes per second in the whole cluster. With --live the default is 10
     #[arg(long, default_value = "100", default_value_if("live", "true", "10"), value_name = "RATE,...")]
     rate: List<f64>,
@@ -198,6 +209,14 @@ impl ConvergenceArgs {
     pub(crate) fn is_live(&self) -> bool {
         self.live
     }
+}
+
+fn repair_interval_ms(text: &str) -> Result<u64, String> {
+    let interval_s = seconds(text.trim())?;
+    if !REPAIR_INTERVAL_S.contains(&interval_s) {
+        return Err("it is not between 10ms and 1m".to_owned());
+    }
+    Ok((interval_s * 1000.0).round() as u64)
 }
 
 pub(super) async fn run(driver: &Driver<'_>, mut args: ConvergenceArgs) -> Result<(), CliError> {
@@ -252,7 +271,7 @@ async fn measure_all(driver: &Driver<'_>, args: &ConvergenceArgs) -> Result<Vec<
         writes: args.writes,
         repetitions: args.repetitions as usize,
         seed: args.seed,
-        raw: !args.no_raw,
+        raw: !args.no_raw && !args.no_push,
         history: args.history,
         closed: args.closed,
         full: args.full,

@@ -204,7 +204,11 @@ fn scheduled_time(setting: &Setting, options: RunOptions) -> Duration {
     let plain_per_turn = if options.raw { plain_count(setting, options.writes / turns / RAW_SHARE) } else { 0 };
     let plain = plain_per_turn * turns * options.repetitions as u64;
 
-    settle_time(setting) + Duration::from_secs_f64(warm_up_s + (measured + plain) as f64 / setting.rate)
+    // Without push, the warm-up and each turn end with some rounds of waiting.
+    let rounds = if setting.spreading.no_push { setting.rounds_bound() / 2.0 } else { 0.0 };
+    let waiting = setting.spreading.repair_interval().mul_f64(rounds * (1 + turns * options.repetitions as u64) as f64);
+
+    settle_time(setting) + waiting + Duration::from_secs_f64(warm_up_s + (measured + plain) as f64 / setting.rate)
 }
 
 /// Time until the neighbour sets are stable. Before that, new links have no prunes yet.

@@ -45,6 +45,7 @@ pub(super) async fn measure(setting: Setting, options: RunOptions, progress: &Pr
         voters: setting.voters(),
         checkpoint_ms: checkpoint_ms(&setting),
         degree: Some(setting.degree),
+        spreading: setting.spreading,
         history: options.history,
         closed: options.closed,
         ..PoolPlan::processes(setting.nodes)
@@ -188,7 +189,7 @@ impl Bench {
 
     async fn push_on(&mut self, schedule: Schedule, phase: &Phase<'_>) -> Result<Vec<Share>, CliError> {
         let duration = Duration::from_micros(schedule.duration_us());
-        phase.during(duration, self.pool.ask_all(schedule, duration)).await
+        phase.during(duration, self.pool.ask_all(schedule, duration + self.setting.spreading.arrival_timeout())).await
     }
 
     async fn plain(&mut self, count: u64) -> Result<Vec<RawShare>, CliError> {

@@ -43,7 +43,7 @@ pub(super) struct Report {
 pub(super) struct Run {
     #[serde(flatten)]
     pub setting: Setting,
-    /// Size of a frame with one update, in bytes.
+    /// Size of a frame that pushes one update, in bytes; 0 if there is none.
     pub frame_bytes: usize,
     /// Number of updates in each repetition.
     pub writes: u64,
@@ -113,6 +113,9 @@ pub(super) struct Run {
     /// With `sim`: number of clusters that were drawn, one for all repetitions or one for each.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overlays: Option<usize>,
+    /// Additional results of `--no-push`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rounds: Option<Rounds>,
     /// Additional results of `--partition`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healing: Option<Healing>,
@@ -159,6 +162,24 @@ impl BetweenPlaces {
             each_direct,
             worst_pair,
         })
+    }
+}
+
+/// `to_all` in rounds of anti-entropy. In a round, each gateway begins one repair on average.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Rounds {
+    pub p50: f64,
+    pub p99: f64,
+    /// log2 N + ln N.
+    pub bound: f64,
+}
+
+impl Rounds {
+    /// `None` if readings are pushed.
+    fn of(setting: &Setting, to_all: Percentiles) -> Option<Self> {
+        let rounds = |us| Duration::from_micros(us).div_duration_f64(setting.spreading.repair_interval());
+        let rounds = Self { p50: rounds(to_all.p50_us), p99: rounds(to_all.p99_us), bound: setting.rounds_bound() };
+        setting.spreading.no_push.then_some(rounds)
     }
 }
 
@@ -307,6 +328,9 @@ pub(crate) const FIGURES: &[Figure<Run>] = &[
     time("p90", |run| measured(run.to_all.p90_us)),
     time("p99", |run| measured(run.to_all.p99_us)),
     time("max", |run| measured(run.to_all.max_us)),
+    number("rounds_p50", 1, |run| Some(run.rounds?.p50)),
+    number("rounds_p99", 1, |run| Some(run.rounds?.p99)),
+    number("rounds_bound", 1, |run| Some(run.rounds?.bound)),
     time("to_99_p99", |run| measured(run.to_99.p99_us)),
     time("to_50_p50", |run| measured(run.to_50.p50_us)),
     time("to_50_p99", |run| measured(run.to_50.p99_us)),
@@ -324,8 +348,8 @@ pub(crate) const FIGURES: &[Figure<Run>] = &[
     // The writer receives nothing.
     number("copies", 2, |run| {
         let nodes = run.setting.nodes as f64;
-        (nodes > 1.0 && run.live.is_none() && !run.setting.filtered)
-            .then(|| run.data_messages_per_node_update * nodes / (nodes - 1.0))
+        let is_pushed_to_all = run.live.is_none() && !run.setting.filtered && !run.setting.spreading.no_push;
+        (nodes > 1.0 && is_pushed_to_all).then(|| run.data_messages_per_node_update * nodes / (nodes - 1.0))
     }),
     number("bytes", 0, |run| Some(run.bytes_per_node_update).filter(|bytes| *bytes > 0.0)),
     number("bytes_per_s", 0, |run| Some(run.bytes_per_node_second).filter(|bytes| *bytes > 0.0)),
@@ -367,6 +391,7 @@ impl Run {
         let missed_sends = repetitions.iter().map(|r| r.missed).sum();
         let all_writes = (writes * repetitions.len() as u64).max(1);
         let raw = raw_percentiles(repetitions);
+        let to_all = median_of(|r| &r.times.to_all);
         let accepted_to_all = median_of(|r| &r.times.accepted_to_all);
         let regional = setting.regions > 1 && !setting.filtered && !repetitions.is_empty();
 
@@ -377,14 +402,14 @@ impl Run {
 
         Self {
             setting,
-            frame_bytes,
+            frame_bytes: if setting.spreading.no_push { 0 } else { frame_bytes },
             writes,
             repetitions: repetitions.len(),
             missed_sends,
             kept_schedule: is_on_schedule(missed_sends, all_writes),
             lowered_rate: None,
             failed: None,
-            to_all: median_of(|r| &r.times.to_all),
+            to_all,
             to_99: median_of(|r| &r.times.to_99),
             to_90: median_of(|r| &r.times.to_90),
             to_50: median_of(|r| &r.times.to_50),
@@ -408,6 +433,7 @@ impl Run {
             sampled_writers: None,
             members_known: false,
             overlays: None,
+            rounds: Rounds::of(&setting, to_all).filter(|_| !repetitions.is_empty()),
             healing: None,
             live: None,
         }

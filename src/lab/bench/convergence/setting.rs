@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::bench::convergence::ConvergenceArgs;
 use crate::bench::convergence::cities::Cities;
 use crate::bench::pool::plan::Schedule;
+use crate::bench::pool::spreading::Spreading;
+use sensorctl_cli::print::output::duration_ms;
 
 /// How the gateways are connected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum)]
@@ -73,6 +75,8 @@ pub(super) struct Setting {
     pub processes: usize,
     /// Number of neighbours that a gateway keeps in its region.
     pub degree: usize,
+    #[serde(flatten)]
+    pub spreading: Spreading,
     /// Writes per second in the whole cluster.
     pub rate: f64,
     /// Size of an update's value in bytes; 0 is a reading without a note.
@@ -115,6 +119,12 @@ impl fmt::Display for Setting {
         if self.degree != DEFAULT_DEGREE && self.degree > 0 {
             write!(f, " degree {}", self.degree)?;
         }
+        if self.spreading.no_push {
+            write!(f, " no push")?;
+        }
+        if let Some(interval_ms) = self.spreading.repair_interval_ms {
+            write!(f, " repair every {}", duration_ms(interval_ms))?;
+        }
         if self.payload > 0 {
             write!(f, " {} B", self.payload)?;
         }
@@ -136,6 +146,8 @@ const SWEEP_REGIONS_MAX: usize = 10;
 pub(super) enum SettingError {
     #[error("--transport model supports only one region")]
     ModelWithRegions,
+    #[error("--transport model has no anti-entropy; use --transport sim with --no-push or --repair-interval")]
+    ModelWithRepair,
     #[error("--{name} {value} is not between {lo} and {hi}")]
     OutOfRange { name: &'static str, value: f64, lo: f64, hi: f64 },
 }
@@ -173,6 +185,12 @@ impl Setting {
     /// The number of the gateway that has this number among those that may write.
     pub(super) fn gateway_of_writer(&self, writer: usize) -> usize {
         if self.filtered { writer + writer / (self.regions - 1) + 1 } else { writer }
+    }
+
+    /// The rounds within which random gossip reaches all of this many gateways: log2 N + ln N.
+    pub(super) fn rounds_bound(&self) -> f64 {
+        let nodes = self.nodes as f64;
+        nodes.log2() + nodes.ln()
     }
 
     /// Says how far apart the places are.
@@ -221,6 +239,9 @@ impl Setting {
         if self.transport == Transport::Model && self.regions > 1 {
             return Err(SettingError::ModelWithRegions);
         }
+        if self.transport == Transport::Model && self.spreading != Spreading::default() {
+            return Err(SettingError::ModelWithRepair);
+        }
 
         let nodes_max = match self.transport {
             Transport::Tcp | Transport::Memory | Transport::Sim => 10_000.0,
@@ -260,6 +281,7 @@ pub(super) fn grid(args: &ConvergenceArgs, cities: Option<&Cities>) -> Vec<Setti
             ..it
         });
         settings = combine(&settings, &args.degree.0, |it, degree| Setting { degree, ..it });
+        settings = combine(&settings, &spreadings(args), |it, spreading| Setting { spreading, ..it });
         if transport.is_virtual() {
             let ConvergenceArgs { link_ms, far_ms, jitter, .. } = *args;
             settings = combine(&settings, &args.loss.0, |it, loss| Setting { loss, link_ms, far_ms, jitter, ..it });
@@ -277,6 +299,15 @@ pub(super) fn grid(args: &ConvergenceArgs, cities: Option<&Cities>) -> Vec<Setti
         }
     }
     all
+}
+
+/// One for each value of `--repair-interval`, or for its default.
+fn spreadings(args: &ConvergenceArgs) -> Vec<Spreading> {
+    let spreading = |repair_interval_ms| Spreading { no_push: args.no_push, repair_interval_ms };
+    if args.repair_interval.is_empty() {
+        return vec![spreading(None)];
+    }
+    args.repair_interval.iter().copied().map(Some).map(spreading).collect()
 }
 
 /// The values of `--regions`, or their default.

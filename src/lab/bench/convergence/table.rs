@@ -6,6 +6,7 @@ use crate::bench::convergence::live::show;
 use crate::bench::convergence::result::{FIGURES, Report, Run};
 use crate::bench::convergence::setting::{Setting, Transport};
 use crate::bench::convergence::{pairs, real};
+use crate::bench::pool::spreading::Spreading;
 use crate::figure;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
@@ -34,6 +35,9 @@ fn setting_columns(runs: &[Run]) -> Vec<Column<Run>> {
         }),
         wide_unless_swept(number("payload", |run| chosen(run, run.setting.payload))),
     ];
+    if runs.iter().any(|run| run.setting.spreading != Spreading::default()) {
+        columns.push(number("round", |run| duration_ms(run.setting.spreading.repair_interval().as_millis() as u64)));
+    }
     if runs.iter().any(|run| run.setting.loss > 0.0) {
         columns.push(number("loss", |run| run.setting.loss_percent()));
     }
@@ -47,6 +51,9 @@ const MEASURED: &[Column<Run>] = &[
     wide(number("p90", |run| run.render("p90"))),
     number("p99", |run| run.render("p99")),
     number("range", |run| range_ms(run, run.each_to_all.iter().map(|times| times.p99_us))),
+    number("p50 rounds", |run| run.render("rounds_p50")),
+    number("p99 rounds", |run| run.render("rounds_p99")),
+    number("bound", |run| run.render("rounds_bound")),
     number("direct", |run| run.render("direct_p99")),
     wide(number("max", |run| run.render("max"))),
     wide(number("p50 to 50%", |run| run.render("to_50_p50"))),
@@ -220,12 +227,21 @@ fn column_notes(report: &Report) -> Vec<String> {
             1 => "One repetition".to_owned(),
             count => format!("Medians of {count} repetitions"),
         };
-        notes.push(format!(
-            "{repetitions} of {} writes, from when each write was due.{} COPIES is the number of messages per write \
-             that each other gateway received.",
-            run.writes,
-            if has_accepted { " ACCEPTED is measured from when the first gateway held the write." } else { "" }
-        ));
+        let mut note = format!("{repetitions} of {} writes, from when each write was due.", run.writes);
+        if has_accepted {
+            note.push_str(" ACCEPTED is measured from when the first gateway held the write.");
+        }
+        if report.runs.iter().any(|run| run.render("copies") != NONE) {
+            note.push_str(" COPIES is the number of messages per write that each other gateway received.");
+        }
+        notes.push(note);
+    }
+    if report.runs.iter().any(|run| run.rounds.is_some()) {
+        notes.push(
+            "Only anti-entropy carried the readings. In a ROUND, each gateway begins one repair on average. BOUND is \
+             log2 N + ln N, the rounds that random gossip needs to reach N gateways."
+                .into(),
+        );
     }
 
     if report.runs.iter().any(|run| matches!(run.overlays, Some(2..))) {
@@ -334,7 +350,8 @@ fn differences(report: &Report, setting: &Setting) -> String {
     match setting.transport {
         Transport::Model => "model: push only; computed, not measured".to_owned(),
         Transport::Sim => format!(
-            "sim: default timers, links of about {} ms within a place; no processor time, TLS or history",
+            "sim: {}default timers, links of about {} ms within a place; no processor time, TLS or history",
+            if setting.spreading == Spreading::default() { "" } else { "otherwise " },
             setting.link_ms
         ),
         _ => {

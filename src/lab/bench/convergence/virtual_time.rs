@@ -18,6 +18,7 @@ use crate::bench::world::START_INTERVAL_US;
 use crate::host::resident_kib;
 use crate::stats::{record, whole_us};
 use sensorctl_cli::error::CliError;
+use sensorctl_core::params::GossipParams;
 use sensorctl_core::rng::Rng;
 use sensorctl_sim::crowd::{DISK_US, HUB, Links, Places, Plan, ScaleSim, Sites};
 use sensorctl_sim::flood;
@@ -27,8 +28,6 @@ use sensorctl_sim::flood::Flood;
 const CONVERGE_TIMEOUT_US: u64 = 300_000_000;
 /// Virtual time until the gateways have chosen their neighbours.
 const SETTLE_US: u64 = 30_000_000;
-/// Virtual time after the last write within which every update must have reached every gateway.
-const DELIVERY_TIMEOUT_US: u64 = 20_000_000;
 /// Virtual time between two checks whether all gateways have joined, or hold an update.
 const CHECK_INTERVAL_US: u64 = 250_000;
 /// The resolution of the time until all gateways are equal.
@@ -100,11 +99,13 @@ impl<'a> Cluster<'a> {
     /// Starts the gateways, and waits until they have joined and chosen their neighbours.
     fn start(phases: Phases, seed: u64, cities: Option<&Cities>, progress: &'a ProgressBar) -> Result<Self, CliError> {
         let setting = phases.setting;
+        let mut gossip = GossipParams { overlay_degree: setting.degree, ..GossipParams::default() };
+        setting.spreading.apply(&mut gossip);
         let plan = Plan {
             nodes: setting.nodes,
             regions: setting.regions,
             voters: setting.voters(),
-            degree: setting.degree,
+            gossip,
             links: links(&setting),
             disk_us: DISK_US,
             seed,
@@ -282,7 +283,7 @@ impl<'a> Cluster<'a> {
 
     /// Lets virtual time pass until the last update of each writer has arrived, or until the timeout.
     fn await_delivery(&mut self, schedule: Schedule) {
-        let timeout = self.sim.now() + DELIVERY_TIMEOUT_US;
+        let timeout = self.sim.now() + self.phases.setting.spreading.arrival_timeout().as_micros() as u64;
         // Allow time for repair, in case push missed anything.
         self.sim.run_until(self.sim.now() + 1_000_000);
 
@@ -362,6 +363,7 @@ pub(super) fn model(setting: Setting, options: RunOptions, progress: &ProgressBa
 mod tests {
     use super::*;
     use crate::bench::convergence::setting::Transport;
+    use crate::bench::pool::spreading::Spreading;
 
     fn setting(nodes: usize, regions: usize) -> Setting {
         let links = Setting { link_ms: 1.0, far_ms: 30.0, jitter: 0.1, ..Setting::default() };
@@ -384,6 +386,24 @@ mod tests {
         let frame = |payload| run(Setting { payload, ..setting(3, 1) }, options()).frame_bytes;
         let (bare, padded) = (frame(0), frame(200));
         assert!(padded > bare + 100, "{bare} bytes without and {padded} with a payload of 200");
+    }
+
+    #[test]
+    fn without_push_the_time_follows_the_repair_interval() {
+        let with = |no_push, interval_ms| {
+            let spreading = Spreading { no_push, repair_interval_ms: Some(interval_ms) };
+            run(Setting { spreading, rate: 2.0, ..setting(12, 1) }, options())
+        };
+
+        for interval_ms in [200, 3000] {
+            let repaired = with(true, interval_ms);
+            let rounds = repaired.rounds.unwrap();
+            assert!(0.5 < rounds.p50 && rounds.p99 < rounds.bound, "{interval_ms} ms: {rounds:?}");
+            assert!(repaired.data_messages_per_node_update < 0.5, "only system entries are pushed");
+        }
+
+        let pushed = with(false, 3000);
+        assert!(pushed.rounds.is_none() && pushed.to_all.p99_us < 10_000, "{:?}", pushed.to_all);
     }
 
     #[test]

@@ -9,6 +9,7 @@ pub(super) mod worker;
 
 mod flood;
 mod raw;
+pub(super) mod spreading;
 mod starting;
 
 use std::collections::VecDeque;

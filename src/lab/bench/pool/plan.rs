@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::bench::pool::spreading::Spreading;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::params::CROWD;
 use sensorctl_core::rng::Rng;
@@ -43,6 +44,7 @@ pub(crate) struct PoolPlan {
     pub background_ms: Option<u64>,
     /// Number of neighbours that a gateway keeps in its region; `None` for the default.
     pub degree: Option<usize>,
+    pub spreading: Spreading,
     /// True if gateways with a data directory keep a history. The others would need up to 64 MiB of memory each.
     pub history: bool,
     /// True if gateways authenticate with keys over TLS, as in a closed cluster.
@@ -62,6 +64,7 @@ impl PoolPlan {
             marks: false,
             background_ms: None,
             degree: None,
+            spreading: Spreading::default(),
             history: false,
             closed: false,
         }

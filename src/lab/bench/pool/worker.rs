@@ -19,6 +19,7 @@ use crate::bench::pool::orders::{
 };
 use crate::bench::pool::plan::{CHANNEL, Hosting, NodePlan, PoolPlan, Schedule, node_id};
 use crate::bench::pool::raw;
+use crate::bench::pool::spreading::Spreading;
 use crate::bench::pool::starting::{STALLED_AFTER, Starting, stalled};
 use crate::host::resident_kib;
 use crate::pace;
@@ -39,8 +40,6 @@ use sensorctl_runtime::storage::{Depth, Storage};
 use sensorctl_runtime::transport::{Listener, MemoryNet};
 use sensorctl_runtime::{entropy, history, runner, task};
 
-/// How long the last updates may take to reach all gateways.
-const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time between two checks whether everything has arrived. No latency depends on it.
 const ARRIVAL_POLL: Duration = Duration::from_millis(5);
 /// Number of gateways that are asked at the same time whether they have joined.
@@ -110,6 +109,7 @@ struct Worker {
     /// Gateways whose ports are open, and which have not started yet.
     waiting: Vec<Waiting>,
     own: Nodes,
+    spreading: Spreading,
 }
 
 struct Waiting {
@@ -148,6 +148,7 @@ impl Worker {
         let memory = MemoryNet::default();
         let voters = plan.initial_voters();
         let mut bound = Bound::default();
+        self.spreading = plan.spreading;
 
         for node in nodes {
             let id = node_id(node.node_index);
@@ -312,7 +313,7 @@ impl Worker {
     async fn wait_for_arrival(&self, schedule: Schedule) -> Vec<usize> {
         let last: VecMap<usize, u64> = schedule.updates().map(|(update, writer, _)| (writer, update)).collect();
         let end = schedule.begin_us + schedule.duration_us();
-        let timeout = Duration::from_micros(end.saturating_sub(machine_micros())) + ARRIVAL_TIMEOUT;
+        let timeout = Duration::from_micros(end.saturating_sub(machine_micros())) + self.spreading.arrival_timeout();
         let has_all = |arrivals: &SharedReceived| arrivals.lock().expect("the lock is not poisoned").has(&last);
         let mut poll_timer = tokio::time::interval(ARRIVAL_POLL);
 
@@ -332,7 +333,7 @@ impl Worker {
     }
 }
 
-/// Sets the timers and the overlay degree of a gateway.
+/// Sets the timers and the gossip of a gateway.
 fn with_plan(mut params: Params, plan: &PoolPlan) -> Params {
     params.consensus = params.consensus.of_crowd(plan.nodes);
     params.top = params.top.of_crowd(plan.nodes);
@@ -346,6 +347,7 @@ fn with_plan(mut params: Params, plan: &PoolPlan) -> Params {
     if let Some(degree) = plan.degree {
         params.gossip.overlay_degree = degree;
     }
+    plan.spreading.apply(&mut params.gossip);
     params
 }
 
