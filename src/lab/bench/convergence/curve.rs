@@ -1,10 +1,11 @@
-//! Latency by number of gateways: which runs form a curve, and the chart of the curves in the terminal.
+//! Which runs form a curve, and the terminal's chart of latency by number of gateways.
 
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 
 use crate::bench::convergence::result::Run;
 use crate::bench::convergence::setting::Transport;
+use crate::bench::convergence::swept::Swept;
 use crate::bench::svg::{Axis, trim, us};
 use sensorctl_cli::print::wrap::wrap_lines;
 
@@ -20,86 +21,90 @@ const SHARED: char = '*';
 /// Mark of the line between two medians.
 const LINE: char = '·';
 
-/// Runs that differ only in the number of gateways, in ascending order of it.
+/// Runs that differ only in one setting, in ascending order of it.
 pub(super) struct Curve<'a> {
     pub name: String,
+    pub swept: Swept,
     pub runs: Vec<&'a Run>,
 }
 
 /// The curves of all runs that have figures. In a sweep, the number of regions grows along a curve.
-pub(crate) fn curves(runs: &[Run], is_sweep: bool) -> Vec<Curve<'_>> {
+pub(super) fn curves(runs: &[Run], swept: Swept, is_sweep: bool) -> Vec<Curve<'_>> {
     let mut all: Vec<Curve<'_>> = Vec::new();
     for run in runs.iter().filter(|run| run.invalid_reason().is_none()) {
-        let name = name(run, is_sweep);
+        let name = name(run, swept, is_sweep);
         match all.iter_mut().find(|curve| curve.name == name) {
             Some(curve) => curve.runs.push(run),
-            None => all.push(Curve { name, runs: vec![run] }),
+            None => all.push(Curve { name, swept, runs: vec![run] }),
         }
     }
 
     for curve in &mut all {
-        curve.runs.sort_by_key(|run| run.setting.nodes);
+        curve.runs.sort_by(|one, other| swept.value(&one.setting).total_cmp(&swept.value(&other.setting)));
     }
 
     // The two layouts of a sweep follow each other, since the chart shows only the first curves.
     if is_sweep {
-        let order: Vec<String> = all.iter().map(|curve| conditions(curve.runs[0])).collect();
-        all.sort_by_cached_key(|curve| order.iter().position(|first| *first == conditions(curve.runs[0])));
+        let order: Vec<String> = all.iter().map(|curve| conditions(curve.runs[0], swept)).collect();
+        all.sort_by_cached_key(|curve| order.iter().position(|first| *first == conditions(curve.runs[0], swept)));
     }
     all
 }
 
-fn name(run: &Run, is_sweep: bool) -> String {
+fn name(run: &Run, swept: Swept, is_sweep: bool) -> String {
     let layout = match (is_sweep, run.setting.regions) {
         (true, 1) => "flat, ".to_owned(),
         (true, _) => "hierarchical, ".to_owned(),
-        (false, 1) => String::new(),
-        (false, regions) => format!("{regions} regions, "),
+        (false, regions) if regions > 1 && swept != Swept::Regions => format!("{regions} regions, "),
+        (false, _) => String::new(),
     };
-    layout + &conditions(run)
+    layout + &conditions(run, swept)
 }
 
-/// Names the settings of a run, apart from the numbers of gateways and regions.
-fn conditions(run: &Run) -> String {
+/// Names the settings of a run, apart from the swept one and the number of regions.
+fn conditions(run: &Run, swept: Swept) -> String {
     let s = &run.setting;
-    let mut name = match s.transport {
-        Transport::Model => "model of push".to_owned(),
-        Transport::Sim => format!("full nodes in virtual time, {}/s", s.rate),
-        real => format!("{}, {}/s", real.as_str(), s.rate),
+    let transport = match s.transport {
+        Transport::Model => "model of push",
+        Transport::Sim => "full nodes in virtual time",
+        real => real.as_str(),
+    };
+    let network = if s.real_places {
+        // Their mean distance may change along a curve, as more of them are used.
+        "real places".to_owned()
+    } else if s.place_count() > 1 || swept == Swept::Regions {
+        s.distances()
+    } else {
+        format!("links of {} ms", s.link_ms)
     };
 
-    if s.real_places {
-        // Their mean distance may change along a curve, as more of them are used.
-        name.push_str(", real places");
-    } else if s.place_count() > 1 && s.transport.is_virtual() {
-        let _ = write!(name, ", {}", s.distances());
-    } else if s.transport.is_virtual() {
-        let _ = write!(name, ", links of {} ms", s.link_ms);
-    }
-    if s.loss > 0.0 {
-        let _ = write!(name, ", loss {}", s.loss_percent());
-    }
-    if s.transport != Transport::Live {
-        let _ = write!(name, ", degree {}", s.degree);
-    }
-    if s.payload > 0 {
-        let _ = write!(name, ", {} B", s.payload);
-    }
-    name
+    let is_shown = |setting: Swept, is_set: bool| setting != swept && is_set;
+    let interval = Swept::RepairInterval.label(s);
+    let parts = [
+        (true, transport.to_owned()),
+        (is_shown(Swept::Nodes, true), Swept::Nodes.label(s)),
+        (is_shown(Swept::Rate, s.transport != Transport::Model), Swept::Rate.label(s)),
+        (s.transport.is_virtual(), network),
+        (is_shown(Swept::Loss, s.loss > 0.0), format!("loss {}", s.loss_percent())),
+        (is_shown(Swept::Degree, s.transport != Transport::Live), format!("degree {}", s.degree)),
+        (is_shown(Swept::Payload, s.payload > 0), Swept::Payload.label(s)),
+        (s.spreading.no_push, "no push".to_owned()),
+        (is_shown(Swept::RepairInterval, s.spreading.repair_interval_ms.is_some()), format!("repair every {interval}")),
+    ];
+    parts.into_iter().filter_map(|(is_shown, text)| is_shown.then_some(text)).collect::<Vec<_>>().join(", ")
 }
 
 impl Curve<'_> {
     /// Its name, with the points that were measured at a lower rate.
     pub(super) fn label(&self) -> String {
-        let lowered =
-            self.runs.iter().filter_map(|run| Some(format!("N={} at {}/s", run.setting.nodes, run.lowered_rate?)));
-        let lowered: Vec<String> = lowered.collect();
+        let describe = |run: &&Run| Some(format!("{} at {}/s", self.swept.label(&run.setting), run.lowered_rate?));
+        let lowered: Vec<String> = self.runs.iter().filter_map(describe).collect();
         if lowered.is_empty() { self.name.clone() } else { format!("{} ({})", self.name, lowered.join(", ")) }
     }
 
-    /// Number of gateways and time in µs of each run.
+    /// The swept value and the time in µs of each run.
     pub(super) fn points(&self, pick: fn(&Run) -> u64) -> Vec<(f64, f64)> {
-        self.runs.iter().map(|run| (run.setting.nodes as f64, pick(run) as f64)).collect()
+        self.runs.iter().map(|run| (self.swept.value(&run.setting), pick(run) as f64)).collect()
     }
 }
 
@@ -194,8 +199,8 @@ mod tests {
     #[test]
     fn a_sweep_has_two_curves_that_rise_to_the_right() {
         let runs = [run(3, 1, 100), run(1000, 1, 20_000).lowered_to(20.0), run(3, 2, 1000), run(1000, 10, 200_000)];
-        assert_eq!((curves(&runs, true).len(), curves(&runs, false).len()), (2, 3));
-        let chart = chart(&curves(&runs, true), WIDTH).unwrap();
+        assert_eq!((curves(&runs, Swept::Nodes, true).len(), curves(&runs, Swept::Nodes, false).len()), (2, 3));
+        let chart = chart(&curves(&runs, Swept::Nodes, true), WIDTH).unwrap();
         let positions = |mark: char| -> Vec<usize> {
             let rows = chart.lines().filter_map(|line| line.split_once(['│', '┤']));
             rows.filter_map(|(_, cells)| cells.chars().position(|cell| cell == mark)).collect()
@@ -203,7 +208,7 @@ mod tests {
         for mark in ['a', 'A', 'b', 'B'] {
             assert!(matches!(positions(mark)[..], [upper, lower] if upper > lower), "{mark}\n{chart}");
         }
-        assert!(chart.contains("flat, tcp, 100/s, degree 0 (N=1000 at 20/s)"), "{chart}");
+        assert!(chart.contains("flat, tcp, 100/s, degree 0 (N = 1000 at 20/s)"), "{chart}");
         assert!(chart.lines().all(|line| line.chars().count() <= WIDTH), "{chart}");
     }
 
@@ -215,7 +220,7 @@ mod tests {
         };
         let runs = [(1, 12), (1, 3), (3, 12), (3, 3)].map(with_degree);
 
-        let first_settings = curves(&runs, true).into_iter().map(|curve| curve.runs[0].setting);
+        let first_settings = curves(&runs, Swept::Nodes, true).into_iter().map(|curve| curve.runs[0].setting);
         let order: Vec<_> = first_settings.map(|setting| (setting.regions, setting.degree)).collect();
         assert_eq!(order, [(1, 12), (3, 12), (1, 3), (3, 3)]);
     }
@@ -224,7 +229,7 @@ mod tests {
     fn the_chart_and_its_legend_fit_a_narrow_terminal() {
         let runs = [run(3, 1, 100), run(1_000_000, 1, 20_000).lowered_to(20.0)];
         for width in [40, 60, 80] {
-            let chart = chart(&curves(&runs, true), width).unwrap();
+            let chart = chart(&curves(&runs, Swept::Nodes, true), width).unwrap();
             assert!(chart.lines().all(|line| line.chars().count() <= width), "{chart}");
         }
     }
@@ -233,7 +238,7 @@ mod tests {
     fn the_legend_names_the_distance_between_places() {
         let legend = |places| {
             let setting = Setting { transport: Transport::Sim, link_ms: 1.0, far_ms: 30.0, ..run(9, 1, 1).setting };
-            name(&Run { setting: Setting { places, ..setting }, ..run(9, 1, 1) }, true)
+            name(&Run { setting: Setting { places, ..setting }, ..run(9, 1, 1) }, Swept::Nodes, true)
         };
         assert!(legend(Some(3)).contains("places 30 ms apart") && !legend(Some(3)).contains("1 ms"));
         assert!(legend(None).contains("links of 1 ms"));
@@ -246,11 +251,11 @@ mod tests {
             let setting = Setting { transport: Transport::Sim, real_places: true, far_ms, ..run.setting };
             Run { setting: Setting { places: Some(nodes), ..setting }, ..run }
         });
-        assert_eq!(curves(&runs, true).len(), 1);
+        assert_eq!(curves(&runs, Swept::Nodes, true).len(), 1);
     }
 
     #[test]
     fn single_points_make_no_chart() {
-        assert_eq!(chart(&curves(&[run(3, 1, 100), run(3, 2, 100)], false), WIDTH), None);
+        assert_eq!(chart(&curves(&[run(3, 1, 100), run(3, 2, 100)], Swept::Nodes, false), WIDTH), None);
     }
 }

@@ -12,6 +12,7 @@ mod report;
 mod result;
 mod round_trips;
 mod setting;
+mod swept;
 mod table;
 mod virtual_time;
 
@@ -37,6 +38,7 @@ use cities::Cities;
 use phases::{Phases, RunOptions};
 use result::{FIGURES, Report, Run};
 use setting::{Setting, Transport};
+use swept::Swept;
 
 /// Defaults of the simulated links.
 const LINK_MS: f64 = 1.0;
@@ -239,7 +241,7 @@ pub(super) async fn run(driver: &Driver<'_>, mut args: ConvergenceArgs) -> Resul
     let report = Report { schema, seed: args.seed, host, history, closed, sweep: args.sweep, runs };
 
     let width = wrap::width().map_or(table::WIDTH, |terminal| terminal.min(table::WIDTH));
-    let chart = curve::chart(&curve::curves(&report.runs, report.sweep), width);
+    let chart = curve::chart(&curve::curves(&report.runs, Swept::Nodes, report.sweep), width);
     let mut notes = Vec::from_iter(chart.map(|chart| chart + "\n"));
     notes.extend(table::notes(&report).iter().flat_map(|note| wrap::wrap_lines(note, width)));
     if args.compare {

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use crate::bench::convergence::curve::{Curve, curves};
 use crate::bench::convergence::live::show;
 use crate::bench::convergence::result::{Live, Report, Run};
+use crate::bench::convergence::swept::Swept;
 use crate::bench::convergence::table;
 use crate::bench::html::{Chart, Page};
 use crate::bench::svg;
@@ -101,7 +102,10 @@ fn tiles(report: &Report) -> Vec<(String, String)> {
             let accepted = run.render("accepted_p50");
             let what = format!("{accepted} from accepted to all against {}, medians, {setting}", run.render("raw_p50"));
             tiles.push((format!("{} × the time of plain TCP", run.render("ratio")), what));
-        } else if run.data_messages_per_node_update > 0.0 {
+        } else if let Some(rounds) = run.rounds {
+            let what = format!("rounds to all at the p99, {setting}; log2 N + ln N is {:.1}", rounds.bound);
+            tiles.push((run.render("rounds_p99"), what));
+        } else if run.data_messages_per_node_update > 0.0 && !setting.filtered {
             tiles.push((run.render("copies"), format!("messages per update and receiving node, {setting}")));
         }
     }
@@ -110,13 +114,13 @@ fn tiles(report: &Report) -> Vec<(String, String)> {
 
 fn charts(report: &Report, baseline: Option<&Report>) -> Vec<Chart> {
     let mut charts = Vec::new();
-    let curves = curves(&report.runs, report.sweep);
+    let curves = curves(&report.runs, Swept::of(&report.runs, report.sweep), report.sweep);
     if curves.len() > 1 && curves.iter().any(|curve| curve.runs.len() > 1) {
         charts.push(side_by_side(&curves, report.sweep));
     }
     for curve in &curves {
         if curve.runs.len() > 1 {
-            charts.push(latency_by_nodes(curve, baseline));
+            charts.push(latency(curve, baseline));
         }
         charts.push(distribution(curve));
         match &curve.runs[0].live {
@@ -136,17 +140,20 @@ fn side_by_side(curves: &[Curve<'_>], is_sweep: bool) -> Chart {
         lines.push(Line::new(format!("p50: {}", curve.label()), i, curve.points(|run| run.to_all.p50_us)));
         lines.push(Line::new(format!("p99: {}", curve.label()), i, curve.points(|run| run.to_all.p99_us)).dashed());
     }
-    let title = if is_sweep { "Flat against hierarchical" } else { "All settings by number of nodes" };
+    let swept = curves[0].swept;
+    let title =
+        if is_sweep { "Flat against hierarchical".to_owned() } else { format!("All settings by {}", swept.name()) };
     Chart::new(
         title,
-        by_nodes(&lines),
+        times_by(swept, &lines),
         "From when an update was due until all nodes held it. Medians of the repetitions.",
     )
 }
 
-fn latency_by_nodes(curve: &Curve<'_>, baseline: Option<&Report>) -> Chart {
+fn latency(curve: &Curve<'_>, baseline: Option<&Report>) -> Chart {
     let line = |name: &str, style, pick: &dyn Fn(&Run) -> Option<u64>| {
-        Line::new(name, style, curve.runs.iter().filter_map(|run| Some((run.setting.nodes as f64, pick(run)? as f64))))
+        let point = |run: &&Run| Some((curve.swept.value(&run.setting), pick(run)? as f64));
+        Line::new(name, style, curve.runs.iter().filter_map(point))
     };
     let old = |run: &Run| Some(table::baseline_run(baseline?, run)?.to_all);
     let lines = [
@@ -159,20 +166,18 @@ fn latency_by_nodes(curve: &Curve<'_>, baseline: Option<&Report>) -> Chart {
         line("baseline p50", 5, &|run| Some(old(run)?.p50_us)).dashed(),
     ];
     let note = "From when an update was due until that share of the nodes held it. Medians of the repetitions.";
-    Chart::new(format!("Latency by number of nodes: {}", curve.label()), by_nodes(&lines), note)
+    Chart::new(format!("Latency by {}: {}", curve.swept.name(), curve.label()), times_by(curve.swept, &lines), note)
 }
 
-fn by_nodes(lines: &[Line]) -> String {
-    let sizes: VecSet<u64> = svg::xs(lines).map(|nodes| nodes as u64).collect();
-    let x = Axis::log(svg::xs(lines), "nodes", trim).marked(sizes.into_iter().map(|nodes| nodes as f64));
-    svg::lines(&x, &Axis::log(svg::ys(lines), "time", us), lines)
+fn times_by(swept: Swept, lines: &[Line]) -> String {
+    svg::lines(&swept.axis(svg::xs(lines)), &Axis::log(svg::ys(lines), "time", us), lines)
 }
 
 fn distribution(curve: &Curve<'_>) -> Chart {
     let mut lines = Vec::new();
     for (i, run) in curve.runs.iter().enumerate() {
         let points = run.cdf.iter().map(|(us, share)| (*us as f64, *share));
-        lines.push(Line::new(format!("N = {}", run.setting.nodes), i, points).without_dots());
+        lines.push(Line::new(curve.swept.label(&run.setting), i, points).without_dots());
     }
 
     let x = Axis::log(svg::xs(&lines), "time to all nodes", us);
@@ -214,7 +219,7 @@ fn traffic(curve: &Curve<'_>) -> Chart {
             let part = KINDS.iter().position(|(known, _)| known == kind).unwrap_or(KINDS.len());
             values[part] += traffic.bytes;
         }
-        bars.push((format!("N = {}", run.setting.nodes), values));
+        bars.push((curve.swept.label(&run.setting), values));
     }
 
     let parts: Vec<&str> = KINDS.iter().map(|(_, name)| *name).chain(["the rest"]).collect();
@@ -240,6 +245,7 @@ mod tests {
     use super::*;
     use crate::bench::convergence::result::Repetition;
     use crate::bench::convergence::setting::{Setting, Transport};
+    use crate::bench::pool::spreading::Spreading;
 
     fn run(nodes: usize) -> Run {
         let setting =
@@ -272,6 +278,27 @@ mod tests {
             "{page}"
         );
         assert!(rest.contains("Slowest link: a2 to b1") && rest.contains("<td>b</td><td>1 of 2</td>"), "{page}");
+    }
+
+    #[test]
+    fn one_chart_has_whichever_setting_was_swept() {
+        let plain = Setting { transport: Transport::Sim, ..run(9).setting };
+        let spreading = Spreading { no_push: false, repair_interval_ms: Some(250) };
+        for (name, mark, setting) in [
+            ("repair interval", "250 ms", Setting { spreading, ..plain }),
+            ("loss", "0.5%", Setting { loss: 0.005, ..plain }),
+            ("degree", "24", Setting { degree: 24, ..plain }),
+            ("rate", "20/s", Setting { rate: 20.0, ..plain }),
+            ("payload", "200 B", Setting { payload: 200, ..plain }),
+            ("number of regions", "3", Setting { regions: 3, ..plain }),
+            ("number of nodes", "30", Setting { nodes: 30, ..plain }),
+        ] {
+            let page = page(&report([plain, setting].map(|setting| Run { setting, ..run(9) }).into()), None);
+            assert_eq!((page.matches("<svg").count(), page.matches("Latency by").count()), (3, 1), "{name}");
+            assert!(page.contains(&format!("Latency by {name}:")) && page.contains(&format!(">{mark}<")), "{page}");
+        }
+
+        assert!(!page(&report(vec![run(9)]), None).contains("Latency by"), "one point is no curve");
     }
 
     #[test]

@@ -1,0 +1,90 @@
+//! The setting that changes along a chart's curves.
+
+use crate::bench::convergence::result::Run;
+use crate::bench::convergence::setting::Setting;
+use crate::bench::svg::{Axis, trim, us};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Swept {
+    Nodes,
+    RepairInterval,
+    Loss,
+    Degree,
+    Rate,
+    Payload,
+    Regions,
+}
+
+impl Swept {
+    /// The first setting that has several values. In a sweep, the regions follow from the number of gateways.
+    pub(super) fn of(runs: &[Run], is_sweep: bool) -> Self {
+        let all = [Self::Nodes, Self::RepairInterval, Self::Loss, Self::Degree, Self::Rate, Self::Payload];
+        // A transport ignores some settings, so only its own runs are compared.
+        let varies = |swept: &Self| {
+            let differ = |one: &Setting, other: &Setting| {
+                one.transport == other.transport && swept.value(one) != swept.value(other)
+            };
+            runs.iter().any(|one| runs.iter().any(|other| differ(&one.setting, &other.setting)))
+        };
+        all.into_iter().chain((!is_sweep).then_some(Self::Regions)).find(varies).unwrap_or(Self::Nodes)
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Nodes => "number of nodes",
+            Self::RepairInterval => "repair interval",
+            Self::Loss => "loss",
+            Self::Degree => "degree",
+            Self::Rate => "rate",
+            Self::Payload => "payload",
+            Self::Regions => "number of regions",
+        }
+    }
+
+    pub(super) fn value(self, setting: &Setting) -> f64 {
+        match self {
+            Self::Nodes => setting.nodes as f64,
+            Self::RepairInterval => setting.spreading.repair_interval().as_micros() as f64,
+            Self::Loss => setting.loss,
+            Self::Degree => setting.degree as f64,
+            Self::Rate => setting.rate,
+            Self::Payload => setting.payload as f64,
+            Self::Regions => setting.regions as f64,
+        }
+    }
+
+    /// Names a run among the others of its curve.
+    pub(super) fn label(self, setting: &Setting) -> String {
+        let value = self.format()(self.value(setting));
+        match self {
+            Self::Nodes => format!("N = {}", setting.nodes),
+            Self::Regions => format!("R = {value}"),
+            _ => value,
+        }
+    }
+
+    /// An axis with a grid line at each of these values.
+    pub(super) fn axis(self, values: impl Iterator<Item = f64>) -> Axis {
+        let mut values: Vec<f64> = values.collect();
+        values.sort_by(f64::total_cmp);
+        values.dedup();
+
+        // A logarithmic axis has no zero.
+        let axis = if matches!(self, Self::Loss | Self::Payload) {
+            Axis::linear(values.iter().copied(), self.name(), self.format())
+        } else {
+            Axis::log(values.iter().copied(), self.name(), self.format())
+        };
+        axis.marked(values.into_iter())
+    }
+
+    fn format(self) -> fn(f64) -> String {
+        match self {
+            Self::Nodes | Self::Degree | Self::Regions => trim,
+            Self::RepairInterval => us,
+            Self::Loss => |loss| Setting { loss, ..Setting::default() }.loss_percent(),
+            Self::Rate => |rate| format!("{rate}/s"),
+            Self::Payload => |bytes| format!("{bytes} B"),
+        }
+    }
+}
