@@ -19,6 +19,9 @@ use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules};
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::pattern::Pattern;
 
+/// More patterns than this share one pass over the history.
+pub(crate) const PASSES_MAX: usize = 16;
+
 /// The rooms and sensors that names can stand for.
 pub struct Names<'a> {
     groups: Vec<Group>,
@@ -125,8 +128,8 @@ impl<'a> Names<'a> {
                     continue;
                 }
 
-                let selection =
-                    Selection { pattern: group.pattern(), room: Some((name, group.clone())), others: BTreeSet::new() };
+                let pattern = with_any_node(covering_pattern(&group.globs_of(&name)));
+                let selection = Selection { pattern, room: Some((name, group.clone())), others: BTreeSet::new() };
                 if is_exact {
                     return vec![selection];
                 }
@@ -164,6 +167,20 @@ impl Selection {
     /// The room, if it is one.
     pub fn room(&self) -> Option<&str> {
         self.room.as_ref().map(|(name, _)| name.as_str())
+    }
+
+    /// The patterns by which to read the history, each in a pass of its own. Like `pattern`, they may match extra
+    /// sensors.
+    pub fn passes(&self) -> Vec<String> {
+        match self.room.as_ref().map(|(name, group)| group.globs_of(name)) {
+            Some(globs) if globs.len() <= PASSES_MAX => globs.into_iter().map(with_any_node).collect(),
+            _ => vec![self.pattern.clone()],
+        }
+    }
+
+    /// Whether it selects channels by a wildcard, or is a room whose rule can name several.
+    pub fn has_wildcard(&self) -> bool {
+        self.room.as_ref().map_or_else(|| self.pattern.contains('*'), |(_, group)| group.pattern().contains('*'))
     }
 
     /// The name of the room's rule, if that selects by quantity. Only a gateway knows what sensors measure.
@@ -242,6 +259,21 @@ impl Group {
     fn pattern(&self) -> String {
         covering_pattern(&self.rules.params().groups[0].channels)
     }
+
+    /// Globs that match all channels of one of its [rooms](Group::rooms), also those of sensors that are gone.
+    fn globs_of(&self, room: &str) -> Vec<String> {
+        let of_room = self.rules.channel_globs((room != self.name()).then_some(room));
+        let globs: BTreeSet<String> = of_room.into_iter().map(|(_, glob)| glob).collect();
+
+        // Two placeholders side by side make no glob.
+        let are_valid = !globs.is_empty() && globs.iter().all(|glob| Pattern::parse(&format!("*:{glob}")).is_ok());
+        if are_valid { globs.into_iter().collect() } else { vec![self.pattern()] }
+    }
+}
+
+/// The pattern of a channel's glob, in which a colon would otherwise end the name of a gateway.
+fn with_any_node(glob: String) -> String {
+    if glob.contains(':') { format!("*:{glob}") } else { glob }
 }
 
 /// One pattern that covers all `channels` of a group.
@@ -300,6 +332,24 @@ mod tests {
             rooms.each_ref().map(Option::as_deref),
             [Some("cold"), Some("climate/lobby"), Some("climate"), None]
         );
+    }
+
+    #[test]
+    fn a_room_is_read_by_the_patterns_of_its_own_sensors() {
+        let readings = readings();
+        let read = |names: &Names<'_>, room| {
+            let [room] = names.meanings(room).try_into().ok().unwrap();
+            (room.passes(), room.pattern)
+        };
+        let one = |pattern: &str| (vec![pattern.to_owned()], pattern.to_owned());
+
+        assert_eq!(read(&names(&readings), "climate/lobby"), one("lobby/north/temp"));
+        assert_eq!(read(&names(&readings), "climate"), one("*/north/temp"));
+        assert_eq!(read(&names(&readings), "wine"), (vec!["cellar/a".into(), "cellar/c".into()], "cellar/**".into()));
+
+        let channels: Vec<String> = (0..=PASSES_MAX).map(|probe| format!("küche/{probe}")).collect();
+        let large = json!({ "name": "Küche", "channels": channels }).as_object().unwrap().clone();
+        assert_eq!(read(&Names::new([large], &readings), "küche"), one("küche/**"));
     }
 
     #[test]

@@ -28,7 +28,6 @@ use crate::verbs::get::view::View;
 use crate::verbs::selection::{self, Selection, suggestions};
 use crate::verbs::watch::{Events, WatchEvent};
 use sensorctl_core::fusion::units::Conversion;
-use sensorctl_core::pattern::Pattern;
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_gateway::api::backtest::Gap;
@@ -139,7 +138,7 @@ pub(crate) async fn run(cx: &Context, args: PlotArgs) -> Result<(), CliError> {
     };
     let missing = match args.past.begin {
         Some(since) if args.fused => fused(&client, &args, since, &mut lines).await?,
-        Some(since) => past(&client, &args, &selection, &selection.pattern, since.time, &mut lines).await?,
+        Some(since) => past(&client, &args, &selection, None, since.time, &mut lines).await?,
         None => history(&client, &args, &selection, &mut lines).await?,
     };
 
@@ -174,7 +173,7 @@ async fn past(
     client: &Client,
     args: &PlotArgs,
     selection: &Selection,
-    pattern: &str,
+    region: Option<&str>,
     since: Timestamp,
     lines: &mut Lines,
 ) -> Result<Missing, CliError> {
@@ -182,7 +181,7 @@ async fn past(
     let every =
         step(args.past.every.as_deref(), (until.as_millisecond() - since.as_millisecond()).max(0), args.is_chart);
 
-    let mut view = View::new(client, selection, pattern, &PastArgs { every, ..args.past.clone() }, since);
+    let mut view = View::new(client, selection, region, &PastArgs { every, ..args.past.clone() }, since);
     while let Some(page) = view.next().await? {
         let HistoryPage { rows, every_ms, .. } = page.into_plain();
         for row in &rows {
@@ -321,10 +320,10 @@ async fn history(
     let mut missing = Missing::new();
     // A region's checkpoints hold no readings of other regions. Their history covers the same time.
     let oldest = stored.last().and_then(|oldest| Some((&oldest.group, oldest.taken_at.parse::<Timestamp>().ok()?)));
-    if let (Some((own, since)), Ok(pattern)) = (oldest, Pattern::parse(&selection.pattern)) {
+    if let Some((own, since)) = oldest {
         let regions: VecSet<&String> = now.readings.iter().map(|row| &row.region).collect();
         for region in regions.into_iter().filter(|region| *region != own.trim_start_matches("region:")) {
-            match past(client, args, selection, &pattern.for_region(region), since, lines).await {
+            match past(client, args, selection, Some(region), since, lines).await {
                 Err(error) if error.kind == Kind::Failed => {
                     print_note(&format!("only current readings of {region}: {}", error.message))
                 }

@@ -5,15 +5,12 @@ use std::collections::BTreeMap;
 use crate::api::history_page::PageRow;
 use crate::history::Record;
 use crate::membership::regions::Regions;
-use crate::names::covering_pattern;
+use crate::names::{PASSES_MAX, covering_pattern};
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::node::Node;
 use sensorctl_core::pattern::{LOAD_PREFIX, Pattern};
 use sensorctl_core::reading::Reading;
-
-/// More patterns than this share one pass over the history.
-pub(crate) const PASSES_MAX: usize = 16;
 
 #[derive(Default)]
 pub(crate) struct Sensors {

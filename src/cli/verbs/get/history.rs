@@ -25,7 +25,7 @@ pub(super) async fn run(
     since: Timestamp,
     has_struck_values: bool,
 ) -> Result<(), CliError> {
-    let mut view = View::new(client, selection, &selection.pattern, past, since);
+    let mut view = View::new(client, selection, None, past, since);
     if has_struck_values {
         view = view.with_struck_values();
     }

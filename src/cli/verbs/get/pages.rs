@@ -1,19 +1,21 @@
 //! Reads the history page by page.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
+use futures_util::future::try_join_all;
 use jiff::Timestamp;
 
 use crate::client::Client;
 use crate::error::CliError;
 use crate::print::output::print_note;
 use crate::print::time::{self, Since};
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::history_page::Page;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_gateway::api::history_page::{Page, PageRow};
 use sensorctl_gateway::api::model::HistoryPage;
 use sensorctl_gateway::api::request::Call;
+use sensorctl_gateway::api::{endpoints, rfc3339};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -31,11 +33,13 @@ pub(crate) struct PastArgs {
     pub every: Option<String>,
 }
 
-/// A paginated history query.
+/// A paginated history query. The rows of several patterns are merged by time.
 pub(crate) struct Pages<'a> {
     client: &'a Client,
     question: Call<HistoryPage>,
-    next: Option<String>,
+    passes: Vec<Pass>,
+    /// The calibrated sensors of all pages so far.
+    calibrated: BTreeSet<String>,
     /// Gateways whose readings could not be fetched.
     pub silent: Vec<String>,
     pub(super) missing_since: BTreeMap<String, String>,
@@ -45,16 +49,31 @@ pub(crate) struct Pages<'a> {
     has_all_rows: bool,
 }
 
+/// The pages of one pattern.
+struct Pass {
+    pattern: String,
+    /// Rows that wait for other patterns to reach their time.
+    rows: Vec<PageRow>,
+    /// The start of the next page.
+    next: Option<Timestamp>,
+}
+
 impl<'a> Pages<'a> {
     /// Asks for readings since a time. Rows without readings, such as those of struck ones, are left out.
     pub(crate) fn new(client: &'a Client, pattern: &str, past: &PastArgs, since: Timestamp) -> Self {
+        Self::of_patterns(client, vec![pattern.to_owned()], past, since)
+    }
+
+    /// Like [`Pages::new`], for the readings that match any of several patterns.
+    pub(super) fn of_patterns(client: &'a Client, patterns: Vec<String>, past: &PastArgs, since: Timestamp) -> Self {
         let every =
             past.every.as_deref().map(|every| past.begin.unwrap_or(since.into()).spans(every)).unwrap_or_default();
-        let question = endpoints::HISTORY.with("pattern", pattern).with_some("until", past.until).with_encoded(&every);
+        let pass = |pattern| Pass { pattern, rows: Vec::new(), next: Some(since) };
         Self {
             client,
-            question,
-            next: Some(since.to_string()),
+            question: endpoints::HISTORY.with_some("until", past.until).with_encoded(&every).with("format", "packed"),
+            passes: patterns.into_iter().map(pass).collect(),
+            calibrated: BTreeSet::new(),
             silent: Vec::new(),
             missing_since: BTreeMap::new(),
             notes: Vec::new(),
@@ -84,13 +103,59 @@ impl<'a> Pages<'a> {
 
     /// Like [`next`](Self::next), without a copy of its template for each row.
     pub(crate) async fn next_shared(&mut self) -> Result<Option<Page>, CliError> {
-        let Some(since) = self.next.take() else { return Ok(None) };
-        let call = self.question.clone().with("since", since).with("format", "packed");
-        let Page { head: page, mut rows } = Page::try_from(self.client.get(&call, TIMEOUT).await?)
-            .map_err(|error| CliError::because("this version of sensorctl does not understand the answer", &error))?;
-        rows.retain(|row| self.has_all_rows || row.template.has_readings());
+        let Some(since) = self.end_of_read() else { return Ok(None) };
 
-        self.next.clone_from(&page.next);
+        // At the same time, so that a silent gateway is awaited only once.
+        let behind: Vec<usize> = (0..self.passes.len()).filter(|at| self.passes[*at].next == Some(since)).collect();
+        let pages = try_join_all(behind.iter().map(|at| self.fetch(*at, since))).await?;
+
+        let mut heads = Vec::new();
+        for (at, (Page { head, rows }, next)) in behind.into_iter().zip(pages) {
+            self.passes[at].rows.extend(rows);
+            self.passes[at].next = next;
+            self.note_omissions(&head);
+            self.calibrated.extend(head.calibrated.iter().cloned());
+            heads.push(head);
+        }
+
+        let next = self.end_of_read();
+        let end = next.map(time::wall);
+        let mut rows = Vec::new();
+        for pass in &mut self.passes {
+            rows.extend(pass.rows.extract_if(.., |row| end.is_none_or(|end| row.time < end)));
+        }
+        if self.passes.len() > 1 {
+            rows.sort_by(|a, b| a.key().cmp(&b.key()));
+        }
+
+        let head = heads.swap_remove(0);
+        let calibrated = self.calibrated.iter().cloned().collect();
+        Ok(Some(Page { head: HistoryPage { next: end.map(rfc3339), calibrated, ..head }, rows }))
+    }
+
+    /// The time up to which all patterns have been read; `None` at the end.
+    fn end_of_read(&self) -> Option<Timestamp> {
+        self.passes.iter().filter_map(|pass| pass.next).min()
+    }
+
+    /// A page of one pass, and the start of its next. A sensor belongs to the first pattern that matches it.
+    async fn fetch(&self, pass: usize, since: Timestamp) -> Result<(Page, Option<Timestamp>), CliError> {
+        const UNKNOWN: &str = "this version of sensorctl does not understand the answer";
+
+        let call = self.question.clone().with("pattern", &self.passes[pass].pattern).with("since", since);
+        let page = self.client.get(&call, TIMEOUT).await?;
+        let next = page.next.as_deref().map(str::parse::<Timestamp>).transpose();
+        let mut page = Page::try_from(page).map_err(|error| CliError::because(UNKNOWN, &error))?;
+
+        let earlier: Vec<_> = self.passes[..pass].iter().filter_map(|it| Pattern::parse(&it.pattern).ok()).collect();
+        page.rows.retain(|PageRow { template: row, .. }| {
+            let is_repeated = earlier.iter().any(|pattern| pattern.matches(&row.region, &row.node, &row.channel));
+            !is_repeated && (self.has_all_rows || row.has_readings())
+        });
+        Ok((page, next.map_err(|error| CliError::because(UNKNOWN, &error))?))
+    }
+
+    fn note_omissions(&mut self, page: &HistoryPage) {
         self.silent.extend(page.silent.iter().filter(|node| !self.silent.contains(node)).cloned().collect::<Vec<_>>());
         for (name, since) in &page.missing_since {
             self.missing_since.entry(name.clone()).or_insert_with(|| since.clone());
@@ -101,7 +166,6 @@ impl<'a> Pages<'a> {
                 self.notes.push(note.clone());
             }
         }
-        Ok(Some(Page { head: page, rows }))
     }
 
     /// Lists the unresponsive gateways, each with the time from which its readings may be missing.

@@ -41,7 +41,7 @@ pub(super) async fn run(
         return Err(CliError::usage("--pivot prints CSV, not JSON").hint("leave one of them out"));
     }
 
-    let mut view = View::new(client, selection, &selection.pattern, past, since.time);
+    let mut view = View::new(client, selection, None, past, since.time);
     let mut all: BTreeMap<String, Series> = BTreeMap::new();
     let mut omitted = 0;
     while let Some(page) = view.next().await? {

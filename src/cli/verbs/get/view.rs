@@ -12,6 +12,7 @@ use crate::print::time;
 use crate::verbs::get::TIMEOUT;
 use crate::verbs::get::pages::{Pages, PastArgs};
 use crate::verbs::selection::{Selection, suggestions};
+use sensorctl_core::pattern::Pattern;
 use sensorctl_core::series::Span;
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
@@ -41,19 +42,25 @@ pub(crate) struct View<'a> {
 }
 
 impl<'a> View<'a> {
+    /// The selected sensors: in one region, or in all.
     pub(crate) fn new(
         client: &'a Client,
         selection: &'a Selection,
-        pattern: &str,
+        region: Option<&str>,
         past: &PastArgs,
         since: Timestamp,
     ) -> Self {
         let period = time::wall(since)..time::wall(past.until.unwrap_or(Timestamp::MAX).min(Timestamp::now()));
         let spans = past.every.as_deref().and_then(|every| past.begin.unwrap_or(since.into()).parse_spans(every));
+        let in_region = |text: String| match (region, Pattern::parse(&text)) {
+            (Some(region), Ok(pattern)) => pattern.for_region(region),
+            _ => text,
+        };
+        let patterns = selection.passes().into_iter().map(in_region).collect();
         Self {
             client,
             selection,
-            pages: Pages::new(client, pattern, past, since).with_all_rows(),
+            pages: Pages::of_patterns(client, patterns, past, since).with_all_rows(),
             gaps: Gaps::new(period.clone(), spans),
             period,
             calibrated: BTreeSet::new(),
@@ -92,7 +99,7 @@ impl<'a> View<'a> {
 
     /// Drops the rows of sensors that a wildcard matches, and whose readings are all struck up to the period's end.
     async fn drop_emptied(&mut self, rows: &mut Vec<PageRow>) {
-        if !self.selection.pattern.contains('*') {
+        if !self.selection.has_wildcard() {
             return;
         }
         for sensor in rows.iter().filter(|row| row.template.struck.is_some()).map(|row| name(&row.template)) {
