@@ -10,12 +10,13 @@ use serde::Deserialize;
 
 use crate::api::model::{HistoryPage, HistoryRow};
 use crate::api::packed::{Entry, Packed};
+use crate::api::request::Call;
 use crate::api::rfc3339;
 use sensorctl_core::lookup::Lookup;
 use sensorctl_core::time::Wall;
 
 /// A page whose rows share their templates. It is read from either form.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(try_from = "HistoryPage")]
 pub struct Page {
     /// All but the rows.
@@ -42,6 +43,11 @@ pub enum PageError {
 }
 
 impl Page {
+    /// This query, to be answered in the packed form.
+    pub fn call(query: Call<HistoryPage>) -> Call<Self> {
+        query.with("format", "packed").retyped()
+    }
+
     /// The response with a JSON object for each row.
     pub fn into_plain(self) -> HistoryPage {
         let mut times = TimeTexts::default();

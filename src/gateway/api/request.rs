@@ -93,7 +93,7 @@ impl<B, A> Endpoint<B, A> {
         self.retyped::<Raw, A>().json(body)
     }
 
-    fn retyped<C, D>(self) -> Endpoint<C, D> {
+    pub(super) fn retyped<C, D>(self) -> Endpoint<C, D> {
         Endpoint { request: self.request, summary: self.summary, types: PhantomData }
     }
 }

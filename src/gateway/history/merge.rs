@@ -57,6 +57,13 @@ pub(crate) fn merge(
     Ok((rows, next))
 }
 
+/// The time up to which [`merge`] needs the rows of other gateways, beside a page that is followed by one at `next`. That
+/// includes the spans of its means, whose finer rows others may have.
+pub(crate) fn end_of_rows(request: &HistoryRequest, rows: &Rows, next: Wall) -> Wall {
+    let means = rows.iter().filter(|_| request.every.is_none()).filter_map(span);
+    means.map(|span| span.end).fold(next, Wall::max)
+}
+
 /// The beginning of the earliest mean whose span has this time inside, and of which another page may lack a part.
 fn mean_across(pages: &[(Rows, Option<Wall>)], time: Wall) -> Option<Wall> {
     let starts = pages.iter().enumerate().filter_map(|(index, (rows, _))| {
@@ -149,8 +156,8 @@ mod tests {
     /// The second and the count of each row, and the second of the next page.
     type Merged = (Vec<(u64, Option<u64>)>, Option<u64>);
 
-    fn merged(pages: Vec<(Rows, Option<Wall>)>) -> Result<Merged, PageTooShort> {
-        let request = HistoryRequest {
+    fn request() -> HistoryRequest {
+        HistoryRequest {
             pattern: Pattern::parse("**").unwrap(),
             since: at(0),
             until: at(7230),
@@ -159,8 +166,11 @@ mod tests {
             now: at(9000),
             has_struck_values: false,
             unneeded: Default::default(),
-        };
-        let (rows, next) = merge(&request, pages)?;
+        }
+    }
+
+    fn merged(pages: Vec<(Rows, Option<Wall>)>) -> Result<Merged, PageTooShort> {
+        let (rows, next) = merge(&request(), pages)?;
         let second = |time: Wall| time.as_millis() / 1000;
         Ok((rows.into_iter().map(|row| (second(row.time), row.template.count)).collect(), next.map(second)))
     }
@@ -179,6 +189,13 @@ mod tests {
         let minutes = means("minute", &[(60, 2), (3660, 2)]);
         let (rows, _) = merged(vec![(hours, None), (minutes, None), (readings(&[200, 3661, 3662]), None)]).unwrap();
         assert_eq!(rows, [(60, Some(2)), (200, None), (3600, Some(4)), (3661, None), (3662, None)]);
+    }
+
+    #[test]
+    fn others_are_asked_up_to_the_next_page_and_to_the_end_of_each_mean() {
+        assert_eq!(end_of_rows(&request(), &readings(&[7, 67]), at(97)), at(97));
+        assert_eq!(end_of_rows(&request(), &means("minute", &[(0, 2), (60, 2)]), at(97)), at(120));
+        assert_eq!(end_of_rows(&request(), &means("hour", &[(0, 2)]), at(97)), at(3600));
     }
 
     #[test]

@@ -36,7 +36,7 @@ pub(crate) struct PastArgs {
 /// A paginated history query. The rows of several patterns are merged by time.
 pub(crate) struct Pages<'a> {
     client: &'a Client,
-    question: Call<HistoryPage>,
+    question: Call<Page>,
     passes: Vec<Pass>,
     /// The calibrated sensors of all pages so far.
     calibrated: BTreeSet<String>,
@@ -71,7 +71,7 @@ impl<'a> Pages<'a> {
         let pass = |pattern| Pass { pattern, rows: Vec::new(), next: Some(since) };
         Self {
             client,
-            question: endpoints::HISTORY.with_some("until", past.until).with_encoded(&every).with("format", "packed"),
+            question: Page::call(endpoints::HISTORY).with_some("until", past.until).with_encoded(&every),
             passes: patterns.into_iter().map(pass).collect(),
             calibrated: BTreeSet::new(),
             silent: Vec::new(),
@@ -140,19 +140,17 @@ impl<'a> Pages<'a> {
 
     /// A page of one pass, and the start of its next. A sensor belongs to the first pattern that matches it.
     async fn fetch(&self, pass: usize, since: Timestamp) -> Result<(Page, Option<Timestamp>), CliError> {
-        const UNKNOWN: &str = "this version of sensorctl does not understand the answer";
-
         let call = self.question.clone().with("pattern", &self.passes[pass].pattern).with("since", since);
-        let page = self.client.get(&call, TIMEOUT).await?;
-        let next = page.next.as_deref().map(str::parse::<Timestamp>).transpose();
-        let mut page = Page::try_from(page).map_err(|error| CliError::because(UNKNOWN, &error))?;
+        let mut page = self.client.get(&call, TIMEOUT).await?;
+        let next = page.head.next.as_deref().map(str::parse::<Timestamp>).transpose();
+        let next = next.map_err(|error| CliError::because("the gateway's answer names no next page", &error))?;
 
         let earlier: Vec<_> = self.passes[..pass].iter().filter_map(|it| Pattern::parse(&it.pattern).ok()).collect();
         page.rows.retain(|PageRow { template: row, .. }| {
             let is_repeated = earlier.iter().any(|pattern| pattern.matches(&row.region, &row.node, &row.channel));
             !is_repeated && (self.has_all_rows || row.has_readings())
         });
-        Ok((page, next.map_err(|error| CliError::because(UNKNOWN, &error))?))
+        Ok((page, next))
     }
 
     fn note_omissions(&mut self, page: &HistoryPage) {

@@ -18,13 +18,13 @@ use crate::api::history_page::{Page, PageRow};
 use crate::api::model::{CopyWatermark, HistoryPage};
 use crate::api::rfc3339;
 use crate::history::local::{HistoryRequest, read};
-use crate::history::merge::{PageTooShort, merge};
+use crate::history::merge::{PageTooShort, end_of_rows, merge};
 use crate::http::error::Failure;
 use crate::http::state::Api;
 use crate::membership::regions::Regions;
 use crate::spans::Spans;
 pub(super) use losses::withdraw_own_losses;
-use remote::Answers;
+use remote::{Answers, LocalPart};
 use removed::Removed;
 use sensorctl_core::coverage;
 use sensorctl_core::id::NodeId;
@@ -109,7 +109,9 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
         answers.missing.extend(damaged.iter().map(|node| (node.to_string(), request.since)));
         answers.missing.extend(deleted.iter().map(|(node, period)| deleted::describe(node, period)));
     } else {
-        answers = remote::query_peers(api, &request, sources, &damaged, &deleted, removed.guests(&request)).await?;
+        let end = next.map_or(request.until, |next| end_of_rows(&request, &rows, next));
+        let local = LocalPart { end, damaged: &damaged, deleted: &deleted };
+        answers = remote::query_peers(api, &request, sources, &local, removed.guests(&request)).await?;
         removed.report(&request, &mut answers.missing, &mut answers.notes);
     }
     let mut lost = losses::matching(api, &request, here).await?;

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 
 use crate::api::endpoints;
 use crate::api::gap::Gap;
-use crate::api::history_page::PageRow;
+use crate::api::history_page::Page;
 use crate::api::model::HistoryPage;
 use crate::api::request::Call;
 use crate::api::rfc3339;
@@ -34,13 +34,11 @@ const REGION_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long the machine of a gateway may take to refuse a connection.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Rows, and the time at which the next page begins.
-type Page = (Rows, Option<Wall>);
-
 /// What others have answered.
 #[derive(Default)]
 pub(super) struct Answers {
-    pub pages: Vec<Page>,
+    /// Rows, and the time at which their next page begins.
+    pub pages: Vec<(Rows, Option<Wall>)>,
     /// The gateways and regions whose readings may be missing, each from a time on.
     pub missing: BTreeMap<String, Wall>,
     /// What else a reader should know about the completeness of the answer.
@@ -50,18 +48,26 @@ pub(super) struct Answers {
     pub superseded: BTreeSet<String>,
 }
 
-/// Queries all other gateways. `damaged` lists those whose local copy has lost data, `deleted` the periods that it has
-/// deleted without summaries, and `former_guests` the gateways of removed regions whose history the hub may have.
+/// What this gateway has found in its own history.
+pub(super) struct LocalPart<'a> {
+    /// No row from this time on can be part of the page.
+    pub end: Wall,
+    /// The gateways whose copy has lost data.
+    pub damaged: &'a BTreeSet<NodeId>,
+    /// The periods that were deleted without summaries.
+    pub deleted: &'a BTreeMap<NodeId, Range<Wall>>,
+}
+
+/// Queries all other gateways. `former_guests` are the gateways of removed regions whose history the hub may have.
 pub(super) async fn query_peers(
     api: &Api,
     request: &HistoryRequest,
     sources: Vec<Source>,
-    damaged: &BTreeSet<NodeId>,
-    deleted: &BTreeMap<NodeId, Range<Wall>>,
+    local: &LocalPart<'_>,
     former_guests: Vec<NodeId>,
 ) -> Result<Answers, Failure> {
     let near = stream::iter(sources)
-        .map(|source| query_source(api, request, source, damaged, deleted))
+        .map(|source| query_source(api, request, source, local))
         .buffered(AT_ONCE)
         .collect::<Vec<_>>();
     let others = regions::matching(api, Some(&request.pattern)).await?;
@@ -88,25 +94,20 @@ pub(super) async fn query_peers(
         superseded.extend(answers.superseded);
     }
 
-    for (_, _, mut page) in far.answers {
+    for (_, _, Page { head: mut page, rows }) in far.answers {
         for name in std::mem::take(&mut page.silent) {
             let since = page.missing_since.get(&name).and_then(|time| parse_time(time));
             missing.insert(name, since.unwrap_or(request.since));
         }
         notes.append(&mut page.notes);
-        pages.push(rows(page));
+        pages.push((rows, next(&page)));
     }
     missing.extend(far.silent.iter().map(|(region, _)| (Gap::Region(region.as_str()).to_string(), request.since)));
     Ok(Answers { pages, missing, notes, superseded })
 }
 
-async fn query_source(
-    api: &Api,
-    request: &HistoryRequest,
-    source: Source,
-    damaged: &BTreeSet<NodeId>,
-    deleted: &BTreeMap<NodeId, Range<Wall>>,
-) -> Answers {
+async fn query_source(api: &Api, request: &HistoryRequest, source: Source, local: &LocalPart<'_>) -> Answers {
+    let LocalPart { end, damaged, deleted } = *local;
     let origin = &source.origin;
     let pattern = request.pattern.for_node(origin.as_str());
     let mut answers = Answers::default();
@@ -118,8 +119,8 @@ async fn query_source(
     }
 
     while let Some((node, until)) = inquiry.next_request() {
-        let call = page_call(request, &pattern, until).with("here", true);
-        let Ok(mut page) = remote::json(api, node, &call, TIMEOUT).await else { continue };
+        let call = page_call(request, &pattern, until.min(end)).with("here", true);
+        let Ok(Page { head: mut page, rows }) = remote::json(api, node, &call, TIMEOUT).await else { continue };
         let synced = page.covered_until.get(origin.as_str()).and_then(|time| parse_time(time));
         if let Some(theirs) = deleted::take(&mut page) {
             inquiry.on_deleted(node);
@@ -129,7 +130,7 @@ async fn query_source(
             inquiry.on_watermarks(&watermarks(&page));
         }
         inquiry.on_answer(node, synced, page.silent.is_empty());
-        answers.pages.push(rows(page));
+        answers.pages.push((rows, next(&page)));
     }
 
     let missing = match inquiry.coverage() {
@@ -178,13 +179,13 @@ async fn query_hosts(api: &Api, request: &HistoryRequest, guest: NodeId, has_ans
     // This gateway's own part has been read already.
     for host in hosts.iter().filter(|host| request.since < until && **host != api.node.params().node) {
         let page = remote::json(api, host, &call, TIMEOUT).await;
-        answers.pages.extend(page.ok().map(rows));
+        answers.pages.extend(page.ok().map(|page| (page.rows, next(&page.head))));
     }
     answers
 }
 
-fn page_call(request: &HistoryRequest, pattern: &str, until: Wall) -> Call<HistoryPage> {
-    endpoints::HISTORY
+fn page_call(request: &HistoryRequest, pattern: &str, until: Wall) -> Call<Page> {
+    Page::call(endpoints::HISTORY)
         .with("pattern", pattern)
         .with("since", rfc3339(request.since))
         .with("until", rfc3339(until))
@@ -201,9 +202,6 @@ fn watermarks(page: &HistoryPage) -> BTreeMap<NodeId, Watermark> {
     parsed.collect()
 }
 
-fn rows(page: HistoryPage) -> Page {
-    (
-        page.rows.into_iter().filter_map(|row| PageRow::try_from(row).ok()).collect(),
-        page.next.as_deref().and_then(parse_time),
-    )
+fn next(page: &HistoryPage) -> Option<Wall> {
+    page.next.as_deref().and_then(parse_time)
 }
