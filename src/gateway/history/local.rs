@@ -17,13 +17,11 @@ use sensorctl_core::pattern::Pattern;
 use sensorctl_core::series::{self, Due, Kind, Profile, Row, Sample, Series, Source, Span, Table};
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecMap;
-use sensorctl_runtime::history::{ChannelSearch, History, SeriesFilter, SummaryQuery, Unsealed};
+use sensorctl_runtime::history::{ChannelSearch, History, SeriesFilter, SummaryQuery, Unsealed, part_records};
 
 const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
-/// Samples or rows that are read at a time, more or less.
-const PART_RECORDS: usize = 20_000;
 /// Samples read at a time from an hour that is partly pruned.
 const RETAINED_SAMPLES: usize = 200_000;
 
@@ -45,12 +43,14 @@ pub(crate) struct HistoryRequest {
 
 pub(crate) type Rows = Vec<PageRow>;
 
-/// Returns a page's rows, and the start time of the next page, if any.
+/// Returns a page's rows, and the start time of the next page, if any. `live_channels` is the number of matching
+/// sensors that have a latest reading. Only the cost depends on it.
 pub(crate) fn read(
     request: &HistoryRequest,
     region: &dyn Fn(&NodeId) -> String,
     store: &History,
     tails: Vec<HistoryReturn>,
+    live_channels: usize,
 ) -> (Rows, Option<Wall>) {
     let wanted = |node: &NodeId, channel: &Channel| {
         !channel.is_system()
@@ -58,7 +58,7 @@ pub(crate) fn read(
             && request.pattern.matches(&region(node), node.as_str(), &channel.written())
             && (request.unneeded.is_empty() || !request.unneeded.contains(&(node.clone(), channel.clone())))
     };
-    let reader = Reader { store, unsealed: &Unsealed::new(tails, &wanted), wanted: &wanted };
+    let reader = Reader { store, unsealed: &Unsealed::new(tails, &wanted), wanted: &wanted, live_channels };
     let (rows, more) = match &request.every {
         Some(spans) => summaries::read(request, spans, region, reader),
         None => readings(request, region, reader),
@@ -72,6 +72,7 @@ struct Reader<'a> {
     store: &'a History,
     unsealed: &'a Unsealed,
     wanted: SeriesFilter<'a>,
+    live_channels: usize,
 }
 
 /// The stored data of a time range.
@@ -136,20 +137,21 @@ impl Reader<'_> {
 
     /// A limited number of rollups of `kind` starting at `from`, or finer records where no whole rollup fits.
     fn coarsest(&self, kind: Kind, from: Wall, until: Wall, rows: u64) -> (Part, Wall) {
+        let records = part_records(self.live_channels);
         let (row, slot) = match kind {
-            Kind::Raw => return self.finest(from, until, PART_RECORDS),
+            Kind::Raw => return self.finest(from, until, records),
             Kind::Minute => (MINUTE, HOUR),
             Kind::Hour => (HOUR, DAY),
         };
         let floor = |time: Wall| Wall::from_millis(time.as_millis() / row * row);
         let to = later(from, rows.max(1).saturating_mul(row).min(8 * slot)).min(until);
-        let (recent, to) = self.store.read_unsealed(from, to, self.wanted, self.unsealed, PART_RECORDS);
+        let (recent, to) = self.store.read_unsealed(from, to, self.wanted, self.unsealed, records);
 
         let has_whole_rollup = floor(from) == from && floor(to) != from;
         // Where minute rollups are pruned too, hour rollups remain.
         if !has_whole_rollup || (kind == Kind::Minute && self.store.first_pruned(from, to).is_some()) {
             let end = if floor(from) == from && floor(to) > from { floor(to) } else { later(floor(from), row) };
-            return self.finest(from, end.min(until), PART_RECORDS);
+            return self.finest(from, end.min(until), records);
         }
 
         let time = Due { kind, from, to: floor(to) };
@@ -225,7 +227,7 @@ fn readings(request: &HistoryRequest, region: &dyn Fn(&NodeId) -> String, reader
         let from = reader.start_of_part(at, next, Kind::Raw);
         let Some(lacking) = request.limit.checked_sub(rows.len()) else { return (rows, Some(from)) };
         let part;
-        (part, at) = reader.finest(from, request.until, lacking.min(PART_RECORDS));
+        (part, at) = reader.finest(from, request.until, lacking.min(part_records(0)));
 
         // One reading beyond the limit shows that the page is full. Readings of the same time stay together.
         let mut found = in_order_of_time(&part.samples);

@@ -67,7 +67,7 @@ use index::Index;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 pub use search::ChannelSearch;
 pub use simulated::{BlockPart, SimulatedFolder};
-pub use sums::SummaryQuery;
+pub use sums::{SummaryQuery, part_records};
 use tail::Tail;
 pub use unsealed::Unsealed;
 

@@ -19,8 +19,15 @@ use sensorctl_core::vec_map::VecSet;
 
 const HOUR: u64 = 3_600_000;
 const DAY: u64 = 24 * HOUR;
-/// Samples that are read at a time.
-const PART_SAMPLES: usize = 20_000;
+/// Samples or rows that are read at a time, more or less.
+const PART_RECORDS: usize = 20_000;
+/// Each part decodes the name and the columns of every channel anew, so it has at least this many records of each.
+const PART_RECORDS_PER_CHANNEL: usize = 6;
+
+/// The samples or rows that are read at a time from this many channels.
+pub fn part_records(channels: usize) -> usize {
+    PART_RECORDS.max(channels * PART_RECORDS_PER_CHANNEL)
+}
 
 /// The series and samples of which summaries are wanted.
 pub struct SummaryQuery<'a> {
@@ -279,7 +286,7 @@ impl History {
                 blocks.retain(counts);
                 self.collect(blocks, &nothing, (from, to), question.wanted, count)
             };
-            let (mut samples, mut to) = read(end, PART_SAMPLES);
+            let (mut samples, mut to) = read(end, part_records(minutes.len()));
             // A minute is never cut in two.
             if to < end {
                 to = Span::Minute.start(to);

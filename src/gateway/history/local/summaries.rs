@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::Range;
 
-use super::{DAY, HOUR, HistoryRequest, MINUTE, PART_RECORDS, Part, Reader, Rows, later, unit_of};
+use super::{DAY, HOUR, HistoryRequest, MINUTE, Part, Reader, Rows, later, unit_of};
 use crate::history::rows::span_row;
 use crate::history::spacing::Spacing;
 use crate::spans::Spans;
@@ -16,9 +16,9 @@ use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::series::{Kind, Row, Source, Span, Summarizer, Table};
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
-use sensorctl_runtime::history::SeriesFilter;
+use sensorctl_runtime::history::{ChannelSearch, SeriesFilter, part_records};
 
-/// Channels that the first part is assumed to have.
+/// Channels that the first part is assumed to have, if there are fewer live ones.
 const CHANNELS_ASSUMED: usize = 500;
 /// Spans of at least this length are read by the hour, also where they begin within an hour.
 const MOSTLY_WHOLE_HOURS: u64 = 6 * HOUR;
@@ -109,8 +109,12 @@ impl Page<'_> {
         if self.needs_earlier_values() {
             self.open_held();
         }
-        self.read(kind, since..until, CHANNELS_ASSUMED)?;
+        self.read(kind, since..until, self.assumed_channels())?;
         self.advance(Wall::from_millis(u64::MAX))
+    }
+
+    fn assumed_channels(&self) -> usize {
+        CHANNELS_ASSUMED.max(self.reader.live_channels).max(self.all.len())
     }
 
     fn needs_earlier_values(&self) -> bool {
@@ -130,9 +134,9 @@ impl Page<'_> {
             self.advance(from)?;
 
             let lacking = self.request.limit.saturating_sub(self.rows.len());
-            let needed = ((lacking / channels) as u64 + 1).saturating_mul(self.spans.millis() / row_ms);
+            let needed = ((lacking / channels).max(1) as u64).saturating_mul(self.spans.millis() / row_ms);
             let mut part;
-            (part, at) = self.reader.coarsest(kind, from, time.end, needed.min((PART_RECORDS / channels) as u64));
+            (part, at) = self.reader.coarsest(kind, from, time.end, needed.min(rows_of_part(channels)));
             if let [(hours, Kind::Hour)] = part.rows.as_mut_slice() {
                 self.add_until_last_split_hour(hours, from..at)?;
             }
@@ -206,10 +210,12 @@ impl Page<'_> {
         let mut at = span.start(Wall::from_millis(since.as_millis().saturating_sub(millis)));
 
         let mut found = BTreeMap::new();
-        let mut channels = CHANNELS_ASSUMED;
-        while let Some(from) = reader.next(at, since, kind) {
+        let mut channels = self.assumed_channels();
+        // Mostly all channels have been found in a shorter time, and no block has any other.
+        let mut search = ChannelSearch::new(reader.store, wanted);
+        while let Some(next) = search.next_time(at, since, reader.unsealed) {
             let part;
-            (part, at) = reader.coarsest(kind, from, since, (PART_RECORDS / channels) as u64);
+            (part, at) = reader.coarsest(kind, reader.start_of_part(at, next, kind), since, rows_of_part(channels));
             for (source, rows) in part.into_rows() {
                 let progress = self.progress(&mut found, source, &rows);
                 for row in &rows {
@@ -313,6 +319,7 @@ impl Page<'_> {
     /// Closes the spans that end by this time, before which all data has been added.
     fn advance(&mut self, time: Wall) -> Result<(), Full> {
         while self.span.end <= time {
+            let rows_before = self.rows.len();
             self.close();
             let next = if self.open.is_empty() { time } else { self.span.end };
             if next >= self.request.until {
@@ -320,7 +327,8 @@ impl Page<'_> {
             }
             let (start, end) = self.spans.around(next);
             self.span = start..end;
-            if self.rows.len() > self.request.limit {
+            // The next span is expected to have as many rows as this one. Reading it in vain could double the cost.
+            if 2 * self.rows.len() - rows_before > self.request.limit {
                 return Err(Full);
             }
         }
@@ -356,6 +364,11 @@ impl Page<'_> {
             progress.is_open
         });
     }
+}
+
+/// The rows of each of this many channels that are read at a time.
+fn rows_of_part(channels: usize) -> u64 {
+    (part_records(channels) / channels) as u64
 }
 
 /// A channel's first row with a value from this time on, within [`LOOKAHEAD_MAX`].

@@ -28,6 +28,8 @@ use remote::{Answers, LocalPart};
 use removed::Removed;
 use sensorctl_core::coverage;
 use sensorctl_core::id::NodeId;
+use sensorctl_core::node::Node;
+use sensorctl_core::pattern::Pattern;
 use sensorctl_runtime::task;
 
 /// The limit per process on queries that read concurrently.
@@ -57,7 +59,8 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
     let reading = READERS.acquire().await.expect("the semaphore is never closed");
 
     let pattern = request.pattern.clone();
-    let (local, regions, removed, sources) = api
+    let has_spans = request.every.is_some();
+    let (local, regions, removed, sources, live_channels) = api
         .node
         .inspect(move |node, _| {
             let regions = Regions::known_to(node);
@@ -67,7 +70,7 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
                 removed.region_of(&source.origin).is_none_or(|region| pattern.matches_region(region.as_str()))
             });
             let local = node.history().map(|history| (history.tails(), history.synced().clone(), history.watermarks()));
-            (local, regions, removed, sources)
+            (local, regions, removed, sources, if has_spans { count_matching(node, &pattern) } else { 0 })
         })
         .await?;
     let Some((tails, synced, stored_watermarks)) = local else {
@@ -84,7 +87,7 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
         let _reading = reading;
         let mut deleted = store.unsummarized(own.since..own.until);
         deleted.retain(|node, _| own.pattern.matches_node(&region(node), node.as_str()));
-        (read(&own, &region, &store, tails), deleted)
+        (read(&own, &region, &store, tails, live_channels), deleted)
     });
     let ((mut rows, next), deleted) = local_read.await?;
 
@@ -156,6 +159,12 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
         calibrated: Vec::new(),
     };
     Ok(Page { head, rows })
+}
+
+/// The number of latest entries that match, in whichever region.
+fn count_matching(node: &Node, pattern: &Pattern) -> usize {
+    let keys = node.replica().iter().map(|(key, _)| key);
+    keys.filter(|key| pattern.matches_in_any_region(key.origin.as_str(), &key.channel.written())).count()
 }
 
 /// The gateways whose locally lost blocks may belong in the response.
