@@ -103,6 +103,8 @@ struct Subscribed {
     smoothers: BTreeMap<Subject, Smoother>,
     /// The results of [`Fuser::verdicts_of`].
     verdicts: SteadyCache<EstimateView>,
+    /// The results of [`Fuser::recent_estimates`].
+    recent: SteadyCache<Arc<EstimateView>>,
     /// The revision of the groups at the last call of [`Fuser::with_changed_groups`].
     seen_revision: u64,
 }
@@ -179,6 +181,21 @@ impl Fuser {
             (view, steady)
         });
         Ok(verdicts.results().cloned().collect())
+    }
+
+    /// All estimates with contributions, for one task that polls. Like those of [`Fuser::verdicts_of`], but no number is
+    /// older than `age_max`. An estimate that was not computed anew is the same allocation as in the last call.
+    pub(crate) async fn recent_estimates(&self, age_max: Duration) -> Result<Vec<Arc<EstimateView>>, AskError> {
+        let mut state = ResetOnPanic(self.state.lock().await);
+        let now = self.catch_up(&mut state).await?;
+        let Subscribed { groups, recent, .. } = state.as_mut().expect("the state was just updated");
+
+        recent.update(groups, groups.subjects(), now, |key, region| {
+            let view = show(groups, key, region, now, true);
+            let steady = groups.steady(key, region, &view.estimate, now);
+            (Arc::new(view), steady.map(|steady| steady.ending_by(now + age_max)))
+        });
+        Ok(recent.results().cloned().collect())
     }
 
     /// Calls `inspect` with the groups and the node's wall time.
@@ -299,6 +316,7 @@ impl Subscribed {
             requested_at: now,
             smoothers: BTreeMap::new(),
             verdicts: SteadyCache::default(),
+            recent: SteadyCache::default(),
             seen_revision: 0,
         }
     }

@@ -35,6 +35,14 @@ pub struct Steady {
     pub values: Option<Interval>,
 }
 
+impl Steady {
+    /// The same, but at most until this time.
+    #[must_use]
+    pub fn ending_by(self, end: Wall) -> Self {
+        Self { during: *self.during.start()..=end.min(*self.during.end()), ..self }
+    }
+}
+
 /// A result for each of a list of subjects.
 #[derive(Clone, Debug)]
 pub struct SteadyCache<T> {

@@ -41,6 +41,7 @@ use crate::config::credentials::SecretFormat;
 use crate::config::mqtt::MqttConfig;
 use crate::config::outputs::{MQTT_NAME, OutputConfig, OutputKind, names};
 use crate::fusion::Fuser;
+use crate::offload::offload;
 use sensorctl_core::delivery;
 use sensorctl_core::id::{Channel, Hash};
 use sensorctl_core::system::OutputSettings;
@@ -101,7 +102,7 @@ pub(crate) fn start(
     if let Some(config) = mqtt {
         let monitor = monitor(MQTT_NAME, "mqtt", format!("{}:{}", config.broker.host, config.broker.port));
         report_missing_secret(&monitor, &config.broker.password_file);
-        let sending = mqtt::run(config, node.clone(), fuser.clone(), monitor.clone());
+        let sending = offload(mqtt::run(config, node.clone(), fuser.clone(), monitor.clone()));
         let sending = running.stop.clone().run_until_cancelled_owned(sending);
         running.tasks.push(task::spawn(async { _ = sending.await }.instrument(tracing::info_span!("mqtt"))));
         running.handles.push(OutputHandle { monitor, sender: None });

@@ -3,41 +3,44 @@
 //! Messages are retained, so late subscribers see everything at once. There is no backfill after an outage: Home
 //! Assistant accepts no old values.
 
+mod catalog;
 mod imported;
+mod latest;
 mod layout;
 mod topics;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rumqttc::mqttbytes::QoS;
-use serde_json::json;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tracing::info;
 
 use crate::config::mqtt::MqttConfig;
 use crate::connect::mqtt::{Ended, IncomingMessage, Link};
 use crate::formats::announced::Announced;
-use crate::fusion::{EstimateFilter, EstimateView, Fuser};
-use crate::outputs::home_assistant::{Device, Entity, Shows};
+use crate::fusion::Fuser;
+use crate::outputs::home_assistant::{Device, Entity};
 use crate::outputs::monitor::Monitor;
 use crate::outputs::mqtt_rights::Rights;
-use crate::outputs::published::{LastPublished, Publication};
+use crate::outputs::published::{INTERVAL_MIN, LastPublished};
 use crate::outputs::sender::{Claim, Table};
 use crate::status::rules::Reports;
 use sensorctl_core::ledger::rules::ALARM;
-use sensorctl_core::spelling::encode;
 use sensorctl_core::time::Mono;
-use sensorctl_core::vec_map::VecSet;
 use sensorctl_core::view::Liveness;
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 
+use catalog::Catalog;
+use latest::{LatestReadings, Snapshot};
 use layout::{Layout, StoredLayout};
-use topics::{Context, Meters, Sensors, Topic};
+use topics::Context;
 
 /// Interval for polling for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Uncertainties grow with the age of readings. They are computed anew before a topic may have its next value.
+const ESTIMATE_AGE_MAX: Duration = INTERVAL_MIN.saturating_sub(Duration::from_millis(500));
 /// Initial and maximum reconnect delay.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(60);
@@ -81,14 +84,21 @@ struct Session<'a> {
     rights: Rights,
     table: Table,
     last_published: LastPublished,
-    /// The published discovery messages by topic, and since when each has had nothing to send.
-    announced: BTreeMap<String, (String, Option<Mono>)>,
+    /// The published discovery messages, by topic.
+    announced: BTreeMap<String, Announcement>,
     /// What others announce to Home Assistant at this broker.
     of_others: Announced,
-    meters: Meters,
+    latest: LatestReadings,
+    catalog: Catalog,
     layout: &'a mut StoredLayout,
     /// The choices that the broker retains.
     retained_layout: Layout,
+}
+
+struct Announcement {
+    config: String,
+    /// Since when its entity has had nothing to send.
+    absent_since: Option<Mono>,
 }
 
 /// Why a connection cannot go on.
@@ -157,7 +167,8 @@ impl<'a> Session<'a> {
             last_published: LastPublished::default(),
             announced: BTreeMap::new(),
             of_others: Announced::default(),
-            meters: Meters::default(),
+            latest: LatestReadings::default(),
+            catalog: Catalog::default(),
             layout,
             retained_layout: Layout::default(),
         })
@@ -214,6 +225,7 @@ impl<'a> Session<'a> {
             Some(("rooms", "")) => {
                 self.retained_layout = serde_json::from_str(&text).unwrap_or_default();
                 self.layout.current.adopt(&self.retained_layout);
+                self.catalog.invalidate();
                 self.layout.save().await;
             }
             Some(_) => {}
@@ -227,12 +239,14 @@ impl<'a> Session<'a> {
             None if !device(self.config, self.node, discovery).has(&received.topic) => {
                 let usual = received.topic.strip_prefix(discovery).map(|rest| format!("homeassistant{rest}"));
                 self.of_others.hear(usual.as_ref().unwrap_or(&received.topic), &received.payload);
+                self.catalog.invalidate();
             }
             None if text.is_empty() => {
                 self.announced.remove(&received.topic);
             }
             None => {
-                self.announced.entry(received.topic.clone()).or_insert_with(|| (text.into_owned(), None));
+                let announcement = Announcement { config: text.into_owned(), absent_since: None };
+                self.announced.entry(received.topic.clone()).or_insert(announcement);
             }
         }
         Ok(())
@@ -299,30 +313,16 @@ impl<'a> Session<'a> {
 
     /// Sends all that is new.
     async fn publish_changes(&mut self) -> Result<(), SessionError> {
-        let views = self.fuser.estimates(&EstimateFilter::default(), true).await?;
-        let pattern = self.config.sensors.clone();
-        let mut sensors = self.node.inspect(move |node, now| topics::sensors(node, pattern.as_ref(), now.wall)).await?;
-        self.meters.hold_back_jumps(&mut sensors, self.node.clock().now().wall);
-        let mut all = self.topics(views, &sensors);
+        self.update_catalog().await?;
         self.share_layout().await?;
-        all.extend(self.alarms().await?);
 
         let now = self.node.clock().now().mono;
         if let Some(discovery) = &self.config.discovery {
-            let entities = all.iter().flat_map(|(entities, _)| entities);
-            let device = device(self.config, self.node, discovery);
-            let mut configs = BTreeMap::new();
-            for entity in entities {
-                let (topic, config) = device.announce(entity, self.table.gateways());
-                if self.announced.get(&topic).is_none_or(|(last, _)| *last != config) {
-                    self.last_published.on_announced(&entity.topic, now);
-                }
-                configs.insert(topic, config);
-            }
-            self.announce(configs, now).await?;
+            self.catalog.update_discovery(&device(self.config, self.node, discovery), self.table.gateways());
+            self.announce(now).await?;
         }
 
-        for publication in self.last_published.due(all.into_iter().map(|(_, publication)| publication).collect(), now) {
+        for publication in self.last_published.due(self.catalog.listings().map(|listing| &listing.publication), now) {
             let kind = publication.topic[self.config.prefix.len()..].split('/').nth(1).unwrap_or_default();
             self.publish(kind, &publication.topic, publication.payload).await?;
             self.monitor.update(|status| status.sent += 1);
@@ -334,8 +334,11 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// The topics of estimates and sensors.
-    fn topics(&mut self, views: Vec<EstimateView>, sensors: &Sensors) -> Vec<Topic> {
+    async fn update_catalog(&mut self) -> Result<(), AskError> {
+        let views = self.fuser.recent_estimates(ESTIMATE_AGE_MAX).await?;
+        let snapshot = self.node.inspect(|node, now| Snapshot::of(node, now.wall)).await?;
+        let alarms = self.alarms().await?;
+
         let device = device(self.config, self.node, self.config.discovery.as_deref().unwrap_or_default());
         let is_announced = |topic: &str| {
             let entity = Entity { topic: topic.to_owned(), ..Entity::default() };
@@ -344,11 +347,14 @@ impl<'a> Session<'a> {
         let cx = Context {
             prefix: device.prefix,
             cluster: device.cluster,
-            rules: &self.node.rules().get(),
+            rules: &snapshot.rules,
             of_others: &self.of_others,
             is_announced: &is_announced,
         };
-        topics::all(views, sensors, &cx, &mut self.layout.current)
+        let changed = self.latest.update(&snapshot, self.config.sensors.as_ref());
+        self.catalog.update_values(views, (&self.latest.sensors, changed), &cx, &mut self.layout.current);
+        self.catalog.update_alarms(device.prefix, alarms);
+        Ok(())
     }
 
     /// Stores the choices for new rooms, and gives the broker those that it lacks.
@@ -363,58 +369,49 @@ impl<'a> Session<'a> {
     }
 
     /// Announces new entities to Home Assistant, and removes those that are gone.
-    async fn announce(&mut self, configs: BTreeMap<String, String>, now: Mono) -> Result<(), Ended> {
-        let mut gone = BTreeSet::new();
-        for (topic, (_, absent)) in &mut self.announced {
-            let since = (!configs.contains_key(topic)).then(|| absent.unwrap_or(now));
-            *absent = since;
-            if since.is_some_and(|since| now.since(since) >= ABSENT_MAX) {
-                gone.insert(topic.clone());
-            }
-        }
-        for topic in gone {
-            self.link.keep(&topic, "").await?;
-            self.announced.remove(&topic);
+    async fn announce(&mut self, now: Mono) -> Result<(), Ended> {
+        for announcement in self.announced.values_mut() {
+            announcement.absent_since.get_or_insert(now);
         }
 
-        for (topic, config) in configs {
-            if self.announced.get(&topic).is_none_or(|(last, _)| *last != config) {
-                let component = topic.rsplit('/').nth(3).unwrap_or_default();
-                self.publish(&format!("discovery of {component}"), &topic, config.clone()).await?;
-                self.announced.insert(topic, (config, None));
+        let mut changed = BTreeMap::new();
+        for listing in self.catalog.listings() {
+            for (topic, config) in &listing.discovery {
+                let announced = self.announced.get_mut(topic).map(|announcement| {
+                    announcement.absent_since = None;
+                    &announcement.config
+                });
+                if announced != Some(config) {
+                    self.last_published.on_announced(&listing.publication.topic, now);
+                    changed.insert(topic.clone(), config.clone());
+                }
             }
+        }
+
+        let is_gone = |it: &Announcement| it.absent_since.is_some_and(|since| now.since(since) >= ABSENT_MAX);
+        let gone: Vec<_> = self.announced.extract_if(.., |_, announcement| is_gone(announcement)).collect();
+        for (topic, _) in gone {
+            self.link.keep(&topic, "").await?;
+        }
+
+        for (topic, config) in changed {
+            let component = topic.rsplit('/').nth(3).unwrap_or_default();
+            self.publish(&format!("discovery of {component}"), &topic, config.clone()).await?;
+            self.announced.insert(topic, Announcement { config, absent_since: None });
         }
         Ok(())
     }
 
-    /// The number of firing alarms in the cluster, per rule.
-    async fn alarms(&self) -> Result<Vec<Topic>, AskError> {
+    /// The number of firing alarms in the cluster for each rule, if it is known.
+    async fn alarms(&self) -> Result<BTreeMap<String, Option<u64>>, AskError> {
         let rules = self.node.inspect(|node, now| (node.view(now), node.alarm_rules(), node.rules_in_use().clone()));
         let (view, rules, agreed) = rules.await?;
         let of_others = agreed.tables.iter().filter(|table| table.kind == ALARM).map(|table| table.name());
-        let names: VecSet<&str> = rules.iter().map(|rule| rule.rule().name.as_str()).chain(of_others).collect();
-        if names.is_empty() {
-            return Ok(Vec::new());
-        }
+        let names = rules.iter().map(|rule| rule.rule().name.as_str()).chain(of_others);
 
         let reports = Reports::of(&view);
         let (firing, is_complete) = reports.ringing();
-        let topics = names.into_iter().map(|name| {
-            let firing = firing.get(name).copied().or(is_complete.then_some(0));
-            // Other characters are encoded, so that no two names share a topic.
-            let topic = format!("{}/alarm/{}", self.config.prefix, encode(name).replace('/', "%2F"));
-            let is_unavailable = firing.is_none();
-            let payload = json!({ "name": name, "ringing": firing }).to_string();
-            let entity = Entity {
-                topic: topic.clone(),
-                name: name.to_owned(),
-                shows: Shows::Alarm,
-                is_unavailable,
-                ..Entity::default()
-            };
-            (vec![entity], Publication { topic, state: payload.clone(), payload })
-        });
-        Ok(topics.collect())
+        Ok(names.map(|name| (name.to_owned(), firing.get(name).copied().or(is_complete.then_some(0)))).collect())
     }
 }
 

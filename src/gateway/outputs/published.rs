@@ -7,7 +7,7 @@ use sensorctl_core::time::Mono;
 use sensorctl_core::vec_map::VecSet;
 
 /// Minimum interval between values, since subscribers may store every message.
-const INTERVAL_MIN: Duration = Duration::from_secs(10);
+pub(super) const INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// An unchanged value is sent again after this time, so that subscribers can tell it from an abandoned one.
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// Home Assistant takes an entity for expired when its discovery changes, and may apply that change after a later value.
@@ -39,7 +39,11 @@ impl LastPublished {
     }
 
     /// The publications that are due now.
-    pub(super) fn due(&mut self, publications: Vec<Publication>, now: Mono) -> Vec<Publication> {
+    pub(super) fn due<'a>(
+        &mut self,
+        publications: impl IntoIterator<Item = &'a Publication>,
+        now: Mono,
+    ) -> Vec<Publication> {
         let repeated: VecSet<String> =
             self.repeats.extract_if(.., |(at, _)| *at <= now).map(|(_, topic)| topic).collect();
 
@@ -49,7 +53,7 @@ impl LastPublished {
             Some((last, at)) if last.payload == publication.payload => now.since(*at) >= REFRESH_INTERVAL,
             Some((last, at)) => last.state != publication.state || now.since(*at) >= INTERVAL_MIN,
         });
-        let due: Vec<Publication> = due.collect();
+        let due: Vec<Publication> = due.cloned().collect();
 
         self.messages.extend(due.iter().map(|publication| (publication.topic.clone(), (publication.clone(), now))));
         due
@@ -75,17 +79,17 @@ mod tests {
         };
         let at = |s| Mono::ZERO + Duration::from_secs(s);
         let mut published = LastPublished::default();
-        assert_eq!(published.due(publish("1", "ok"), at(0)).len(), 1);
-        assert_eq!(published.due(publish("1", "ok"), at(20)).len(), 0, "nothing has changed");
-        assert_eq!(published.due(publish("2", "ok"), at(21)).len(), 1);
-        assert_eq!(published.due(publish("3", "ok"), at(22)).len(), 0, "too soon");
-        assert_eq!(published.due(publish("3", "bad"), at(23)).len(), 1);
-        assert_eq!(published.due(publish("4", "bad"), at(33)).len(), 1);
-        assert_eq!(published.due(publish("4", "bad"), at(93)).len(), 1, "it would expire");
+        assert_eq!(published.due(&publish("1", "ok"), at(0)).len(), 1);
+        assert_eq!(published.due(&publish("1", "ok"), at(20)).len(), 0, "nothing has changed");
+        assert_eq!(published.due(&publish("2", "ok"), at(21)).len(), 1);
+        assert_eq!(published.due(&publish("3", "ok"), at(22)).len(), 0, "too soon");
+        assert_eq!(published.due(&publish("3", "bad"), at(23)).len(), 1);
+        assert_eq!(published.due(&publish("4", "bad"), at(33)).len(), 1);
+        assert_eq!(published.due(&publish("4", "bad"), at(93)).len(), 1, "it would expire");
         assert_eq!([212, 213, 214].map(|second| published.take_abandoned(at(second)).len()), [0, 1, 0]);
         published.on_announced("t", at(300));
         assert_eq!(
-            [300, 301, 302, 305, 306].map(|second| published.due(publish("4", "ok"), at(second)).len()),
+            [300, 301, 302, 305, 306].map(|second| published.due(&publish("4", "ok"), at(second)).len()),
             [1, 1, 0, 1, 0]
         );
     }

@@ -7,6 +7,7 @@
 //! | of one channel on several gateways | unless all its sensors are in groups of rules |
 //! | of a single sensor | if its region has no rule's group, and it has a sigma or is no plain amount or direction |
 
+use std::borrow::Borrow;
 use std::collections::BTreeSet;
 
 use crate::fusion::EstimateView;
@@ -39,20 +40,24 @@ pub(crate) fn candidates(groups: &Groups) -> Vec<(GroupKey, Option<RegionId>)> {
 /// and the freezer of one says nothing about that of another.
 pub(crate) fn by_region(mut fused: Vec<EstimateView>) -> Vec<EstimateView> {
     fused.retain(is_regional);
-    worthy(fused, false)
+    let mut shown = worthy(fused, false);
+    for derived in shown.iter_mut().filter(|view| view.estimate.derived.is_some()) {
+        derived.contributions.clear();
+    }
+    shown
 }
 
 /// The non-redundant estimates. Single-sensor estimates are included if `single` is true, or if they add information to
 /// the reading.
-pub(crate) fn worthy(fused: Vec<EstimateView>, single: bool) -> Vec<EstimateView> {
-    let (derived, fused): (Vec<_>, Vec<_>) = fused.into_iter().partition(|fused| fused.estimate.derived.is_some());
-    let derived = derived.into_iter().map(|fused| EstimateView { contributions: Vec::new(), ..fused });
-    let (automatic, by_rule): (Vec<EstimateView>, Vec<EstimateView>) = fused.into_iter().partition(is_automatic);
+pub(crate) fn worthy<V: Borrow<EstimateView>>(fused: Vec<V>, single: bool) -> Vec<V> {
+    let (derived, fused): (Vec<V>, Vec<V>) =
+        fused.into_iter().partition(|view| view.borrow().estimate.derived.is_some());
+    let (automatic, by_rule): (Vec<V>, Vec<V>) = fused.into_iter().partition(|view| is_automatic(view.borrow()));
 
-    let covered: VecSet<&Sensor> =
-        by_rule.iter().flat_map(|fused| &fused.contributions).map(|part| &part.sensor).collect();
+    let of_rules = || by_rule.iter().map(V::borrow);
+    let covered: VecSet<&Sensor> = of_rules().flat_map(|fused| &fused.contributions).map(|part| &part.sensor).collect();
     let covered_by_rule: VecSet<Option<&RegionId>> =
-        by_rule.iter().map(|fused| fused.estimate.subject.region.as_ref()).collect();
+        of_rules().map(|fused| fused.estimate.subject.region.as_ref()).collect();
     let is_informative = |fused: &EstimateView| {
         if size(fused) <= 1 && !single {
             return !covered_by_rule.contains(&fused.estimate.subject.region.as_ref()) && adds_information(fused);
@@ -60,7 +65,7 @@ pub(crate) fn worthy(fused: Vec<EstimateView>, single: bool) -> Vec<EstimateView
         fused.contributions.is_empty() || fused.contributions.iter().any(|part| !covered.contains(&part.sensor))
     };
 
-    let automatic: Vec<EstimateView> = automatic.into_iter().filter(is_informative).collect();
+    let automatic: Vec<V> = automatic.into_iter().filter(|view| is_informative(view.borrow())).collect();
     by_location(by_rule).into_iter().chain(derived).chain(automatic).collect()
 }
 
@@ -71,7 +76,7 @@ pub(crate) fn is_automatic(fused: &EstimateView) -> bool {
 }
 
 /// The number of an estimate's sensors, including silent ones.
-fn size(fused: &EstimateView) -> u64 {
+pub(crate) fn size(fused: &EstimateView) -> u64 {
     fused.estimate.n + fused.estimate.stale
 }
 
@@ -82,16 +87,17 @@ fn adds_information(fused: &EstimateView) -> bool {
 }
 
 /// Keeps either the estimates of a rule's regions, or that of all of them together.
-fn by_location(fused: Vec<EstimateView>) -> Vec<EstimateView> {
+fn by_location<V: Borrow<EstimateView>>(mut fused: Vec<V>) -> Vec<V> {
+    let views = || fused.iter().map(V::borrow);
     let apart: VecSet<Subject> =
-        fused.iter().filter(|view| is_regional(view) && size(view) > 1).map(without_region).collect();
-    let together: VecSet<Subject> = fused
-        .iter()
+        views().filter(|view| is_regional(view) && size(view) > 1).map(without_region).collect();
+    let together: VecSet<Subject> = views()
         .filter(|view| !is_regional(view))
         .map(without_region)
         .filter(|subject| !apart.contains(subject))
         .collect();
-    fused.into_iter().filter(|view| is_regional(view) != together.contains(&without_region(view))).collect()
+    fused.retain(|view| is_regional(view.borrow()) != together.contains(&without_region(view.borrow())));
+    fused
 }
 
 fn is_regional(fused: &EstimateView) -> bool {

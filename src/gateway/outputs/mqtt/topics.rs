@@ -5,6 +5,7 @@
 //! entity.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde_json::json;
 
@@ -12,106 +13,51 @@ use crate::api::rfc3339;
 use crate::config::mqtt::topic_part;
 use crate::formats::announced::Announced;
 use crate::fusion::EstimateView;
-use crate::membership::regions::Regions;
 use crate::outputs::home_assistant::{Entity, Shows};
 use crate::outputs::mqtt::imported::Imported;
+use crate::outputs::mqtt::latest::{Latest, Sensors};
 use crate::outputs::mqtt::layout::Layout;
 use crate::outputs::published::Publication;
-use crate::status::rooms::{is_automatic, rounded, worthy};
+use crate::status::rooms::{is_automatic, rounded, size, worthy};
 use sensorctl_core::fusion::estimate::{Status, Subject};
 use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::fusion::units;
-use sensorctl_core::node::Node;
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::reading::{Meaning, Quality, Reading};
-use sensorctl_core::series::is_jump;
-use sensorctl_core::spelling::written;
-use sensorctl_core::state::entry::KeyRef;
-use sensorctl_core::time::Wall;
+use sensorctl_core::reading::{Meaning, Quality};
+use sensorctl_core::spelling::{encode, written};
 use sensorctl_core::vec_map::VecSet;
 
 /// What Home Assistant shows of one topic, and the topic's message.
 pub(super) type Topic = (Vec<Entity>, Publication);
 
-/// A sensor's latest reading, and what the rules say of it.
-pub(super) struct Latest {
-    reading: Reading,
-    calibrated: Option<f64>,
-    kind: Kind,
-    is_stale: bool,
-    /// Whether the setting `sensors` names it.
-    is_selected: bool,
+/// What a topic is made from.
+pub(super) struct Source {
+    pub origin: Origin,
+    /// False for what Home Assistant has sent itself.
+    has_entities: bool,
 }
 
-pub(super) type Sensors = BTreeMap<Sensor, Latest>;
-
-/// How long a meter's jump waits for the next reading: two of Tasmota's periods.
-const JUMP_WAIT_MS: i64 = 600_000;
-
-/// The last published values of the meters of devices. Home Assistant would take one wrong reading for a reset, and add
-/// the meter's whole total.
-#[derive(Default)]
-pub(super) struct Meters(BTreeMap<Sensor, Meter>);
-
-struct Meter {
-    value: f64,
-    calibrated: Option<f64>,
-    /// The time of the reading that is held back.
-    jump: Option<Wall>,
+pub(super) enum Origin {
+    /// An estimate, with its topic and the name of its entity.
+    Estimate {
+        view: Arc<EstimateView>,
+        topic: String,
+        name: String,
+    },
+    Sensor(Sensor),
 }
 
-impl Meters {
-    /// Replaces a value that has jumped by the one before, until there is another reading.
-    pub(super) fn hold_back_jumps(&mut self, sensors: &mut Sensors, now: Wall) {
-        self.0.retain(|sensor, _| sensors.contains_key(sensor));
-        for (sensor, latest) in
-            sensors.iter_mut().filter(|(_, it)| it.kind == Kind::Counter && it.reading.device.is_some())
-        {
-            let Some(value) = latest.reading.usable_value() else { continue };
-            let time = latest.reading.time;
-            if let Some(before) = self.0.get_mut(sensor)
-                && is_jump(before.value, value)
-                && *before.jump.get_or_insert(time) == time
-                && now.millis_after(time) < JUMP_WAIT_MS
-            {
-                latest.reading.value = Some(before.value);
-                latest.calibrated = before.calibrated;
-            } else {
-                self.0.insert(sensor.clone(), Meter { value, calibrated: latest.calibrated, jump: None });
+impl Source {
+    pub(super) fn topic(&self, sensors: &Sensors, cx: &Context<'_>) -> Topic {
+        let (entities, publication) = match &self.origin {
+            Origin::Estimate { view, topic, name } => {
+                of_estimate(view, topic.clone(), name.clone(), sensors, cx.of_others)
             }
-        }
-    }
-}
-
-/// All sensors that a node knows.
-pub(super) fn sensors(node: &Node, selected: Option<&Pattern>, now: Wall) -> Sensors {
-    let regions = Regions::known_to(node);
-    let rules = node.fusion_rules();
-
-    let entries = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
-    let sensors = entries.filter_map(|(key, entry)| {
-        let KeyRef { origin, channel, .. } = key;
-        let region = regions.get(origin).unwrap_or(&node.params().region);
-        let reading = entry.value.reading()?;
-        let kind = rules.kind_by_rule(region, origin, channel).or_else(|| match reading.meaning {
-            Some(Meaning::Total) => Some(Kind::Counter),
-            Some(Meaning::Other) => Some(Kind::Amount),
-            _ => Kind::told(channel.as_str(), reading.unit.as_deref()),
-        });
-
-        let latest = Latest {
-            calibrated: rules.calibrated(region, origin, channel, &reading),
-            kind: kind.unwrap_or_default(),
-            is_stale: now.millis_after(reading.time) > rules.ttl_of(region, origin, channel, reading.interval_s) as i64,
-            is_selected: selected
-                .is_some_and(|pattern| pattern.matches(region.as_str(), origin.as_str(), &channel.written())),
-            reading,
+            Origin::Sensor(sensor) => single(cx.prefix, sensor, &sensors[sensor], cx.of_others),
         };
-        Some((Sensor { node: origin.clone(), channel: channel.clone() }, latest))
-    });
-    sensors.collect()
+        (if self.has_entities { entities } else { Vec::new() }, publication)
+    }
 }
 
 /// What topics depend on besides estimates and readings.
@@ -126,7 +72,14 @@ pub(super) struct Context<'a> {
 }
 
 /// The topics of estimates, of selected sensors, and of meters, which have no fused value. Adds new rooms to `layout`.
-pub(super) fn all(views: Vec<EstimateView>, sensors: &Sensors, cx: &Context<'_>, layout: &mut Layout) -> Vec<Topic> {
+///
+/// Of the estimates, only what [`is_listed_alike`] compares counts.
+pub(super) fn sources(
+    views: &[Arc<EstimateView>],
+    sensors: &Sensors,
+    cx: &Context<'_>,
+    layout: &mut Layout,
+) -> Vec<Source> {
     // What a device announces is not from Home Assistant, whatever its topic.
     let unannounced = sensors.keys().map(|sensor| &sensor.channel).filter(|channel| !cx.of_others.covers(channel));
     let channels: BTreeSet<&str> = unannounced.map(|channel| channel.as_str()).collect();
@@ -137,31 +90,51 @@ pub(super) fn all(views: Vec<EstimateView>, sensors: &Sensors, cx: &Context<'_>,
             return is_imported(&view.estimate.subject.quantity);
         }
         // A pattern that takes the entities of rooms would make new rooms of them.
-        let mut members = view.contributions.iter().map(|part| part.sensor.channel.as_str());
+        let mut members = members(view).map(|sensor| sensor.channel.as_str());
         members.len() > 0 && members.all(|channel| imported.is_echo(channel))
     };
 
     let counters = views.iter().filter(|view| view.estimate.kind == Kind::Counter);
     let meters: VecSet<&Sensor> = counters.flat_map(|view| &view.contributions).map(|part| &part.sensor).collect();
-    let mut singles = Vec::new();
-    for (sensor, latest) in sensors.iter().filter(|(sensor, latest)| latest.is_selected || meters.contains(sensor)) {
-        let (mut entities, publication) = single(cx.prefix, sensor, latest, cx.of_others);
-        if is_imported(sensor.channel.as_str()) {
-            entities.clear();
-        }
-        singles.push((entities, publication));
-    }
+    let singles = sensors.iter().filter(|(sensor, latest)| latest.is_selected || meters.contains(sensor));
+    let singles = singles.map(|(sensor, _)| Source {
+        origin: Origin::Sensor(sensor.clone()),
+        has_entities: !is_imported(sensor.channel.as_str()),
+    });
 
-    let mut all = Vec::new();
-    for (topic, (view, name)) in fused(views, cx, layout) {
-        let (mut entities, publication) = of_estimate(&view, topic, name, sensors, cx.of_others);
-        if repeats_home_assistant(&view) {
-            entities.clear();
-        }
-        all.push((entities, publication));
-    }
-    all.extend(singles);
-    all
+    let estimates = fused(views.to_vec(), cx, layout).into_iter().map(|(topic, (view, name))| Source {
+        has_entities: !repeats_home_assistant(&view),
+        origin: Origin::Estimate { view, topic, name },
+    });
+    estimates.chain(singles).collect()
+}
+
+/// True if it makes no difference to the [`sources`] whether they are chosen with one estimate or the other.
+pub(super) fn is_listed_alike(one: &EstimateView, other: &EstimateView) -> bool {
+    let [one_sensors, other_sensors] = [one, other].map(|view| view.contributions.iter().map(|part| &part.sensor));
+    (&one.estimate.subject, one.estimate.kind, size(one)) == (&other.estimate.subject, other.estimate.kind, size(other))
+        && one_sensors.eq(other_sensors)
+}
+
+/// The sensors that an estimate's entities stand for. Those of a derived value belong to its inputs.
+pub(super) fn members(view: &EstimateView) -> impl ExactSizeIterator<Item = &Sensor> {
+    let parts = if view.estimate.derived.is_some() { &[][..] } else { &view.contributions };
+    parts.iter().map(|part| &part.sensor)
+}
+
+/// The topic of an alarm's rule, with the number of its firing alarms in the cluster, if that is known.
+pub(super) fn alarm(prefix: &str, name: &str, firing: Option<u64>) -> Topic {
+    // Other characters are encoded, so that no two names share a topic.
+    let topic = format!("{prefix}/alarm/{}", encode(name).replace('/', "%2F"));
+    let payload = json!({ "name": name, "ringing": firing }).to_string();
+    let entity = Entity {
+        topic: topic.clone(),
+        name: name.to_owned(),
+        shows: Shows::Alarm,
+        is_unavailable: firing.is_none(),
+        ..Entity::default()
+    };
+    (vec![entity], Publication { topic, state: payload.clone(), payload })
 }
 
 /// The topic of one sensor. One that has been silent for longer than its `ttl` has no value.
@@ -199,12 +172,12 @@ fn single(prefix: &str, sensor: &Sensor, latest: &Latest, of_others: &Announced)
 
 /// The estimates to publish, by topic, each with the name of its entity.
 fn fused(
-    mut views: Vec<EstimateView>,
+    mut views: Vec<Arc<EstimateView>>,
     cx: &Context<'_>,
     layout: &mut Layout,
-) -> BTreeMap<String, (EstimateView, String)> {
+) -> BTreeMap<String, (Arc<EstimateView>, String)> {
     let has_value = |view: &EstimateView| view.estimate.kind != Kind::Counter;
-    let shown: Vec<EstimateView> = worthy(views.clone(), true).into_iter().filter(has_value).collect();
+    let shown: Vec<_> = worthy(views.clone(), true).into_iter().filter(|view| has_value(view)).collect();
     let subjects: VecSet<Subject> = shown.iter().map(|view| view.estimate.subject.clone()).collect();
     let mut regions: BTreeSet<_> = subjects.iter().filter_map(|subject| subject.region.clone()).collect();
     let has_several_regions = regions.len() > 1;
@@ -224,8 +197,8 @@ fn fused(
     });
     regions.extend(views.iter().filter_map(|view| view.estimate.subject.region.clone()));
 
-    let rank = |view: &EstimateView| (subjects.contains(&view.estimate.subject), view.estimate.n + view.estimate.stale);
-    let mut all: BTreeMap<String, (EstimateView, String)> = BTreeMap::new();
+    let rank = |view: &EstimateView| (subjects.contains(&view.estimate.subject), size(view));
+    let mut all: BTreeMap<String, (Arc<EstimateView>, String)> = BTreeMap::new();
     for view in shown.into_iter().chain(views) {
         let subject = &view.estimate.subject;
         let region_level = if is_automatic(&view) { None } else { layout.region_level(subject, has_several_regions) };
@@ -257,9 +230,9 @@ fn location<'a>(subject: &'a Subject, region_level: Option<&'a str>) -> Vec<&'a 
 
 fn of_estimate(view: &EstimateView, topic: String, name: String, sensors: &Sensors, of_others: &Announced) -> Topic {
     let estimate = &view.estimate;
-    let size = estimate.n + estimate.stale;
-    let members = || view.contributions.iter().filter_map(|part| sensors.get(&part.sensor));
-    let is_announced_by_others = view.contributions.first().is_some_and(|part| of_others.covers(&part.sensor.channel));
+    let size = size(view);
+    let is_announced_by_others = members(view).next().is_some_and(|sensor| of_others.covers(&sensor.channel));
+    let members = || members(view).filter_map(|sensor| sensors.get(sensor));
     let is_total = size == 1 && members().any(|member| member.kind == Kind::Counter);
     let is_published_as_sensor = size == 1 && members().any(|member| member.is_selected);
 
@@ -302,17 +275,6 @@ fn with_binary_sensor(
     publication.state += &format!(" {:?}", value.map(f64::ceil));
     let binary = Entity { shows: Shows::State(meaning), ..number.clone() };
     (vec![number, binary], publication)
-}
-
-impl Latest {
-    /// What 1 stands for, if the sensor is known to be on or off.
-    fn binary_meaning(&self) -> Option<Meaning> {
-        let is_on_or_off = self.reading.unit.is_none() && Kind::by_values(self.reading.value) == Kind::State;
-        match self.reading.meaning {
-            stated @ Some(Meaning::Open | Meaning::Closed | Meaning::Wet) => stated,
-            _ => (is_on_or_off && matches!(self.kind, Kind::State | Kind::Alarm)).then_some(Meaning::Other),
-        }
-    }
 }
 
 /// The value that all have.

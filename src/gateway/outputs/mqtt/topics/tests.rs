@@ -2,6 +2,8 @@ use super::*;
 use crate::outputs::mqtt::layout::StoredLayout;
 use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::fusion::params::{FusionParams, GroupRule};
+use sensorctl_core::reading::Reading;
+use sensorctl_core::time::Wall;
 
 const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 
@@ -20,15 +22,12 @@ fn topics(sensors: &[&str], layout: &mut Layout, announced: &[&str]) -> Vec<Topi
         let sensor = Sensor { node: format!("{region}-1").parse().unwrap(), channel: channel.parse().unwrap() };
         let reading = Reading { unit: Some("°C".into()), ..Reading::new(value.parse().unwrap(), NOW) };
         groups.put(&region.parse().unwrap(), &sensor.node, &sensor.channel, &reading);
-        latest.insert(
-            sensor,
-            Latest { reading, calibrated: None, kind: Kind::Amount, is_stale: false, is_selected: true },
-        );
+        latest.insert(sensor, Latest::example(reading, Kind::Amount));
     }
 
     let views = groups.subjects().into_iter().map(|(key, region)| {
         let (estimate, contributions) = groups.explain(&key, region.as_ref(), NOW);
-        EstimateView { estimate, contributions, smoothed: None }
+        Arc::new(EstimateView { estimate, contributions, smoothed: None })
     });
     let cx = Context {
         prefix: "p",
@@ -37,7 +36,7 @@ fn topics(sensors: &[&str], layout: &mut Layout, announced: &[&str]) -> Vec<Topi
         of_others: &Announced::default(),
         is_announced: &|topic| announced.contains(&topic),
     };
-    all(views.collect(), &latest, &cx, layout)
+    sources(&views.collect::<Vec<_>>(), &latest, &cx, layout).iter().map(|source| source.topic(&latest, &cx)).collect()
 }
 
 /// The ends of the rooms' topics, each with its value.
@@ -112,25 +111,12 @@ fn of_what_home_assistant_has_sent_only_rooms_are_entities() {
 }
 
 #[test]
-fn a_jump_of_a_meter_is_published_only_if_the_next_reading_confirms_it() {
-    let sensor = Sensor { node: "gw-1".parse().unwrap(), channel: "meter".parse().unwrap() };
-    let mut meters = Meters::default();
-    let values = [302.1, 14.21, 302.2, 0.1, 0.2, 0.0];
-    for ((at, value), expected) in (0..).zip(values).zip([302.1, 302.1, 302.2, 302.2, 0.2, 0.0]) {
-        let reading = Reading { device: Some("meter".into()), ..Reading::new(value, Wall::from_millis(at)) };
-        let latest = Latest { reading, calibrated: None, kind: Kind::Counter, is_stale: false, is_selected: true };
-        let mut sensors = Sensors::from([(sensor.clone(), latest)]);
-        meters.hold_back_jumps(&mut sensors, Wall::from_millis(at));
-        assert_eq!(sensors[&sensor].reading.value, Some(expected));
-    }
-}
-
-#[test]
 fn a_silent_sensor_has_no_value_and_a_meter_stays_a_counter() {
     let sensor = Sensor { node: "gw-1".parse().unwrap(), channel: "meter".parse().unwrap() };
     let of = |is_stale| {
         let reading = Reading::new(7.0, Wall::default());
-        let latest = Latest { reading, calibrated: None, kind: Kind::Counter, is_stale, is_selected: true };
+        let mut latest = Latest::example(reading, Kind::Counter);
+        latest.is_stale = is_stale;
         single("p", &sensor, &latest, &Announced::default())
     };
     let [(alive, value), (dead, none)] = [false, true].map(of);
