@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { appendFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { AXE, authorize, browser, check, downloaded, folder, inspect, look, startBrowser } from './check_steps.mjs';
+import { AXE, authorize, browser, check, downloaded, downloadedOnce, folder, inspect, look, startBrowser } from './check_steps.mjs';
 import { Cluster, User } from './cluster.mjs';
 import { WRONG, start } from './many.mjs';
 
@@ -335,7 +335,7 @@ await check('a room shows its limit and its alarm', async () => {
   await tab.sees('too warm, porto');
   for (const spot of 'ijklmnopqrstuv') harvest.run('--node', 'porto-1', 'put', `cold-store/${spot}/temp`, '9', '--unit', '°C');
   await tab.sees('and 10 more sensors');
-  assert.match(await downloaded(tab), /cold-store\/v\/temp/);
+  assert.match(await downloadedOnce(tab, csv => csv.includes('/v/')), /cold-store\/v\/temp/);
   await tab.open(`${porto}?span=15m`);
   await tab.until('document.querySelector(".legend .alarm") !== null');
   await tab.open(there);

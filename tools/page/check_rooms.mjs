@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { appendFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { browser, check, downloaded, lineOf, roomAt, startBrowser, visit } from './check_steps.mjs';
+import { browser, check, downloaded, downloadedOnce, lineOf, roomAt, startBrowser, visit } from './check_steps.mjs';
 import { Machine } from './cluster.mjs';
 
 const MINUTE = 60e3;
@@ -39,7 +39,7 @@ await check('the download of a room with the name of its region has its sensors,
   for (const machine of [barn, second]) machine.put([{ channel: 'büro/temp', value: 20 }]);
   const office = await visit(`${page}#/room/barn/barn/${encodeURIComponent('büro/temp')}/${encodeURIComponent('°C')}`, 'Dates and download');
   await office.until('document.querySelectorAll(".says tbody tr").length === 2');
-  assert.deepEqual(channelsIn(await downloaded(office)), ['büro/temp', 'büro/temp']);
+  assert.deepEqual(channelsIn(await downloadedOnce(office, csv => channelsIn(csv).length >= 2)), ['büro/temp', 'büro/temp']);
   assert.doesNotMatch(await office.text(), /may lack/);
 });
 

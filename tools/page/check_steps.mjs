@@ -95,6 +95,17 @@ export const downloaded = tab => tab.get(`new Promise(done => {
   document.querySelector('[data-download]').dispatchEvent(new Event('click', { bubbles: true }));
 })`);
 
+/** Downloads until the file has what was just written: a reading reaches the history of other gateways a second later. */
+export async function downloadedOnce(tab, hasAll) {
+  const end = Date.now() + 10e3;
+  let csv = await downloaded(tab);
+  while (!hasAll(csv) && Date.now() < end) {
+    await tab.pause();
+    csv = await downloaded(tab);
+  }
+  return csv;
+}
+
 export const roomAt = (base, region, group) => `${base}#/room/${region}/${encodeURIComponent(group)}/temp/${encodeURIComponent('°C')}`;
 
 /** An expression for the line of a room on the first screen. */
