@@ -11,34 +11,29 @@ type Layers = &'static [&'static [&'static str]];
 /// For each module of a folder, the other modules of that folder that it imports.
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
-const CORE: Layers = &[
+const CORE: Layers = &[&["data"], &["interface"], &["cluster", "alerting", "history"], &["node"], &["services"]];
+
+/// Modules may also import from their own layer.
+const DATA: Layers = &[
     &["base64_bytes", "hlc", "shared", "lateness", "congestion"],
     &["voters", "roster", "state", "fusion", "alarm", "ledger", "system", "replica", "signature"],
-    &["message", "hard_state", "keeping", "notice", "work", "event", "effect", "params", "cx", "view", "writes"],
-    &["consensus", "archive", "access", "session", "gossip", "liveness", "history", "alerting", "queries", "probes"],
-    &["hierarchy", "replication"],
-    &["region"],
-    &["topology"],
-    &["borders", "metering", "restart_leases", "shared_tree"],
-    &["node"],
-    &["delivery", "coverage"],
 ];
 
-/// The folders that group the core's modules.
-const CORE_FOLDERS: [&str; 4] = ["data", "interface", "protocol", "services"];
+const CLUSTER: Layers =
+    &[&["consensus", "archive", "access", "session", "gossip", "liveness", "queries", "probes"], &["hierarchy"]];
 
-/// The core's first layer of state machines. Modules on lower layers are data types, and may import from their own
-/// layer.
-const CORE_MACHINES: usize = 3;
-
-/// Imports between the core's state machines that are allowed as exceptions, each with its reason.
-const CORE_EXCEPTIONS: &[(&str, &str)] = &[
+/// Imports between the cluster's state machines that are allowed as exceptions, each with its reason.
+const CLUSTER_EXCEPTIONS: &[(&str, &str)] = &[
     // The archive implements a trait through which consensus asks what is stored. It calls no consensus code.
     ("archive", "consensus"),
     // Both refer to the peer on a link, which `session` identifies.
     ("gossip", "session"),
     ("liveness", "session"),
 ];
+
+/// The node's components. The rest of its modules are above them.
+const NODE_COMPONENTS: Layers =
+    &[&["replication", "news"], &["region"], &["topology"], &["borders", "metering", "restart_leases", "shared_tree"]];
 
 const RUNTIME: Layers = &[
     &["clock", "entropy", "file", "waiting"],
@@ -92,18 +87,27 @@ const CLI: Layers = &[
 
 #[test]
 fn imports_of_the_core_point_down_only() {
-    let is_data = |module: &str| layer(CORE, module) < CORE_MACHINES;
-    assert_layers("core", CORE, |own, other| {
-        (is_data(own) && layer(CORE, own) == layer(CORE, other)) || CORE_EXCEPTIONS.contains(&(own, other))
-    });
+    assert_layers("core", CORE, |_, _| false);
+    assert_layers("core/data", DATA, |own, other| layer(DATA, own) == layer(DATA, other));
+    assert_layers("core/cluster", CLUSTER, |own, other| CLUSTER_EXCEPTIONS.contains(&(own, other)));
+
+    let imports = imports("core/node");
+    for (height, components) in NODE_COMPONENTS.iter().enumerate() {
+        let below = NODE_COMPONENTS[..height].concat();
+        for component in *components {
+            let others = &imports[*component];
+            assert!(others.iter().all(|other| below.contains(&other.as_str())), "{component}: {others:?}");
+        }
+    }
 }
 
 #[test]
 fn the_core_imports_its_modules_by_their_real_paths() {
-    let grouped: Vec<&str> = CORE.iter().flat_map(|layer| layer.iter().copied()).collect();
+    let grouped = ["core/data", "core/interface", "core/cluster"].into_iter().flat_map(|it| imports(it).into_keys());
+    let grouped: Vec<String> = grouped.collect();
     for path in sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/core")) {
         let mut flattened = named(&code(&path), "crate::");
-        flattened.retain(|name| grouped.contains(&name.as_str()) && name != "node");
+        flattened.retain(|name| grouped.contains(name));
         assert!(flattened.is_empty(), "{}: {flattened:?}", path.display());
     }
 }
@@ -117,7 +121,8 @@ fn imports_of_runtime_gateway_and_command_line_point_down_only() {
 
 #[test]
 fn modules_never_import_each_other_in_a_cycle() {
-    let others = ["values", "fusion", "fusion/params", "core", "core/node", "sim", "sim/cluster", "lab"];
+    let others =
+        ["values", "fusion", "fusion/params", "core/data", "core/interface", "core/node", "sim", "sim/cluster", "lab"];
     let others = others.into_iter().chain(["formats", "cli/client", "cli/local", "cli/print", "cli/verbs"]);
     let others = others.chain(["runtime/storage", "runtime/history", "lab/bench", "lab/bench/convergence"]);
     let gateway = ["api", "config", "connect", "http/auth", "http/routes", "outputs", "sensors", "status"];
@@ -199,20 +204,14 @@ fn imports(folder: &str) -> Imports {
     let mut imports = Imports::new();
     for path in sources(&root) {
         let inside = path.strip_prefix(&root).expect("it is inside");
-        let mut names: Vec<&str> =
+        let names: Vec<&str> =
             inside.iter().map(|name| name.to_str().expect("a name").trim_end_matches(".rs")).collect();
-        if folder == "core" && CORE_FOLDERS.contains(&names[0]) {
-            names.remove(0);
-        }
         if ["lib", "mod"].contains(&names[0]) || names.iter().any(|name| name.ends_with("tests")) {
             continue;
         }
         let text = code(&path);
         let imported = imports.entry(names[0].to_owned()).or_default();
         imported.extend(named(&text, &prefix));
-        if folder == "core" {
-            imported.extend(CORE_FOLDERS.iter().flat_map(|group| named(&text, &format!("crate::{group}::"))));
-        }
     }
     let modules: BTreeSet<String> = imports.keys().cloned().collect();
     for (own, others) in &mut imports {

@@ -3,19 +3,21 @@
 //! The protocol, in reading order:
 //!
 //! 1. Last writer wins: a [replica] keeps the newest entry of each channel, by `Entry::supersedes` in `data/state/entry.rs`.
-//! 2. [Push](gossip) sends each new entry along its origin's tree: `protocol/gossip/push`.
-//! 3. [Anti-entropy](gossip) compares two replicas, and repairs what push has missed: `protocol/gossip/repair.rs`.
-//! 4. [Election](consensus) chooses a region's leader: `protocol/consensus/election.rs`.
-//! 5. [Checkpoints](consensus) are proposed by the leader and committed by a majority: `protocol/consensus/checkpoint.rs`.
-//! 6. [Hierarchy](hierarchy) runs the same agreement among regions: `protocol/hierarchy`. The top-level leader's proposals
+//! 2. [Push](gossip) sends each new entry along its origin's tree: `cluster/gossip/push`.
+//! 3. [Anti-entropy](gossip) compares two replicas, and repairs what push has missed: `cluster/gossip/repair.rs`.
+//! 4. [Election](consensus) chooses a region's leader: `cluster/consensus/election.rs`.
+//! 5. [Checkpoints](consensus) are proposed by the leader and committed by a majority: `cluster/consensus/checkpoint.rs`.
+//! 6. [Hierarchy](hierarchy) runs the same agreement among regions: `cluster/hierarchy`. The top-level leader's proposals
 //!    are in `node/reporting.rs`.
 //!
-//! Each folder is a layer, and imports only those declared before it. Other crates use their modules without the layer's name,
-//! as in `sensorctl_core::ledger`.
+//! `cluster`, `alerting` and `history` import only `data` and `interface`. The [node] connects them. Other crates use the
+//! modules of a folder without its name, as in `sensorctl_core::ledger`.
 
 mod data;
 mod interface;
-mod protocol;
+mod cluster;
+mod alerting;
+pub mod history;
 pub mod node;
 mod services;
 
@@ -29,7 +31,6 @@ pub use data::{lateness, signature};
 
 pub use interface::{cx, effect, event, hard_state, keeping, message, notice, params, view, work, writes};
 
-pub use protocol::probes;
-pub use protocol::{access, archive, consensus, gossip, hierarchy, history, liveness, queries, session};
+pub use cluster::{access, archive, consensus, gossip, hierarchy, liveness, probes, queries, session};
 
 pub use services::{coverage, delivery};

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::cluster::access;
 use crate::data::signature::Signer;
 use crate::id::{LinkId, NodeId, RegionId, RequestId};
 use crate::interface::cx::Cx;
@@ -13,7 +14,6 @@ use crate::interface::message::{AccessMessage, GossipMessage};
 use crate::node::Node;
 use crate::node::admission;
 use crate::node::admission::RosterChange;
-use crate::protocol::access;
 
 impl Node {
     /// Rejects a peer whose claimed identity is false.

@@ -1,15 +1,15 @@
 //! Turns requests to admit gateways, to grant or revoke tokens and to close the cluster into lines of the roster.
 //!
-//! Changes nothing itself: [`crate::protocol::access`] stores the lines and spreads them.
+//! Changes nothing itself: [`crate::cluster::access`] stores the lines and spreads them.
 
+use crate::cluster::access::USES_MAX;
 use crate::data::roster::{
     Assignment, Change, Closed, Grant, Line, Naming, Newcomer, Roster, Setting, TOKEN_NAME_MAX, Welcome,
 };
 use crate::data::system::NodeInfo;
 use crate::id::{Hash, NodeId, RegionId};
 use crate::interface::event::{RefusedCommand, Reply};
-use crate::protocol::access::USES_MAX;
-use crate::protocol::topology::Topology;
+use crate::node::topology::Topology;
 use crate::time::Wall;
 
 /// A requested change of the roster that has passed the checks.

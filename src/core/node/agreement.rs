@@ -1,5 +1,9 @@
 //! Passes messages and facts between the region's group, the archive and the links.
 
+use crate::cluster::archive;
+use crate::cluster::archive::Archive;
+use crate::cluster::consensus;
+use crate::cluster::consensus::Group;
 use crate::data::ledger::document::Document;
 use crate::data::system::CheckpointRef;
 use crate::id::{GroupId, Hash, LinkId, NodeId};
@@ -10,14 +14,10 @@ use crate::interface::message::content::Content;
 use crate::interface::message::{AgreementMessage, ContentMessage};
 use crate::interface::notice::Notice;
 use crate::interface::work::Done;
+use crate::node::news::Outbox;
+use crate::node::region::TopLevel;
+use crate::node::topology::topology;
 use crate::node::{Node, alarms};
-use crate::protocol::archive;
-use crate::protocol::archive::Archive;
-use crate::protocol::consensus;
-use crate::protocol::consensus::Group;
-use crate::protocol::hierarchy::news::Outbox;
-use crate::protocol::region::TopLevel;
-use crate::protocol::topology::topology;
 
 impl Node {
     fn top_level(&self) -> TopLevel {

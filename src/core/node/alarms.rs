@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::alerting::{Alerting, Cluster, Fact, Inputs, Leadership, RegionState};
+use crate::cluster::consensus::Group;
 use crate::data::alarm::incident::Incident;
 use crate::data::alarm::notification::Notification;
 use crate::data::alarm::rule::Checked;
@@ -25,10 +27,8 @@ use crate::interface::work::Looked;
 use crate::node::Node;
 use crate::node::commands::index_or_redirect;
 use crate::node::rules::RuleState;
+use crate::node::topology::{Topology, topology};
 use crate::node::uplink;
-use crate::protocol::alerting::{Alerting, Cluster, Fact, Inputs, Leadership, RegionState};
-use crate::protocol::consensus::Group;
-use crate::protocol::topology::{Topology, topology};
 use crate::reading::Reading;
 use crate::time::{Mono, Wall};
 

@@ -3,6 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::cluster::archive::Archive;
+use crate::cluster::consensus::Group;
+use crate::cluster::session::Sessions;
 use crate::data::congestion::Congestion;
 use crate::data::hlc::Hlc;
 use crate::data::ledger::document::Document;
@@ -12,10 +15,7 @@ use crate::interface::effect::Effect;
 use crate::interface::event::{RefusedCommand, Reply};
 use crate::interface::message::gossip::Confirm;
 use crate::interface::work::Work;
-use crate::protocol::archive::Archive;
-use crate::protocol::consensus::Group;
-use crate::protocol::replication::{Replication, Retracted, Stamped};
-use crate::protocol::session::Sessions;
+use crate::node::replication::{Replication, Retracted, Stamped};
 use crate::time::Mono;
 use crate::vec_map::{VecMap, VecSet};
 

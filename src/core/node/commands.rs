@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::cluster::consensus::Group;
 use crate::data::roster::NotAdmitted;
+use crate::history::History;
 use crate::id::{Channel, Index, NodeId, RegionId, RequestId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::event::{Ack, Command, RefusedCommand, Reply};
@@ -12,10 +14,8 @@ use crate::node::Node;
 use crate::node::admission;
 use crate::node::clients::{RegionChange, put};
 use crate::node::forgetting;
+use crate::node::topology::Topology;
 use crate::node::upgrade;
-use crate::protocol::consensus::Group;
-use crate::protocol::history::History;
-use crate::protocol::topology::Topology;
 use crate::reading::Reading;
 
 type Readings = Vec<(Channel, Reading)>;

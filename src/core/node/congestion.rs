@@ -7,7 +7,7 @@ use crate::interface::message::SessionMessage;
 use crate::interface::message::session::Keepalive;
 use crate::interface::view::Liveness;
 use crate::node::Node;
-use crate::protocol::topology::Topology;
+use crate::node::topology::Topology;
 
 impl Node {
     /// Part of a long frame has come.

@@ -6,7 +6,7 @@ use crate::data::system::{OutputProgress, SenderState};
 use crate::id::Channel;
 use crate::interface::cx::Cx;
 use crate::node::Node;
-use crate::protocol::replication::Replication;
+use crate::node::replication::Replication;
 use crate::vec_map::VecMap;
 
 /// The progress of this node's output targets.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::cluster::consensus::Group;
 use crate::data::hlc::{Hlc, Stamp};
 use crate::data::ledger::document::Document;
 use crate::data::state::entry::Scope;
@@ -12,8 +13,7 @@ use crate::interface::event::RefusedCommand;
 use crate::node::Node;
 use crate::node::clients::RegionChange;
 use crate::node::commands::refuse_or_redirect_top;
-use crate::protocol::consensus::Group;
-use crate::protocol::topology::Topology;
+use crate::node::topology::Topology;
 use crate::time::Wall;
 
 /// After this long without a checkpoint, a region may be recovered although its known voters run.

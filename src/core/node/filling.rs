@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use crate::data::state::entry::Key;
 use crate::data::system::{self, HistoryLag, LagReport, NodeInfo};
+use crate::history::{History, Incarnation, Sources};
 use crate::id::NodeId;
 use crate::interface::cx::Cx;
 use crate::interface::view::Footprint;
 use crate::node::{Node, uplink};
-use crate::protocol::history::{History, Incarnation, Sources};
 
 impl Node {
     pub(super) fn advance_filling(&mut self, cx: &mut Cx<'_>) {

@@ -7,8 +7,8 @@ use crate::id::{NodeId, PersistSeq};
 use crate::interface::cx::Cx;
 use crate::interface::event::RefusedCommand;
 use crate::interface::view::Liveness;
-use crate::protocol::region::Region;
-use crate::protocol::replication::Replication;
+use crate::node::region::Region;
+use crate::node::replication::Replication;
 
 /// Drops the entries of a dead node on all nodes.
 pub(super) fn forget_node(

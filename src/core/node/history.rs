@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
+use crate::cluster::consensus::Group;
 use crate::data::fusion::params::Rules;
 use crate::data::state::entry::{Key, Value};
 use crate::data::system::{self, Chains, LagReport};
+use crate::history::{Fact, History, REPLACED_AFTER, Safety};
 use crate::id::{Channel, LinkId, NodeId, RequestId};
 use crate::interface::cx::Cx;
 use crate::interface::event::{Ack, RefusedCommand, Reply};
@@ -17,10 +19,8 @@ use crate::interface::message::history::Medium;
 use crate::interface::view::Liveness;
 use crate::lookup::Lookup;
 use crate::node::Node;
+use crate::node::topology::Topology;
 use crate::node::uplink;
-use crate::protocol::consensus::Group;
-use crate::protocol::history::{Fact, History, REPLACED_AFTER, Safety};
-use crate::protocol::topology::Topology;
 use crate::reading::Reading;
 use crate::series::Sample;
 

@@ -2,13 +2,13 @@
 //!
 //! A site is a region that was added to a closed cluster. The first regions are the hub.
 
+use crate::cluster::session::Peer;
 use crate::id::{LinkId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::message::AccessMessage;
 use crate::interface::message::access::Roster;
 use crate::node::Node;
-use crate::protocol::session::Peer;
-use crate::protocol::topology::Topology;
+use crate::node::topology::Topology;
 use crate::time::Wall;
 
 impl Node {

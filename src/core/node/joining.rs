@@ -3,6 +3,11 @@
 //! First voters found the cluster together. Any other node joins the cluster of a peer. If its region or the top came
 //! later, it joins their groups by the documents that created them.
 
+use crate::cluster::archive::Archive;
+use crate::cluster::consensus::{Documents, Group};
+use crate::cluster::hierarchy::Hierarchy;
+use crate::cluster::session;
+use crate::cluster::session::Standing;
 use crate::data::alarm::carried;
 use crate::data::ledger::document::{Document, TopOrigin};
 use crate::data::state::entry::Key;
@@ -14,12 +19,7 @@ use crate::interface::message::content::Content;
 use crate::interface::notice::Notice;
 use crate::node::Node;
 use crate::node::ledgers::Ledgers;
-use crate::protocol::archive::Archive;
-use crate::protocol::consensus::{Documents, Group};
-use crate::protocol::hierarchy::Hierarchy;
-use crate::protocol::session;
-use crate::protocol::session::Standing;
-use crate::protocol::topology::{Topology, topology};
+use crate::node::topology::{Topology, topology};
 use crate::vec_map::VecMap;
 
 /// The cluster and the groups that this node is about to join.

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use crate::cluster::archive::Archive;
+use crate::cluster::consensus::Group;
 use crate::data::ledger::document::Document;
 use crate::id::{GroupId, Index};
 use crate::interface::cx::Cx;
 use crate::interface::hard_state::Position;
-use crate::protocol::archive::Archive;
-use crate::protocol::consensus::Group;
-use crate::protocol::topology::Topology;
+use crate::node::topology::Topology;
 use crate::vec_map::VecMap;
 
 /// This node's progress in each ledger.

@@ -1,12 +1,16 @@
 //! The node: hands each event to the part that handles it, and the facts of one part to the next.
 //!
-//! The protocols are in `protocol`. These components keep what only their combination needs:
+//! The protocols are in `cluster`, `alerting` and `history`. These components keep what only their combination needs:
+//! - [`replication`]: the replica with its gossip and liveness, and this node's own entries.
+//! - [`region`]: the region's group and its leader.
+//! - [`borders`], [`metering`] and [`shared_tree`]: which links and trees carry readings.
+//! - [`restart_leases`]: whose turn it is to restart.
 //! - [`clients`]: requests that wait for an answer.
 //! - [`joining`]: the cluster and groups that it is about to join.
 //! - [`ledgers`]: which documents are missing.
 //! - [`pace`]: when the region's next checkpoint is due.
 //! - [`quiet`]: how little an idle top level may send.
-//! - [`region_reports`]: the checkpoints that regions report to the top.
+//! - [`region_reports`] and [`news`]: the checkpoints that regions report to the top.
 //! - [`restores`]: giving way to a restored cluster.
 //! - [`rules`]: the agreed rules.
 //! - [`delivery`]: the progress of outputs.
@@ -21,6 +25,15 @@
 //! regions, [`probes`] for measuring propagation, and [`commands`] for clients.
 //!
 //! Large handlers off the hot path of readings are never inlined: they would spread that path over many code pages.
+
+pub(crate) mod replication;
+pub(crate) mod region;
+pub(crate) mod topology;
+mod borders;
+mod metering;
+mod restart_leases;
+mod shared_tree;
+mod news;
 
 mod access;
 mod admission;
@@ -59,12 +72,21 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::alerting::Alerting;
+use crate::cluster::access::Access;
+use crate::cluster::archive::Archive;
+use crate::cluster::consensus::Group;
+use crate::cluster::hierarchy::Hierarchy;
+use crate::cluster::probes::Probes;
+use crate::cluster::queries::Queries;
+use crate::cluster::session::Sessions;
 use crate::data::congestion::{Congestion, Direction};
 use crate::data::fusion::document::Summary;
 use crate::data::hlc::Hlc;
 use crate::data::ledger::body::Body;
 use crate::data::replica::Replica;
 use crate::data::roster::Roster;
+use crate::history::History;
 use crate::id::{ClusterId, LinkId, NodeId, PersistSeq, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::effect::{Effect, StopReason};
@@ -74,22 +96,13 @@ use crate::interface::message::{AccessMessage, GossipMessage, Message, SessionMe
 use crate::interface::notice::Notice;
 use crate::interface::params::Params;
 use crate::interface::writes::Writes;
-use crate::protocol::access::Access;
-use crate::protocol::alerting::Alerting;
-use crate::protocol::archive::Archive;
-use crate::protocol::borders::Borders;
-use crate::protocol::consensus::Group;
-use crate::protocol::hierarchy::Hierarchy;
-use crate::protocol::history::History;
-use crate::protocol::metering::Metering;
-use crate::protocol::probes::Probes;
-use crate::protocol::queries::Queries;
-use crate::protocol::region::Region;
-use crate::protocol::replication::Replication;
-use crate::protocol::restart_leases::RestartLeases;
-use crate::protocol::session::Sessions;
-use crate::protocol::shared_tree::SharedTree;
-use crate::protocol::topology::{Topology, topology};
+use crate::node::borders::Borders;
+use crate::node::metering::Metering;
+use crate::node::region::Region;
+use crate::node::replication::Replication;
+use crate::node::restart_leases::RestartLeases;
+use crate::node::shared_tree::SharedTree;
+use crate::node::topology::{Topology, topology};
 use crate::rng::Rng;
 use crate::time::{Mono, Now, Wall};
 
@@ -102,7 +115,7 @@ use quiet::Quiet;
 use region_reports::RegionReports;
 use rules::RuleState;
 
-pub use crate::protocol::restart_leases::TURN_MAX;
+pub use crate::node::restart_leases::TURN_MAX;
 
 /// A node that leaves goes on sending for this long, so that the others learn of it.
 const LEAVE_DRAIN: Duration = Duration::from_millis(300);

@@ -14,9 +14,9 @@ use crate::id::RegionId;
 use crate::interface::cx::Cx;
 use crate::interface::message::uplink::BATCH_INTERVAL;
 use crate::interface::params::Params;
-use crate::protocol::region::{Region, TopLevel};
-use crate::protocol::replication::Replication;
-use crate::protocol::topology::Topology;
+use crate::node::region::{Region, TopLevel};
+use crate::node::replication::Replication;
+use crate::node::topology::Topology;
 
 /// Brings the region's next checkpoint forward when somebody needs it.
 #[derive(Debug)]

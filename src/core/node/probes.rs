@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::cluster::probes::{Probes, TIMEOUT_MAX};
+use crate::cluster::session::Sessions;
 use crate::data::hlc::Hlc;
 use crate::data::state::entry::{Key, Value};
 use crate::data::system;
@@ -11,10 +13,8 @@ use crate::interface::cx::Cx;
 use crate::interface::event::RefusedCommand;
 use crate::interface::message::ProbeMessage;
 use crate::node::Node;
-use crate::protocol::probes::{Probes, TIMEOUT_MAX};
-use crate::protocol::replication::Replication;
-use crate::protocol::session::Sessions;
-use crate::protocol::topology::Topology;
+use crate::node::replication::Replication;
+use crate::node::topology::Topology;
 
 impl Node {
     pub(super) fn on_probe_request(

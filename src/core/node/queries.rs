@@ -3,6 +3,7 @@
 //! A query carries its route, so an answer needs no state on its way. Gateways remember a query only to report a link
 //! that breaks behind it.
 
+use crate::cluster::queries::{HOPS_MAX, Queries, is_within_limits};
 use crate::data::roster::Role;
 use crate::id::{LinkId, NodeId};
 use crate::interface::cx::Cx;
@@ -10,8 +11,7 @@ use crate::interface::effect::Effect;
 use crate::interface::message::QueryMessage;
 use crate::interface::message::query::{Outcome, Query, QueryAnswer};
 use crate::interface::notice::Notice;
-use crate::protocol::queries::{HOPS_MAX, Queries, is_within_limits};
-use crate::protocol::topology::Topology;
+use crate::node::topology::Topology;
 
 /// Routes a query or an answer: one of this node's driver, or one of a peer that has passed the checks.
 #[inline(never)]

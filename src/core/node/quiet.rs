@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::cluster::archive::Archive;
+use crate::cluster::consensus::Group;
 use crate::data::state::entry::Value;
 use crate::data::system;
 use crate::data::system::{LeaderClaim, Outline, TopClaim};
@@ -15,9 +17,7 @@ use crate::interface::message::relay::Carried;
 use crate::interface::message::{AgreementMessage, Message, RelayMessage};
 use crate::interface::view::Liveness;
 use crate::node::Node;
-use crate::protocol::archive::Archive;
-use crate::protocol::consensus::Group;
-use crate::protocol::topology::{Topology, topology};
+use crate::node::topology::{Topology, topology};
 
 /// Above this many regions, leaders forward global documents to each other.
 const MANY_REGIONS: usize = 32;

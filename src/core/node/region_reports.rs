@@ -4,6 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::cluster::gossip::Gossip;
+use crate::cluster::hierarchy::{Hierarchy, Lead};
+use crate::cluster::session::Sessions;
 use crate::data::ledger::document::{Document, RegionCheckpoint};
 use crate::id::RegionId;
 use crate::interface::cx::Cx;
@@ -12,12 +15,9 @@ use crate::interface::message::news::{RegionNews, RegionNewsAck};
 use crate::interface::message::uplink::BATCH_INTERVAL;
 use crate::interface::params::Params;
 use crate::interface::view::Liveness;
+use crate::node::news::{Inbox, Outbox};
+use crate::node::topology::Topology;
 use crate::node::uplink;
-use crate::protocol::gossip::Gossip;
-use crate::protocol::hierarchy::news::{Inbox, Outbox};
-use crate::protocol::hierarchy::{Hierarchy, Lead};
-use crate::protocol::session::Sessions;
-use crate::protocol::topology::Topology;
 use crate::time::Mono;
 
 /// A global document marks a region's checkpoint as stale if the region has missed this many since.

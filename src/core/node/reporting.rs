@@ -1,5 +1,7 @@
 //! Routes checkpoint reports from region leaders to the top-level leader, and proposes global documents (H4, H13).
 
+use crate::cluster::consensus::{Contents, Snapshot};
+use crate::cluster::hierarchy;
 use crate::data::hlc::Stamp;
 use crate::data::ledger::document::Document;
 use crate::data::state::entry::{Scope, Value};
@@ -13,10 +15,8 @@ use crate::node::Node;
 use crate::node::pace;
 use crate::node::queries;
 use crate::node::region_reports::Timing;
+use crate::node::topology::topology;
 use crate::node::uplink;
-use crate::protocol::consensus::{Contents, Snapshot};
-use crate::protocol::hierarchy;
-use crate::protocol::topology::topology;
 
 /// Hop limit for reports.
 const HOPS_MAX: usize = 16;

@@ -9,6 +9,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::alerting::{Alerting, ByteBudget};
+use crate::cluster::archive::Archive;
+use crate::cluster::consensus::Group;
+use crate::cluster::hierarchy::Hierarchy;
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::state::{Alarm, Alarms, State};
 use crate::data::fusion::params::Rules;
@@ -25,12 +29,8 @@ use crate::interface::cx::Cx;
 use crate::interface::event::{RefusedCommand, Reply};
 use crate::interface::params::Params;
 use crate::node::Node;
-use crate::protocol::alerting::{Alerting, ByteBudget};
-use crate::protocol::archive::Archive;
-use crate::protocol::consensus::Group;
-use crate::protocol::hierarchy::Hierarchy;
-use crate::protocol::region::{DocumentRules, Recorded, Region};
-use crate::protocol::topology::{Topology, topology};
+use crate::node::region::{DocumentRules, Recorded, Region};
+use crate::node::topology::{Topology, topology};
 use crate::time::Now;
 
 /// The rules of this node.

@@ -2,10 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use crate::cluster::gossip;
+use crate::cluster::liveness;
+use crate::cluster::session::Peer;
 use crate::data::hlc::Hlc;
 use crate::data::state::entry::{Entry, Key, KeyedEntry};
 use crate::data::system;
 use crate::data::system::{Addr, NodeInfo, SystemValue};
+use crate::history::History;
 use crate::id::{ChainId, NodeId, RegionId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
@@ -15,13 +19,9 @@ use crate::node::Node;
 use crate::node::hub_time;
 use crate::node::probes;
 use crate::node::quiet;
+use crate::node::replication::ClockReport;
+use crate::node::topology::topology;
 use crate::node::upgrade::finish_upgrade;
-use crate::protocol::gossip;
-use crate::protocol::history::History;
-use crate::protocol::liveness;
-use crate::protocol::replication::ClockReport;
-use crate::protocol::session::Peer;
-use crate::protocol::topology::topology;
 use crate::time::{Now, Wall};
 
 impl Node {

@@ -4,13 +4,13 @@
 //! Invariant: the evidence is this node's own, or the leader's own word, or an election. A closed connection and another
 //! gateway's suspicion count for nothing here.
 
+use crate::cluster::consensus::Group;
 use crate::data::system::LeaderClaim;
 use crate::id::{NodeId, RegionId, RequestId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::event::{RefusedCommand, Reply};
+use crate::node::topology::Topology;
 use crate::node::{LEAVE_DRAIN, Node};
-use crate::protocol::consensus::Group;
-use crate::protocol::topology::Topology;
 
 impl Node {
     /// A gateway has announced its shutdown.

@@ -1,6 +1,10 @@
 //! Passes messages and facts between the top level and the other parts: what crosses regions, and what the leaders of
 //! regions publish.
 
+use crate::cluster::consensus;
+use crate::cluster::consensus::Group;
+use crate::cluster::hierarchy;
+use crate::cluster::hierarchy::Hierarchy;
 use crate::data::ledger::document::Document;
 use crate::data::state::entry::Value;
 use crate::data::system;
@@ -15,12 +19,8 @@ use crate::interface::view::Liveness;
 use crate::node::Node;
 use crate::node::agreement::deliver_to_group;
 use crate::node::quiet;
-use crate::protocol::consensus;
-use crate::protocol::consensus::Group;
-use crate::protocol::hierarchy;
-use crate::protocol::hierarchy::Hierarchy;
-use crate::protocol::replication::Replication;
-use crate::protocol::topology::topology;
+use crate::node::replication::Replication;
+use crate::node::topology::topology;
 
 impl Node {
     /// A message of the top group came on a direct link from its sender.

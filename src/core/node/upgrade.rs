@@ -6,7 +6,7 @@ use crate::data::system::Upgrade;
 use crate::id::PersistSeq;
 use crate::interface::cx::Cx;
 use crate::interface::hard_state::{LAYOUT, Record};
-use crate::protocol::replication::Replication;
+use crate::node::replication::Replication;
 
 /// Announces to all gateways that there will be no rollback.
 ///

@@ -1,19 +1,19 @@
 //! Routes the messages of uplinks, and acts on the decisions of `metering` (rules M1 to M8 of the protocol page).
 
+use crate::cluster::gossip::Gossip;
+use crate::cluster::session::Sessions;
 use crate::data::state::entry::{Scope, Value};
 use crate::data::system;
 use crate::data::system::{Chains, UplinkReport};
+use crate::history::History;
 use crate::id::{LinkId, NodeId, RegionId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::message::uplink::{UplinkBatch, UplinkDigest};
 use crate::interface::message::{GossipMessage, Message, UplinkMessage};
 use crate::interface::notice::Notice;
 use crate::node::Node;
-use crate::protocol::gossip::Gossip;
-use crate::protocol::history::History;
-use crate::protocol::metering::Metering;
-use crate::protocol::session::Sessions;
-use crate::protocol::topology::topology;
+use crate::node::metering::Metering;
+use crate::node::topology::topology;
 use crate::time::Mono;
 
 impl Node {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::cluster::consensus::Group;
 use crate::data::ledger::document::Document;
 use crate::data::system::NodeInfo;
 use crate::data::voters::Voters;
@@ -11,12 +12,11 @@ use crate::interface::view::{
     CheckpointView, Condition, Footprint, GroupView, Liveness, MemberView, RegionView, Role, View,
 };
 use crate::node::Node;
+use crate::node::metering::Metering;
 use crate::node::new_disks;
 use crate::node::quiet::Quiet;
 use crate::node::rules;
-use crate::protocol::consensus::Group;
-use crate::protocol::metering::Metering;
-use crate::protocol::topology::Topology;
+use crate::node::topology::Topology;
 use crate::spelling::check_label;
 use crate::time::{Mono, Now};
 
@@ -64,7 +64,7 @@ impl Node {
             breaking: if self.sessions.refused().is_some() { Vec::new() } else { self.sessions.breaking(now.mono) },
             stalling: self.sessions.stalling(now.mono),
             forks: groups.filter_map(|group| Some((group.id().clone(), *group.fork()?))).collect(),
-            history_refuses: self.history.as_ref().is_some_and(crate::protocol::history::History::refuses_writes),
+            history_refuses: self.history.as_ref().is_some_and(crate::history::History::refuses_writes),
             history_lag: self.history_lag_of(&self.me.node),
             history_dropped: self.history.as_ref().map_or(0, |history| history.dropped(now.mono)),
             history: self.history.as_ref().and_then(|history| history.trouble().map(str::to_owned)),

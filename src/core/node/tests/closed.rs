@@ -215,7 +215,7 @@ fn a_fingerprint_that_arrives_before_its_link_is_in_use_is_answered_once() {
     use crate::interface::message::access::Roster as RosterMessage;
 
     let roster = World::closed(&THREE).roster;
-    let mut access = crate::protocol::access::Access::new(roster.clone(), Some(key_of("gw-1")));
+    let mut access = crate::cluster::access::Access::new(roster.clone(), Some(key_of("gw-1")));
     let link = LinkId(1);
     assert!(access.on_link_up(link, Some(key_of("gw-2"))));
     let outdated = RosterMessage { hub_time: None, fingerprint: Some(Hash::of(b"outdated")), lines: Vec::new() };

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::data::system::OutputSettings;
-use crate::protocol::history::REPLACED_AFTER;
+use crate::history::REPLACED_AFTER;
 use crate::services::delivery::{Delivery, channel};
 
 const RETAIN: Duration = Duration::from_secs(20);

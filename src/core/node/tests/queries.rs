@@ -2,10 +2,10 @@
 
 use super::closed::{admit, admit_at, linked, start_welcomed};
 use super::*;
+use crate::cluster::queries::PART_BYTES_MAX;
 use crate::data::roster::Role;
 use crate::interface::message::QueryMessage;
 use crate::interface::message::query::{Ask, Outcome, Part, Query, QueryAnswer};
-use crate::protocol::queries::PART_BYTES_MAX;
 
 pub(super) fn query(to: &str, body: Vec<u8>) -> Query {
     let ask = Ask::Start { method: "POST".into(), path: "/v1/grow".into(), body };

@@ -1,9 +1,9 @@
 //! A region whose root is short of processor time. Repairs are switched off, so whatever arrives has come by push.
 
 use super::*;
+use crate::cluster::gossip::SharedTreeState;
 use crate::data::roster::{Assignment, Grant, Line};
 use crate::interface::cx::with_test_cx;
-use crate::protocol::gossip::SharedTreeState;
 
 const NODES: usize = 24;
 /// Time between two writes in the region.

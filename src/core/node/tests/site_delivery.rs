@@ -6,8 +6,8 @@ use super::top::region;
 use super::*;
 use crate::data::roster::Setting;
 use crate::data::system::{ChainProgress, OutputProgress, OutputSettings, SenderState};
+use crate::history::REPLACED_AFTER;
 use crate::pattern::Pattern;
-use crate::protocol::history::REPLACED_AFTER;
 use crate::series::{Dated, Series};
 use crate::services::delivery::{
     ChainQueue, ChainTask, Delivery, Lane, Selection, Table, channel, delayed_sites, idle_claims, missing_sites,

@@ -5,12 +5,12 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::data::system::{self, NodeInfo};
+use crate::history::replicas_among;
 use crate::id::NodeId;
 use crate::interface::keeping::Watermark;
 use crate::interface::view::Liveness;
 use crate::node::Node;
 use crate::pattern::Pattern;
-use crate::protocol::history::replicas_among;
 use crate::services::coverage::{self, Answered, Holders};
 use crate::time::Wall;
 use crate::vec_map::VecSet;

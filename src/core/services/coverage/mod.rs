@@ -8,9 +8,9 @@ mod shortfall;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::data::system::{self, Chain, Chains};
+use crate::history::is_correction_chain;
 use crate::id::{NodeId, StoreId};
 use crate::node::Node;
-use crate::protocol::history::is_correction_chain;
 use crate::time::Wall;
 
 pub use inquiry::{Coverage, Inquiry, Source, sources};

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use crate::data::hlc::Hlc;
 use crate::data::system::{ChainProgress, SenderState};
+use crate::history::{History, REPLACED_AFTER};
 use crate::id::{ChainId, NodeId};
 use crate::interface::keeping::{Segment, TailPosition};
 use crate::interface::view::Liveness;
 use crate::node::Node;
 use crate::pattern::Pattern;
-use crate::protocol::history::{History, REPLACED_AFTER};
 use crate::services::delivery::sites::{self, Incarnations};
 use crate::services::delivery::{CLAIM_TIMEOUT, HANDOVER_DELAY, Table};
 use crate::time::{Mono, Wall};

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::data::state::entry::Key;
 use crate::data::system;
 use crate::data::system::{ChainProgress, NodeInfo, OutputProgress, SenderState, UplinkReport};
+use crate::history::History;
 use crate::id::{NodeId, RegionId, StoreId};
 use crate::interface::view::Liveness;
 use crate::node::Node;
 use crate::pattern::Pattern;
-use crate::protocol::history::History;
 use crate::services::delivery::Table;
 use crate::time::Wall;
 

@@ -1,0 +1,117 @@
+//! Follows the pending alarms of groups through the upload of the readings of this gateway's downtime (W11).
+//!
+//! The evaluator has only the newest reading of each sensor, so it cannot see that a value was good in between.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::alerting::Inputs;
+use crate::data::alarm::episode::{Episode, Series};
+use crate::data::alarm::state::{Alarm, Alarms, State};
+use crate::time::Wall;
+
+/// A pending alarm goes on in an upload that begins within this time after its document.
+const INTERRUPTED_VALID: Duration = Duration::from_secs(120);
+/// A gateway lists the arrival of late readings with this precision, since some sensors always lag.
+pub(super) const RECEIVED_WITHIN: Duration = Duration::from_secs(60);
+
+/// What a gateway lists about its last upload.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct UploadReport {
+    /// When it began to arrive, while pending alarms are being checked against it.
+    pub checking_since: Option<Wall>,
+    /// When late readings of groups last arrived, or at most [`RECEIVED_WITHIN`] earlier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub received: Option<Wall>,
+    /// When queued readings last arrived. This gateway has not read its sensors throughout the time before.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dequeued: Option<Wall>,
+    /// When it was evaluated, if an episode of a group went on after it.
+    pub checked: Option<Wall>,
+    /// The alarms that a good value has ended. `until` is when a pending one's delay begins again, and from when on a
+    /// firing one is sent again.
+    pub lapsed: Vec<Episode>,
+}
+
+impl UploadReport {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Downtime {
+    /// The alarms that were pending before this start, until the first upload is evaluated.
+    interrupted: Vec<Episode>,
+    /// Those that the upload continues, each with the start of its episode in the series.
+    continued: Vec<(Episode, Wall)>,
+    pub report: UploadReport,
+}
+
+impl Downtime {
+    /// Takes the alarms of groups whose values are beyond a limit in the newest document, but not for long enough yet.
+    pub(super) fn on_start(&mut self, inputs: &Inputs<'_>) {
+        let valid = inputs.taken_at.map(|time| time + INTERRUPTED_VALID);
+        let pending = inputs.committed.alarms.iter().filter(|alarm| alarm.is_pending());
+        let of_groups = pending.filter(|alarm| alarm.about.group.is_some() && alarm.sight.is_beyond_limit());
+        self.interrupted = of_groups.map(|alarm| Episode { valid, ..Episode::of(alarm, alarm.since) }).collect();
+    }
+
+    /// Late readings have arrived. Returns true if that changes the report.
+    pub(super) fn on_upload(&mut self, now: Wall) -> bool {
+        let begins = !self.interrupted.is_empty() && self.report.checking_since.is_none();
+        if begins {
+            self.report.checking_since = Some(now);
+        }
+        begins
+    }
+
+    /// A late reading of a group has arrived, in any order.
+    pub(super) fn on_received(&mut self, now: Wall) {
+        if self.report.received.is_none_or(|time| !(time..time + RECEIVED_WITHIN).contains(&now)) {
+            self.report.received = Some(now);
+        }
+    }
+
+    /// Continues the alarms in a series whose next reading is of this time.
+    pub(super) fn resume_in(&mut self, series: &mut Series, time: Wall) {
+        for alarm in self.interrupted.drain(..).filter(|alarm| alarm.since <= time && alarm.is_valid_at(time)) {
+            series.resume(alarm.clone());
+            self.continued.extend(series.start_of(&alarm).map(|since| (alarm, since)));
+        }
+    }
+
+    /// An upload is evaluated.
+    pub(super) fn on_evaluated(&mut self, series: &Series, is_first: bool, now: Wall) {
+        self.report.checking_since = None;
+        if is_first && series.open.values().any(|episode| episode.about.group.is_some()) {
+            self.report.checked = Some(now);
+        }
+
+        for (alarm, since) in self.continued.drain(..) {
+            let start = series.start_of(&alarm);
+            if start != Some(since) {
+                self.report.lapsed.push(Episode { until: start.unwrap_or(now), valid: None, ..alarm });
+            }
+        }
+    }
+
+    /// Drops the lapsed alarms that a document no longer has.
+    pub(super) fn on_document(&mut self, committed: &Alarms) {
+        self.report.lapsed.retain(|lapsed| committed.alarms.iter().any(|alarm| has_lapsed(alarm, lapsed)));
+    }
+}
+
+/// Whether an alarm is still as it was when an upload has ended it.
+pub(super) fn has_lapsed(alarm: &Alarm, lapsed: &Episode) -> bool {
+    let state = if lapsed.is_pending { State::Waiting } else { State::Ringing };
+    (alarm.state, alarm.since, &alarm.rule, &alarm.about) == (state, lapsed.since, &lapsed.rule, &lapsed.about)
+}
+
+/// Whether an alarm is pending with an episode's rule and subject, and since its start.
+pub(super) fn began_with(alarm: &Alarm, episode: &Episode) -> bool {
+    (alarm.state, alarm.since, &alarm.rule, &alarm.about)
+        == (State::Waiting, episode.since, &episode.rule, &episode.about)
+}

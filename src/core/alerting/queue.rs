@@ -1,0 +1,96 @@
+//! Finds what the evaluator cannot see in the readings that a broker has queued: it has only the newest ones (W11).
+//!
+//! These are the ended excursions of groups, and the good values that have interrupted an alarm. The excursions of a
+//! single sensor, and the alarms that they have raised, are left to the finder's live series.
+
+use std::time::Duration;
+
+use crate::alerting::Inputs;
+use crate::alerting::members::{self, Members};
+use crate::alerting::other_readers::{self, Superseded};
+use crate::data::alarm::episode::{Episode, Limits, Series};
+use crate::data::alarm::queued;
+use crate::data::alarm::state::Alarms;
+use crate::data::state::entry::Key;
+use crate::reading::Reading;
+use crate::time::Wall;
+
+/// An excursion is followed for this long after the evaluator should have fired its alarm.
+const FOLLOWED_FOR: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    /// The readings that wait for the end of their upload.
+    pub readings: Vec<(Key, Reading)>,
+    series: Series,
+}
+
+impl Queue {
+    /// Evaluates a complete upload. Returns the alarms that it has interrupted, each until its next possible start.
+    pub(super) fn evaluate(
+        &mut self,
+        limits: &Limits,
+        members: &Members,
+        inputs: Option<&Inputs<'_>>,
+        superseded: &Superseded,
+    ) -> Vec<Episode> {
+        let mut readings = std::mem::take(&mut self.readings);
+        if let Some(inputs) = inputs {
+            other_readers::drop_superseded(&mut readings, limits, inputs, superseded);
+        }
+        readings.sort_by_key(|(_, reading)| reading.time);
+        let from = readings.iter().filter_map(|(_, reading)| queued::earliest(reading)).min();
+        let (Some(from), Some((_, last))) = (from, readings.last()) else { return Vec::new() };
+
+        let alarms = inputs.map(|inputs| active_episodes(inputs.committed)).unwrap_or_default();
+        for alarm in &alarms {
+            self.series.open.insert((alarm.rule.clone(), alarm.about.clone()), alarm.clone());
+        }
+
+        let mut groups = members.groups_at(from, readings.iter().map(|(key, reading)| (key, reading)), limits, inputs);
+        self.series.check_groups(limits, &mut groups, &readings);
+        for (key, reading) in &readings {
+            self.series.check_sensor(limits, key, reading, reading.time);
+        }
+
+        let mut interrupted = Vec::new();
+        for alarm in alarms {
+            let start = self.series.start_of(&alarm);
+            if start != Some(alarm.since) {
+                interrupted.push(Episode { until: start.unwrap_or(last.time), ..alarm });
+            }
+        }
+
+        self.series.open.retain(|_, episode| episode.about.group.is_some() && episode.earliest.is_some());
+        self.series.ended.retain(|episode| episode.about.group.is_some());
+        interrupted
+    }
+
+    /// Follows the excursions that went on at the end of an upload, until they end or the evaluator fires their alarms.
+    pub(super) fn follow(&mut self, limits: &Limits, inputs: &Inputs<'_>, now: Wall) {
+        self.series.open.retain(|_, episode| {
+            let mut firing = inputs.committed.alarms.iter().filter(|alarm| alarm.is_firing());
+            let has_fired = firing.any(|alarm| Episode::of(alarm, now).is_like(episode));
+            let due = limits.rule(&episode.rule).map(|rule| episode.until + rule.delay());
+            !has_fired && due.is_some_and(|due| now < due + FOLLOWED_FOR)
+        });
+
+        if !self.series.open.is_empty() && self.readings.is_empty() {
+            self.series.check_newest(limits, &members::newest(limits, inputs), now);
+        }
+    }
+
+    /// Takes the excursions that have ended.
+    pub(super) fn take_ended(&mut self) -> Vec<Episode> {
+        std::mem::take(&mut self.series.ended)
+    }
+}
+
+/// The alarms about limits that the evaluator has raised itself. The excursions of firing ones are not reported again.
+fn active_episodes(committed: &Alarms) -> Vec<Episode> {
+    let active = committed.alarms.iter().filter(|alarm| alarm.is_on() && alarm.sight.is_beyond_limit());
+    active
+        .filter(|alarm| alarm.episode.is_none())
+        .map(|alarm| Episode { is_reported: alarm.is_firing(), ..Episode::of(alarm, alarm.since) })
+        .collect()
+}

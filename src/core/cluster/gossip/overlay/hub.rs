@@ -1,0 +1,149 @@
+//! A metered region's single uplink. Its gateways make no other cross-region dials, and other regions never dial them
+//! (M3).
+
+use crate::cluster::gossip::overlay::Overlay;
+use crate::cluster::gossip::overlay::dials::Retry;
+use crate::data::system::Addr;
+use crate::id::{LinkId, NodeId, RegionId};
+use crate::interface::cx::Cx;
+use crate::time::Mono;
+
+/// The gateways that a metered region may dial.
+#[derive(Debug, Default)]
+pub(super) struct Hubs {
+    nodes: Vec<NodeId>,
+    /// The regions of those gateways. Empty while they are unknown.
+    regions: Vec<RegionId>,
+    /// All outposts. An uplink that ended at one would carry no reports or queries.
+    outposts: Vec<NodeId>,
+    /// True if another gateway of the region has the link, or is to make it.
+    is_uplink_elsewhere: bool,
+    retry: Retry,
+}
+
+impl Overlay {
+    /// Sets whether our region is metered. A change closes all cross-region links, since they are now of the wrong
+    /// kind.
+    pub(crate) fn set_metered(&mut self, cx: &mut Cx<'_>, metered: bool) {
+        if self.hubs.is_some() != metered {
+            self.hubs = metered.then(Hubs::default);
+            self.due = Mono::ZERO;
+            let foreign: Vec<LinkId> = self.links.iter().filter(|(_, n)| n.foreign).map(|(link, _)| link).collect();
+            for link in foreign {
+                self.part(cx, link);
+            }
+        }
+    }
+
+    /// True while our region is metered.
+    pub(crate) fn is_metered(&self) -> bool {
+        self.hubs.is_some()
+    }
+
+    /// Sets whether a member's region is metered. Call before [`Overlay::on_member`].
+    pub(crate) fn on_member_metered(&mut self, node: &NodeId, addr: &Addr, foreign: bool, metered: bool) {
+        self.record_addr(node, addr, foreign);
+        self.members.set_metered(node, metered);
+    }
+
+    /// Sets whether this gateway should maintain the uplink, and which nodes it may dial.
+    pub(crate) fn want_uplink(&mut self, is_wanted: bool, nodes: Vec<NodeId>) {
+        let Some(hubs) = &mut self.hubs else { return };
+        if hubs.is_uplink_elsewhere == is_wanted || hubs.nodes != nodes {
+            hubs.is_uplink_elsewhere = !is_wanted;
+            hubs.nodes = nodes.clone();
+            self.due = Mono::ZERO;
+            for node in &nodes {
+                self.note_seen(node);
+            }
+        }
+    }
+
+    /// Sets the regions to which the uplink should lead, and the outposts at which it should not end.
+    pub(crate) fn set_hub_regions(&mut self, regions: Vec<RegionId>, outposts: Vec<NodeId>) {
+        if let Some(hubs) = &mut self.hubs {
+            hubs.regions = regions;
+            hubs.outposts = outposts;
+        }
+    }
+
+    /// Whether the uplink may lead to `node` in `region`, dialed at `addr`. No node monitors a link to another site:
+    /// if that peer is removed, this site never learns of it.
+    pub(crate) fn may_be_hub(&self, node: &NodeId, region: &RegionId, addr: Option<&Addr>) -> bool {
+        let Some(Hubs { regions, outposts, .. }) = &self.hubs else { return true };
+        let is_hub_gateway = regions.contains(region) && !outposts.contains(node);
+        regions.is_empty() || is_hub_gateway || addr.is_some_and(|addr| self.stands_in_for(regions, addr))
+    }
+
+    /// True for a bootstrap address that is meant to be used in place of the hub: the first one, or any if none is the
+    /// hub's. The other addresses that come with a token are those of arbitrary gateways.
+    fn stands_in_for(&self, hub_regions: &[RegionId], addr: &Addr) -> bool {
+        let mut listed = self.bootstrap.values().filter_map(|contact| contact.region.as_ref());
+        let lists_hub = listed.any(|region| hub_regions.contains(region));
+        self.params.bootstrap.first() == Some(addr) || (self.bootstrap.contains_key(addr) && !lists_hub)
+    }
+
+    /// The link has become an uplink, ours or that of another region.
+    pub(crate) fn on_uplink(&mut self, link: LinkId) {
+        if let Some(neighbour) = self.links.get_mut(link) {
+            neighbour.uplink = true;
+            neighbour.temporary = false;
+        }
+    }
+
+    /// True if this gateway is to have the link of its metered region, and has none.
+    pub(crate) fn lacks_uplink(&self) -> bool {
+        self.hubs.as_ref().is_some_and(|hubs| !hubs.is_uplink_elsewhere)
+            && !self.links.iter().any(|(_, n)| n.uplink && !n.is_closing)
+    }
+
+    pub(super) fn is_hub(&self, node: &NodeId) -> bool {
+        self.hubs.as_ref().is_some_and(|hubs| hubs.nodes.contains(node))
+    }
+
+    /// False if a link to this node would lead into a metered region, or out of one.
+    pub(super) fn may_dial(&self, node: &NodeId) -> bool {
+        self.members.get(node).is_none_or(|known| !known.foreign || (!known.metered && self.hubs.is_none()))
+    }
+
+    /// Like `may_dial`, for a neighbour whose link broke. A hub may be redialed.
+    pub(super) fn may_dial_again(&self, node: &NodeId) -> bool {
+        self.may_dial(node) || self.lacks_uplink()
+    }
+
+    /// Dials one of the hubs, if the link is missing.
+    pub(super) fn dial_hub(&mut self, cx: &mut Cx<'_>) {
+        let now = cx.now.mono;
+        let lacks_uplink = self.lacks_uplink();
+        let is_lasting = self.links.iter().any(|(_, n)| n.uplink && n.up + self.params.gossip.redial_max <= now);
+        let least = self.params.gossip.redial_min * 10;
+        let most = self.params.gossip.redial_max;
+
+        let Some(hubs) = &mut self.hubs else { return };
+        // Only a link that has lasted resets the backoff. Otherwise a hub that accepts and closes at once would be
+        // redialed in a tight loop, at the site's cost.
+        if is_lasting {
+            hubs.retry = Retry::default();
+        }
+        if !lacks_uplink {
+            return;
+        }
+
+        // The hub that was lost is dialed first, and has a moment to answer.
+        let is_due = hubs.retry.due != Mono::ZERO && hubs.retry.due <= now;
+        if hubs.retry.due <= now {
+            hubs.retry.back_off(now, cx.rng, least, most);
+        }
+        // The draw is made even if no dial is due.
+        let drawn = cx.rng.pick(&hubs.nodes).cloned();
+        let due = hubs.retry.due;
+        if is_due
+            && let Some(node) = &drawn
+            && let Some(addr) = self.members.addr(node)
+            && !self.is_busy(&addr)
+        {
+            self.dials.dial(cx, addr, drawn);
+        }
+        self.wait_for(due);
+    }
+}

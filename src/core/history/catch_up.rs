@@ -1,0 +1,87 @@
+//! Replicas complete their copies from each other while the gateway itself is dead. A replica that was offline would
+//! otherwise show values that were replaced meanwhile.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::history::{Fact, History, MESSAGE_BYTES};
+use crate::id::{ChainId, NodeId};
+use crate::interface::cx::Cx;
+use crate::interface::keeping::{Segment, TailPosition};
+use crate::interface::message::HistoryMessage;
+use crate::interface::message::history::{HistoryFetch, Part};
+use crate::time::Mono;
+
+/// Time between two requests to the other replica.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+impl History {
+    /// True if we are a replica of this gateway, and it has died a short time ago.
+    fn replicates_dead(&self, node: &NodeId) -> bool {
+        !self.ring.has(node)
+            && self.steady.has(node)
+            && self.steady.replicas_of(node).any(|replica| *replica == self.me.node)
+    }
+
+    /// The position of the newest segment that we have of a chain, in a block or in our copy of its tail.
+    fn newest_stored(&self, chain: &ChainId) -> TailPosition {
+        let covered = self.covered_by_blocks(chain);
+        self.segments_after(chain, covered).last().map_or(covered, |segment| segment.place)
+    }
+
+    /// Asks the other replicas of dead gateways for newer segments.
+    pub(super) fn catch_up(&mut self, now: Mono) {
+        if now < self.catch_up_due {
+            return;
+        }
+
+        self.catch_up_asked.retain(|(chain, _), _| !self.ring.has(&chain.node) && self.steady.has(&chain.node));
+        let chains: Vec<ChainId> =
+            self.held().into_iter().filter(|chain| self.replicates_dead(&chain.node)).cloned().collect();
+        for chain in chains {
+            let part = Part::After(self.newest_stored(&chain));
+            for to in self.ring.replicas_of(&chain.node).filter(|replica| **replica != self.me.node) {
+                // The answer to the last request may still be on its way.
+                let request = (chain.clone(), to.clone());
+                if self.catch_up_asked.get(&request).is_some_and(|asked| self.congestion.delays(now, to, *asked)) {
+                    continue;
+                }
+
+                self.catch_up_asked.insert(request, now);
+                let message = HistoryMessage::HistoryFetch(HistoryFetch { chain: chain.clone(), part });
+                self.facts.push(Fact::Send { to: to.clone(), message });
+                self.catch_up_due = now + INTERVAL;
+            }
+        }
+    }
+
+    /// Another replica asks for our copy after this segment. It gets one message per request, and the rest when it asks
+    /// again.
+    pub(super) fn on_copy_request(&mut self, from: &NodeId, chain: ChainId, after: TailPosition) {
+        let mut segments = self.segments_after(&chain, after);
+
+        // The size is checked before a segment is counted, so that even an oversized first segment is sent.
+        let mut bytes = 0;
+        segments.retain(|segment| {
+            let fits = bytes < MESSAGE_BYTES;
+            bytes += segment.samples.len();
+            fits
+        });
+
+        if !segments.is_empty() && self.ring.has(from) {
+            self.send_tail(from.clone(), chain, segments);
+        }
+    }
+
+    /// Another replica sends segments of its copy.
+    pub(super) fn on_copy(&mut self, cx: &Cx<'_>, from: &NodeId, chain: &ChainId, mut segments: Vec<Arc<Segment>>) {
+        let newest = self.newest_stored(chain);
+        segments.retain(|segment| segment.place > newest);
+
+        // The gateway may have come back since we asked. Then it sends its segments itself.
+        if !segments.is_empty() && self.ring.has(from) && self.replicates_dead(&chain.node) {
+            self.extend_copy(chain, segments);
+            self.schedule_store(cx);
+        }
+    }
+}

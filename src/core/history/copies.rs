@@ -1,0 +1,468 @@
+//! Copies of other gateways' tails, in case those gateways lose them.
+//!
+//! A power failure loses up to a minute, and a destroyed gateway everything since its last block. Its replicas then
+//! return what it may lack: see [`returns`](super::returns).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::data::congestion::postponed;
+use crate::data::hlc::Hlc;
+use crate::history::backlog::DROP_BYTES;
+use crate::history::replicas::COPIES;
+use crate::history::{Fact, History, MESSAGE_BYTES, REPLACED_AFTER};
+use crate::id::{ChainId, NodeId};
+use crate::interface::cx::Cx;
+use crate::interface::keeping::{Segment, TailPosition};
+use crate::interface::message::HistoryMessage;
+use crate::interface::message::history::{HistoryConfirm, HistoryFetch, HistoryReturn, HistoryTail, Medium, Part};
+use crate::series;
+use crate::time::Mono;
+
+/// After this time missing segments are asked for again.
+const REQUEST_RETRY: Duration = Duration::from_secs(5);
+/// Bytes of one gateway's tail that are held at most. It is sealed long before.
+const COPY_BYTES_MAX: usize = DROP_BYTES + (4 << 20);
+
+/// The tail of another gateway.
+#[derive(Debug, Default)]
+pub(super) struct TailCopy {
+    segments: BTreeMap<TailPosition, Arc<Segment>>,
+    bytes: usize,
+    /// Everything up to here is in a block.
+    covered: TailPosition,
+    /// For all incarnations before this one, the gateway has reported what it recovered.
+    reported_before: Hlc,
+    /// The earliest time for the next request to its gateway.
+    request_due: Mono,
+    /// When missing segments were last asked for.
+    requested: Option<Mono>,
+    /// No segment of its incarnation is missing up to this one.
+    contiguous: TailPosition,
+    /// True if nothing was missing when the newest segment came.
+    is_complete: bool,
+    /// True if it was found on disk, and its gateway has sent nothing since.
+    is_from_disk: bool,
+    /// The segments that are not on disk yet.
+    unwritten: BTreeSet<TailPosition>,
+    /// The newest block known to cover no further segments of this copy.
+    compared_block: u64,
+}
+
+impl TailCopy {
+    pub(super) fn from_disk(segments: Vec<Arc<Segment>>) -> Self {
+        let mut copy = Self { is_from_disk: true, ..Self::default() };
+        copy.extend(segments);
+        copy.unwritten.clear();
+        copy
+    }
+
+    /// The link to its gateway is congested. A second request would bring the whole tail a second time.
+    pub(super) fn on_congested(&mut self, now: Mono) {
+        if let Some(requested) = self.requested
+            && now < self.request_due
+        {
+            self.request_due = postponed(self.request_due, requested, now);
+        }
+    }
+
+    pub(super) fn segments(&self) -> impl Iterator<Item = &Arc<Segment>> {
+        self.segments.values()
+    }
+
+    pub(crate) fn take_unwritten(&mut self) -> Vec<Arc<Segment>> {
+        std::mem::take(&mut self.unwritten).iter().filter_map(|position| self.segments.get(position)).cloned().collect()
+    }
+
+    pub(crate) fn mark_unwritten(&mut self) {
+        self.unwritten = self.segments.keys().copied().collect();
+    }
+
+    /// Drops the segments up to `up_to`, which a block covers. Returns the dropped positions, and what the gateway may
+    /// have lost: segments of earlier incarnations whose recovery it has not reported yet.
+    fn drop_covered(&mut self, up_to: TailPosition) -> (Vec<TailPosition>, Vec<Arc<Segment>>) {
+        self.covered = self.covered.max(up_to);
+        let possibly_lost = self.take_possibly_lost(up_to.life, up_to);
+        let covered: Vec<_> = self.segments.extract_if(..=up_to, |_, _| true).collect();
+        self.bytes -= covered.iter().map(|(_, segment)| segment.samples.len()).sum::<usize>();
+        (covered.into_iter().map(|(position, _)| position).collect(), possibly_lost)
+    }
+
+    pub(super) fn contains(&self, position: TailPosition) -> bool {
+        self.segments.contains_key(&position)
+    }
+
+    /// True if this segment is stored, directly or in a block.
+    fn has(&self, position: TailPosition) -> bool {
+        (self.covered.life == position.life && position <= self.covered) || self.segments.contains_key(&position)
+    }
+
+    /// Stores the segments that are new, as far as there is room.
+    fn extend(&mut self, segments: Vec<Arc<Segment>>) {
+        for segment in segments {
+            if !self.has(segment.place) && self.bytes + segment.samples.len() <= COPY_BYTES_MAX {
+                self.bytes += segment.samples.len();
+                self.unwritten.insert(segment.place);
+                self.segments.insert(segment.place, segment);
+            }
+        }
+    }
+
+    /// The last segment before the first gap in this incarnation. `before` is the last one of earlier incarnations.
+    fn find_gap(&mut self, incarnation: Hlc, before: TailPosition) -> Option<TailPosition> {
+        // Earlier incarnations are checked once: `contiguous` reaches this one only if they are whole.
+        let is_unchecked = before.life < incarnation && self.contiguous.life != incarnation;
+        if is_unchecked && !self.has_all_up_to(before) {
+            return Some(self.covered);
+        }
+
+        let known = [self.covered, self.contiguous].into_iter().filter(|position| position.life == incarnation);
+        self.contiguous = known.max().unwrap_or(TailPosition { life: incarnation, number: 0 });
+        for (position, _) in
+            self.segments.range(self.contiguous.next()..).take_while(|(position, _)| position.life == incarnation)
+        {
+            if *position != self.contiguous.next() {
+                return Some(self.contiguous);
+            }
+            self.contiguous = *position;
+        }
+        None
+    }
+
+    /// Whether this segment and all before it are stored, directly or in a block.
+    fn has_all_up_to(&self, mut end: TailPosition) -> bool {
+        while end > self.covered {
+            let is_partly_covered = self.covered.life == end.life;
+            let first = if is_partly_covered { self.covered.next() } else { TailPosition { number: 1, ..end } };
+            if !(first.number..=end.number).all(|number| self.contains(TailPosition { number, ..end })) {
+                return false;
+            }
+
+            // The first segment of each incarnation references the last one recovered from the previous incarnation.
+            let previous = self.segments.get(&first).and_then(|segment| segment.previous());
+            let Some(previous) = previous.filter(|previous| previous.life < end.life) else { break };
+            end = previous;
+        }
+        true
+    }
+
+    /// The segments from before `incarnation` that their gateway may have lost, given that it has recovered the segment
+    /// `last_recovered`. Each is returned once per start, and stays stored until a block covers its position.
+    fn take_possibly_lost(&mut self, incarnation: Hlc, last_recovered: TailPosition) -> Vec<Arc<Segment>> {
+        let reported_before = self.reported_before;
+        if reported_before >= incarnation {
+            return Vec::new();
+        }
+        self.reported_before = incarnation;
+
+        // Each incarnation was recovered up to the segment that the first one of the next names.
+        let ends = std::iter::successors(Some(last_recovered), |end| {
+            let first = self.segments.get(&TailPosition { life: end.life, number: 1 })?;
+            first.previous().filter(|previous| previous.life < end.life)
+        });
+        let ends: Vec<TailPosition> = ends.collect();
+
+        // A damaged disk may lose segments that an earlier start had recovered.
+        let first = reported_before.min(last_recovered.life);
+        let earlier = self.segments().filter(|segment| (first..incarnation).contains(&segment.place.life));
+        let lost =
+            earlier.filter(|segment| !ends.iter().any(|end| end.life == segment.place.life && segment.place <= *end));
+        lost.cloned().collect()
+    }
+}
+
+impl History {
+    /// The chains with data stored here.
+    pub fn held(&self) -> BTreeSet<&ChainId> {
+        [&self.me].into_iter().chain(self.heads.keys()).chain(self.copies.keys()).collect()
+    }
+
+    /// The segments after this one of a chain's tail.
+    pub fn segments_after(&self, chain: &ChainId, after: TailPosition) -> Vec<Arc<Segment>> {
+        let copy = self.copies.get(chain).into_iter().flat_map(TailCopy::segments);
+        let own = (*chain == self.me).then_some(&self.tail).into_iter().flatten();
+        own.chain(copy).filter(|segment| segment.place > after).cloned().collect()
+    }
+
+    /// All unsealed data, by chain. The newest own samples are a segment that is numbered 0.
+    pub fn tails(&self) -> Vec<HistoryReturn> {
+        let mut chains = self.held();
+        chains.extend(self.returns.segments().map(|(chain, _)| chain));
+        chains.into_iter().map(|chain| self.tail_of(chain)).filter(|tail| !tail.pieces.is_empty()).collect()
+    }
+
+    fn tail_of(&self, chain: &ChainId) -> HistoryReturn {
+        let mut segments = self.segments_after(chain, TailPosition::default());
+        segments.extend(self.returns.segments().filter(|(of, _)| *of == chain).map(|(_, segment)| Arc::clone(segment)));
+        segments.sort_by_key(|segment| segment.place);
+        segments.dedup_by_key(|segment| segment.place);
+
+        if *chain == self.me && !self.fresh.is_empty() {
+            let position = TailPosition { life: self.last.life.next(), number: 0 };
+            segments.push(Arc::new(Segment { place: position, samples: series::pack(&self.fresh) }));
+        }
+        HistoryReturn { chain: chain.clone(), pieces: segments }
+    }
+
+    /// The contiguous segments of a chain's tail after `after`.
+    pub(crate) fn segments_following(&self, chain: &ChainId, mut after: TailPosition) -> Vec<Arc<Segment>> {
+        let mut segments = self.segments_after(chain, after);
+        let Some(copy) = self.copies.get(chain) else { return segments };
+
+        // A copy also counts as complete if its first segments are in blocks that are not stored here, as at a stand-in
+        // replica. Those segments would be skipped.
+        let has_all = copy.is_complete && copy.covered <= after;
+        let contiguous = segments.iter().take_while(|segment| {
+            let begins_incarnation = segment.place.number == 1 && has_all;
+            let is_next = after.next() == segment.place;
+            after = segment.place;
+            is_next || begins_incarnation
+        });
+
+        segments.truncate(contiguous.count());
+        segments
+    }
+
+    /// The segment up to which nothing of another gateway's tail is missing here.
+    pub(super) fn complete_up_to(&self, chain: &ChainId) -> TailPosition {
+        let contiguous = self.copies.get(chain).map(|copy| copy.contiguous).unwrap_or_default();
+        contiguous.max(self.covered_by_blocks(chain))
+    }
+
+    /// The chains of this region of which unsealed readings are held here: for each copy its newest incarnation, and for
+    /// the segments that are being returned their oldest.
+    pub(super) fn unsealed_copies(&self) -> Vec<(ChainId, Hlc)> {
+        let copies = self.copies.iter().filter_map(|(chain, copy)| {
+            let covered = self.covered_by_blocks(chain);
+            let mut unsealed = copy.segments().filter(|segment| segment.place > covered);
+            let (newest, _) = copy.segments.last_key_value()?;
+            unsealed.any(|segment| series::count(&segment.samples) > 0).then_some((chain, newest.life))
+        });
+        let mut returning: Vec<_> =
+            self.returns.segments().map(|(chain, segment)| (chain, segment.place.life)).collect();
+        returning.dedup_by_key(|(chain, _)| *chain);
+
+        let of_region = copies.chain(returning).filter(|(chain, _)| !self.is_guest(&chain.node));
+        of_region.map(|(chain, incarnation)| (chain.clone(), incarnation)).collect()
+    }
+
+    /// There is a new link to that gateway.
+    pub(crate) fn on_peer_up(&mut self, node: &NodeId) {
+        if let Some(filling) = &mut self.filling {
+            filling.on_peer_up(node);
+        }
+        if self.held().iter().any(|chain| chain.node == *node) {
+            self.reconnected.insert(node.clone());
+        }
+    }
+
+    /// False if segments of that gateway are missing here, or may be since this gateway has just started or
+    /// reconnected.
+    pub(super) fn has_whole_copies(&self, node: &NodeId) -> bool {
+        !self.reconnected.contains(node)
+            && self.copies.iter().all(|(chain, copy)| chain.node != *node || copy.is_complete)
+    }
+
+    /// Stores segments that a gateway sends of its own tail, asks for missing ones, and confirms them if it wants that.
+    pub(super) fn on_tail(&mut self, cx: &mut Cx<'_>, from: &NodeId, tail: HistoryTail) {
+        let HistoryTail { chain, before, pieces: segments, confirm, last: is_last } = tail;
+        if chain.node != *from || chain == self.me {
+            return;
+        }
+        let Some(last) = segments.last().map(|segment| segment.place) else {
+            return;
+        };
+
+        let covered = self.covered_by_blocks(&chain);
+        if self.copies.get(&chain).is_some_and(|copy| copy.is_from_disk) {
+            self.on_covered(cx, &chain, covered);
+        }
+
+        let copy = self.copies.entry(chain.clone()).or_insert_with(|| TailCopy { covered, ..TailCopy::default() });
+        let possibly_lost = copy.take_possibly_lost(last.life, before);
+        let mut positions: Vec<TailPosition> = segments.iter().map(|segment| segment.place).collect();
+        copy.extend(segments);
+        positions.retain(|position| copy.has(*position));
+
+        let gap = copy.find_gap(last.life, before);
+        copy.is_complete = gap.is_none();
+        copy.is_from_disk = false;
+        self.reconnected.remove(from);
+        let is_complete = copy.is_complete;
+        if is_complete {
+            self.synced.insert(from.clone(), cx.now.wall);
+        } else {
+            self.synced.remove(from);
+        }
+
+        // Ask for what follows the first gap.
+        if copy.request_due <= cx.now.mono
+            && let Some(after) = gap
+        {
+            copy.request_due = cx.now.mono + REQUEST_RETRY;
+            copy.requested = Some(cx.now.mono);
+            let fetch = HistoryFetch { chain: chain.clone(), part: Part::After(after) };
+            self.facts.push(Fact::Send { to: from.clone(), message: HistoryMessage::HistoryFetch(fetch) });
+        }
+
+        if !copy.unwritten.is_empty() {
+            self.schedule_store(cx);
+        }
+        if is_complete && positions.last() == Some(&last) {
+            self.advance_watermark(cx, &chain, last, is_last);
+        }
+        self.returns.add(cx.now.mono, &chain, &possibly_lost);
+
+        if positions.is_empty() {
+            return;
+        }
+        let Some(medium) = confirm else { return };
+        let to = from.clone();
+        let confirm = HistoryConfirm { chain, places: positions, medium };
+        match medium {
+            Medium::Memory => self.facts.push(Fact::Send { to, message: HistoryMessage::HistoryConfirm(confirm) }),
+            Medium::Disk => self.store_copies(cx, (to, confirm)),
+        }
+    }
+
+    /// Adds segments that have not come from their own gateway, so nothing tells whether others are missing.
+    pub(super) fn extend_copy(&mut self, chain: &ChainId, segments: Vec<Arc<Segment>>) {
+        let covered = self.covered_by_blocks(chain);
+        let copy = self.copies.entry(chain.clone()).or_insert_with(|| TailCopy { covered, ..TailCopy::default() });
+        copy.is_complete &= segments.iter().all(|segment| segment.place.life == copy.contiguous.life);
+        copy.extend(segments);
+    }
+
+    /// Blocks of another gateway's chain cover its tail up to this segment.
+    pub(super) fn on_covered(&mut self, cx: &mut Cx<'_>, chain: &ChainId, covers: TailPosition) {
+        let Some(copy) = self.copies.get_mut(chain) else { return };
+        let (positions, possibly_lost) = copy.drop_covered(covers);
+        let unwritten = possibly_lost.iter().filter(|segment| copy.unwritten.remove(&segment.place)).cloned().collect();
+
+        if covers > self.covered_by_blocks(chain) {
+            self.forget_watermark(cx.now.mono, &chain.node);
+        }
+        self.store_returning(cx, chain, unwritten);
+        self.returns.add(cx.now.mono, chain, &possibly_lost);
+        self.release(cx, chain, positions);
+    }
+
+    /// A replica asks for the tail after this segment.
+    pub(super) fn on_tail_request(&mut self, from: &NodeId, after: TailPosition) {
+        let mut segments = Vec::new();
+        let mut bytes = 0;
+        for segment in self.tail.iter().filter(|segment| segment.place > after).cloned().collect::<Vec<_>>() {
+            bytes += segment.samples.len();
+            segments.push(segment);
+            if bytes >= MESSAGE_BYTES {
+                self.send_tail(from.clone(), self.me.clone(), std::mem::take(&mut segments));
+                bytes = 0;
+            }
+        }
+        if !segments.is_empty() {
+            self.send_tail(from.clone(), self.me.clone(), segments);
+        }
+    }
+
+    /// Asks gateways for which we were a substitute replica what they have recovered: after a crash they notify only
+    /// their current replicas, and we may have the only copy of what they lost. Also asks what their blocks cover,
+    /// since we do not fetch those.
+    pub(super) fn query_former_origins(&mut self, now: Mono) {
+        for (chain, copy) in &mut self.copies {
+            let is_replica = self.ring.replicas_of(&chain.node).any(|replica| *replica == self.me.node);
+            let is_former = !is_replica && self.ring.has(&chain.node);
+            if !is_former {
+                continue;
+            }
+            let Some((last, _)) = copy.segments.last_key_value() else { continue };
+            let mut ask = |part| {
+                let message = HistoryMessage::HistoryFetch(HistoryFetch { chain: chain.clone(), part });
+                self.facts.push(Fact::Send { to: chain.node.clone(), message });
+            };
+            if last.life >= copy.reported_before && copy.request_due <= now {
+                copy.request_due = now + self.params.keep_interval;
+                ask(Part::after_restart(*last));
+            }
+            if let Some(number) =
+                self.fetching.newest_with(chain, 1 + COPIES).filter(|number| *number > copy.compared_block)
+            {
+                copy.compared_block = number;
+                ask(Part::header(number));
+            }
+        }
+    }
+
+    /// Adopts the copies of lost stores and long-gone gateways: this node must store what their blocks lack. Right
+    /// after a start it is not yet known which are gone.
+    pub(super) fn adopt_lost_copies(&mut self, cx: &mut Cx<'_>, is_lost: impl Fn(&ChainId) -> bool) {
+        let is_starting = cx.now.mono.since(*self.started.get_or_insert(cx.now.mono)) < REPLACED_AFTER;
+        let lost = self.copies.iter().filter(|(chain, copy)| {
+            // Until it is adopted, the tail of a gateway's former store would override the corrections of its present one.
+            let is_present = self.steady.has(&chain.node) || self.is_guest(&chain.node);
+            let is_sure = !copy.is_from_disk || !is_starting || is_present;
+            self.has_begun && is_lost(chain) && is_sure
+        });
+
+        for chain in lost.map(|(chain, _)| chain.clone()).collect::<Vec<_>>() {
+            self.on_covered(cx, &chain, self.covered_by_blocks(&chain));
+            let Some(mut copy) = self.copies.remove(&chain) else { continue };
+            self.store_returning(cx, &chain, copy.take_unwritten());
+            self.on_copy_adopted(cx.now.mono, &chain);
+            let segments: Vec<_> = copy.segments.into_values().collect();
+            self.returns.add(cx.now.mono, &chain, &segments);
+            self.release(cx, &chain, segments.iter().map(|segment| segment.place).collect());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::StoreId;
+
+    fn at(life: u64, number: u64) -> TailPosition {
+        TailPosition { life: Hlc::from_bits(life), number }
+    }
+
+    /// Three segments of each of the incarnations 1 to 3, and the first of incarnation 4.
+    fn tail() -> Vec<Arc<Segment>> {
+        let positions = (1..=3).flat_map(|life| (1..=3).map(move |number| at(life, number))).chain([at(4, 1)]);
+        let mut previous = TailPosition::default();
+        let segments = positions.map(|place| {
+            let before = std::mem::replace(&mut previous, place);
+            let samples = Vec::new();
+            if place.number == 1 {
+                Segment::first(place, samples, (StoreId(1), before))
+            } else {
+                Segment { place, samples }
+            }
+        });
+        segments.map(Arc::new).collect()
+    }
+
+    fn gap(covered: TailPosition, segments: Vec<Arc<Segment>>) -> Option<TailPosition> {
+        let mut copy = TailCopy { covered, ..TailCopy::default() };
+        copy.extend(segments);
+        copy.find_gap(at(4, 1).life, at(3, 3))
+    }
+
+    #[test]
+    fn a_missing_segment_of_any_earlier_incarnation_is_a_gap() {
+        for missing in 0..9 {
+            let mut segments = tail();
+            segments.remove(missing);
+            assert_eq!(gap(TailPosition::default(), segments), Some(TailPosition::default()), "segment {missing}");
+        }
+    }
+
+    #[test]
+    fn segments_that_a_block_covers_are_no_gap() {
+        assert_eq!(gap(TailPosition::default(), tail()), None);
+        for sealed in 0..9 {
+            let mut segments = tail();
+            let rest = segments.split_off(sealed + 1);
+            assert_eq!(gap(segments[sealed].place, rest), None, "up to segment {sealed}");
+        }
+    }
+}

@@ -1,0 +1,569 @@
+//! Block transfer between the holders of a chain: one block at a time, in order, one chunk per request. So a gateway
+//! that was offline for days catches up without delaying new data.
+//!
+//! Missing blocks are written in [batches](super::batch), and repairs singly. Nothing is fetched during such a write, so
+//! other writes wait for one of them at most.
+//!
+//! The transfer goes on behind a block that is damaged on all holders. The store then counts that block as damaged here
+//! too, so that answers name it, and it is repaired if a holder with a copy returns.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::data::congestion::postponed;
+use crate::data::system::{Chain, Chains};
+use crate::history::batch::Batch;
+use crate::history::{Fact, History, MEMBERS_DELAY};
+use crate::id::{ChainId, Hash, NodeId};
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
+use crate::interface::keeping::{Block, Keep};
+use crate::interface::message::HistoryMessage;
+use crate::interface::message::history::{HistoryBlock, HistoryFetch, Part};
+use crate::series::Header;
+use crate::time::Mono;
+
+/// Bytes of a payload in one message, before base64.
+const CHUNK_BYTES: usize = 64 << 10;
+/// Longest payload. A tail is sealed at a sixteenth of it.
+const PAYLOAD_BYTES_MAX: u64 = 16 << 20;
+/// After this time without an answer another holder is asked.
+pub(super) const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// Maximum number of requests waiting for our disk.
+const REQUESTS_MAX: usize = 64;
+
+/// What is fetched, and what others fetch from us.
+#[derive(Debug)]
+pub(super) struct Fetching {
+    /// The length of each chain at each gateway that stores it.
+    holders: BTreeMap<ChainId, BTreeMap<NodeId, u64>>,
+    in_flight: Option<InFlight>,
+    batch: Batch,
+    writing: Writing,
+    due: Mono,
+    /// When the present chunk was asked for.
+    asked: Mono,
+    /// Holders that have left a request unanswered since this gateway last had nothing to fetch.
+    pub(super) silent: BTreeSet<NodeId>,
+    /// Blocks whose payload our disk has lost.
+    damaged: BTreeMap<(ChainId, u64), Hash>,
+    /// Blocks whose payload may exist only on a gateway that has just died.
+    postponed: BTreeSet<(ChainId, u64)>,
+    /// The blocks after the head of a chain of which no running holder has a header.
+    skipped: BTreeMap<ChainId, RangeInclusive<u64>>,
+    /// The blocks of the batch whose payload is damaged on all running holders.
+    damaged_in_batch: Vec<u64>,
+    /// The chains in which a block was left out since the start, or fetched without its damaged payload.
+    incomplete: BTreeSet<ChainId>,
+    /// Requests waiting for our disk: requester, block and byte offset.
+    requested: Vec<(NodeId, ChainId, u64, u64)>,
+    /// The block that was last read for others.
+    served: Option<(ChainId, u64, Arc<Block>)>,
+}
+
+impl Default for Fetching {
+    fn default() -> Self {
+        let holders = BTreeMap::new();
+        let damaged = BTreeMap::new();
+        Self {
+            holders,
+            in_flight: None,
+            batch: Batch::default(),
+            writing: Writing::Idle,
+            due: Mono::NEVER,
+            asked: Mono::ZERO,
+            silent: BTreeSet::new(),
+            damaged,
+            postponed: BTreeSet::new(),
+            skipped: BTreeMap::new(),
+            damaged_in_batch: Vec::new(),
+            incomplete: BTreeSet::new(),
+            requested: Vec::new(),
+            served: None,
+        }
+    }
+}
+
+/// A block that is being fetched.
+#[derive(Debug)]
+struct InFlight {
+    chain: ChainId,
+    number: u64,
+    from: NodeId,
+    lacking: Lacking,
+    payload: Vec<u8>,
+}
+
+/// The answers of the holders that lack a block's payload.
+#[derive(Debug, Default)]
+struct Lacking {
+    holders: BTreeSet<NodeId>,
+    /// The block without its payload, if one of them has its header.
+    header: Option<Box<Block>>,
+    /// True if one of them has deleted the payload to make room.
+    is_pruned: bool,
+}
+
+/// The write of fetched blocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Writing {
+    Idle,
+    /// The driver has not answered the write with this number.
+    Pending(u64),
+    /// The blocks are fetched again after a pause.
+    Failed,
+}
+
+impl Fetching {
+    pub(super) fn deadline(&self) -> Mono {
+        self.due
+    }
+
+    /// The link to `peer` is congested: its chunk is late, but on its way.
+    pub(super) fn on_congested(&mut self, now: Mono, peer: &NodeId) {
+        if self.in_flight.as_ref().is_some_and(|in_flight| in_flight.from == *peer) {
+            self.due = postponed(self.due, self.asked, now);
+        }
+    }
+
+    /// A random one of `holders`, but a silent one only if all are. A holder may be alive and yet have no link to this
+    /// gateway, and each request to it would cost a timeout.
+    fn pick_holder(&mut self, cx: &mut Cx<'_>, holders: &[NodeId]) -> Option<NodeId> {
+        if holders.iter().all(|holder| self.silent.contains(holder)) {
+            self.silent.retain(|silent| !holders.contains(silent));
+        }
+
+        let answering: Vec<&NodeId> = holders.iter().filter(|holder| !self.silent.contains(*holder)).collect();
+        cx.rng.pick(&answering).map(|holder| (*holder).clone())
+    }
+
+    /// A gateway holds these chains at least so far.
+    pub(super) fn add_chains(&mut self, holder: &NodeId, chains: &[Chain]) {
+        for chain in chains {
+            let id = ChainId { node: chain.node.clone(), store: chain.store };
+            let number = self.holders.entry(id).or_default().entry(holder.clone()).or_default();
+            *number = chain.number.max(*number);
+        }
+    }
+
+    /// The length of a chain at one gateway.
+    fn number_at(&self, chain: &ChainId, holder: &NodeId) -> u64 {
+        self.holders.get(chain).and_then(|holders| holders.get(holder)).copied().unwrap_or(0)
+    }
+
+    /// The greatest length of a chain at any holder.
+    pub(super) fn newest_of(&self, chain: &ChainId) -> Option<u64> {
+        self.holders.get(chain)?.values().max().copied()
+    }
+
+    /// The greatest length of a chain at the holders that `counts` accepts; 0 if there is none.
+    pub(super) fn newest_among(&self, chain: &ChainId, counts: impl Fn(&NodeId) -> bool) -> u64 {
+        let holders = self.holders.get(chain).into_iter().flatten();
+        holders.filter(|(holder, _)| counts(holder)).map(|(_, number)| *number).max().unwrap_or(0)
+    }
+
+    /// The chains that other gateways hold.
+    pub(super) fn chains(&self) -> impl Iterator<Item = &ChainId> {
+        self.holders.keys()
+    }
+
+    /// A gateway's chains, each with its greatest length at any holder.
+    pub(crate) fn chains_of(&self, node: &NodeId) -> impl Iterator<Item = (&ChainId, u64)> {
+        let chains = self.holders.iter().filter(move |(chain, _)| chain.node == *node);
+        chains.filter_map(|(chain, holders)| Some((chain, *holders.values().max()?)))
+    }
+
+    /// The gateways that hold a chain of this one.
+    pub(super) fn holders_of(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
+        self.holders.iter().filter(move |(chain, _)| chain.node == *node).flat_map(|(_, holders)| holders.keys())
+    }
+
+    /// True if the payload of this block is lost here.
+    pub(super) fn is_damaged(&self, chain: &ChainId, number: u64) -> bool {
+        self.damaged.contains_key(&(chain.clone(), number))
+    }
+
+    /// A block is durable here.
+    pub(super) fn on_kept(&mut self, chain: &ChainId, number: u64) {
+        self.damaged.remove(&(chain.clone(), number));
+    }
+
+    /// The driver has answered a write.
+    pub(super) fn on_written(&mut self, now: Mono, seq: u64, is_durable: bool) {
+        if self.writing != Writing::Pending(seq) {
+            return;
+        }
+        if is_durable {
+            self.writing = Writing::Idle;
+        } else {
+            self.writing = Writing::Failed;
+            self.due = now + ANSWER_MAX;
+        }
+    }
+
+    /// The newest block of a chain that this many gateways hold.
+    pub(crate) fn newest_with(&self, chain: &ChainId, holders: usize) -> Option<u64> {
+        let mut numbers: Vec<u64> = self.holders.get(chain)?.values().copied().collect();
+        numbers.sort_unstable();
+        numbers.into_iter().nth_back(holders.checked_sub(1)?)
+    }
+
+    /// The gateways that hold a chain at least up to here.
+    pub(super) fn with(&self, chain: &ChainId, number: u64) -> Vec<NodeId> {
+        let holders = self.holders.get(chain).into_iter().flatten();
+        holders.filter(|(_, newest)| **newest >= number).map(|(node, _)| node.clone()).collect()
+    }
+}
+
+impl History {
+    /// A gateway announces its chains.
+    pub(crate) fn on_chains(&mut self, cx: &mut Cx<'_>, by: &NodeId, announced: &Chains) {
+        if *by == self.me.node {
+            return;
+        }
+        if !self.ring.has(by) {
+            self.members_due = self.members_due.min(cx.now.mono + MEMBERS_DELAY);
+        }
+
+        let skipped = self.fetching.skipped.keys();
+        let before: Vec<_> = skipped.map(|chain| (chain.clone(), self.fetching.number_at(chain, by))).collect();
+        self.forget_holder(by);
+        self.fetching.add_chains(by, &announced.chains);
+
+        let is_host = self.host() == Some(by);
+        if let Some(filling) = &mut self.filling {
+            // Its answer to an inquiry may be newer than this announcement.
+            self.fetching.add_chains(by, filling.holdings_of(by).map_or(&[], |holdings| &holdings.chains));
+            if is_host {
+                filling.set_has_chains_of_host(true);
+            }
+        }
+
+        // It may now have a block that was skipped.
+        for (chain, number) in before {
+            if self.fetching.number_at(&chain, by) != number {
+                self.fetching.skipped.remove(&chain);
+            }
+        }
+        self.fetch_next(cx);
+    }
+
+    /// Nothing is fetched from this gateway any more.
+    pub(crate) fn forget_holder(&mut self, node: &NodeId) {
+        self.fetching.holders.retain(|_, holders| {
+            holders.remove(node);
+            !holders.is_empty()
+        });
+    }
+
+    /// Gateways have died or come back. No answer of a dead one is waited for.
+    pub(super) fn on_holders_changed(&mut self) {
+        self.fetching.postponed.clear();
+        self.fetching.skipped.clear();
+        if self.fetching.in_flight.as_ref().is_some_and(|in_flight| !self.is_reachable(&in_flight.from)) {
+            self.fetching.in_flight = None;
+        }
+    }
+
+    pub(super) fn is_reachable(&self, holder: &NodeId) -> bool {
+        self.ring.has(holder) || self.is_guest(holder) || self.host() == Some(holder)
+    }
+
+    /// The gateways that can be asked for a block now.
+    fn sources_of(&self, chain: &ChainId, number: u64) -> Vec<NodeId> {
+        if self.fetching.postponed.contains(&(chain.clone(), number)) {
+            return Vec::new();
+        }
+        self.fetching.with(chain, number).into_iter().filter(|holder| self.is_reachable(holder)).collect()
+    }
+
+    /// The newest block of a chain that is stored here, or was skipped.
+    pub(super) fn fetched_up_to(&self, chain: &ChainId) -> u64 {
+        let head = self.number_of(chain);
+        self.fetching.skipped.get(chain).filter(|skipped| *skipped.start() == head + 1).map_or(head, |it| *it.end())
+    }
+
+    /// True if a gateway has announced a block that is to be held here, and is missing or may be damaged here.
+    pub(super) fn may_hold_more(&self, holder: &NodeId) -> bool {
+        self.fetching.chains().filter(|chain| self.replicates_chain(chain)).any(|chain| {
+            let theirs = self.fetching.number_at(chain, holder);
+            let mut damaged = self.fetching.damaged.range((chain.clone(), 0)..=(chain.clone(), theirs));
+            let is_incomplete = theirs > 0 && self.fetching.incomplete.contains(chain);
+            theirs > self.number_of(chain) || is_incomplete || damaged.next().is_some()
+        })
+    }
+
+    /// True if no running gateway can replace this block, which is damaged here.
+    pub fn is_beyond_repair(&self, chain: &ChainId, number: u64) -> bool {
+        self.fetching.is_damaged(chain, number) && self.sources_of(chain, number).is_empty()
+    }
+
+    /// True while a running holder can be asked for a block that is damaged here.
+    pub(super) fn has_repairs(&self) -> bool {
+        self.fetching.damaged.keys().any(|(chain, number)| !self.sources_of(chain, *number).is_empty())
+    }
+
+    /// The id that the next block of a chain has as its parent.
+    fn head_id(&self, chain: &ChainId) -> Hash {
+        self.heads.get(chain).map_or(Header::no_parent(), |head| head.id)
+    }
+
+    /// Another holder is asked if one does not answer.
+    pub(super) fn tick_fetch(&mut self, cx: &mut Cx<'_>) {
+        if self.fetching.due <= cx.now.mono {
+            let unanswered = self.fetching.in_flight.take();
+            self.fetching.silent.extend(unanswered.map(|in_flight| in_flight.from));
+            self.fetching.writing = Writing::Idle;
+            self.fetch_next(cx);
+        }
+    }
+
+    /// The payload of a block is damaged: another holder has it.
+    pub fn on_damaged(&mut self, cx: &mut Cx<'_>, chain: ChainId, number: u64, id: Hash) {
+        self.fetching.damaged.insert((chain, number), id);
+        self.fetch_next(cx);
+    }
+
+    /// Asks for the next block that is missing, if none is under way.
+    pub(super) fn fetch_next(&mut self, cx: &mut Cx<'_>) {
+        if self.fetching.in_flight.is_some() || self.fetching.writing != Writing::Idle {
+            return;
+        }
+        self.fetching.due = Mono::NEVER;
+
+        if let Some(last) = self.fetching.batch.last() {
+            let chain = last.chain();
+            let number = last.header.number + 1;
+            let holders = self.sources_of(&chain, number);
+            if holders.is_empty() || self.fetching.batch.is_full(cx.now.mono) {
+                return self.write_batch(cx);
+            }
+            return self.ask_for(cx, chain, number, holders, Lacking::default());
+        }
+
+        let chains = self.fetching.holders.keys().filter(|chain| self.replicates_chain(chain));
+        let missing = chains.map(|chain| (chain, self.fetched_up_to(chain) + 1));
+        let damaged = self.fetching.damaged.keys().map(|(chain, number)| (chain, *number));
+        let mut next =
+            missing.chain(damaged).map(|(chain, number)| (chain.clone(), number, self.sources_of(chain, number)));
+        let Some((chain, number, holders)) = next.find(|(.., holders)| !holders.is_empty()) else {
+            return self.fetching.silent.clear();
+        };
+        self.ask_for(cx, chain, number, holders, Lacking::default());
+    }
+
+    fn ask_for(&mut self, cx: &mut Cx<'_>, chain: ChainId, number: u64, holders: Vec<NodeId>, lacking: Lacking) {
+        // A metered link is the last choice.
+        let is_near = |holder: &&NodeId| !self.is_guest(holder) && !self.fetching.silent.contains(*holder);
+        let near: Vec<NodeId> = holders.iter().filter(is_near).cloned().collect();
+        let Some(from) = self.fetching.pick_holder(cx, if near.is_empty() { &holders } else { &near }) else { return };
+        self.fetching.in_flight = Some(InFlight { chain, number, from, lacking, payload: Vec::new() });
+        self.ask_chunk(cx);
+    }
+
+    fn ask_chunk(&mut self, cx: &mut Cx<'_>) {
+        let Some(in_flight) = &self.fetching.in_flight else { return };
+        let part = Part::Block(in_flight.number, in_flight.payload.len() as u64);
+        let message = HistoryMessage::HistoryFetch(HistoryFetch { chain: in_flight.chain.clone(), part });
+        self.facts.push(Fact::Send { to: in_flight.from.clone(), message });
+        self.fetching.asked = cx.now.mono;
+        self.fetching.due = cx.now.mono + ANSWER_MAX;
+    }
+
+    /// A chunk has come.
+    pub(super) fn on_block(&mut self, cx: &mut Cx<'_>, from: &NodeId, chunk: HistoryBlock) {
+        if chunk.is_header() {
+            let block = if chunk.chain.node == *from { chunk.block } else { None };
+            return block.map_or((), |block| self.on_covered(cx, &chunk.chain, block.covers));
+        }
+
+        let Some(mut in_flight) = self.fetching.in_flight.take_if(|in_flight| {
+            in_flight.from == *from
+                && (&in_flight.chain, in_flight.number) == (&chunk.chain, chunk.number)
+                && in_flight.payload.len() as u64 == chunk.offset
+        }) else {
+            return;
+        };
+
+        let Some(block) = chunk.block else {
+            in_flight.lacking.holders.insert(from.clone());
+            return self.on_payload_missing(cx, in_flight);
+        };
+
+        let chain = in_flight.chain.clone();
+        if !self.is_wanted(&block, &chain, in_flight.number) {
+            // It holds another chain of the same name.
+            return self.skip_holder(cx, &chain, from);
+        }
+
+        if chunk.thinned {
+            in_flight.lacking.holders.insert(from.clone());
+            in_flight.lacking.header = Some(block);
+            in_flight.lacking.is_pruned |= !chunk.damaged;
+            return self.on_payload_missing(cx, in_flight);
+        }
+
+        in_flight.payload.extend_from_slice(&chunk.data);
+        let length = in_flight.payload.len() as u64;
+        if length < block.header.len && !chunk.data.is_empty() {
+            self.fetching.in_flight = Some(in_flight);
+            return self.ask_chunk(cx);
+        }
+        if !block.header.holds(&in_flight.payload) {
+            return self.skip_holder(cx, &chain, from);
+        }
+
+        self.on_block_complete(cx, Block { payload: Some(in_flight.payload), ..*block });
+    }
+
+    /// A holder has sent a wrong block: continues with the other holders of the chain.
+    fn skip_holder(&mut self, cx: &mut Cx<'_>, chain: &ChainId, holder: &NodeId) {
+        if let Some(holders) = self.fetching.holders.get_mut(chain) {
+            holders.remove(holder);
+        }
+        self.fetch_next(cx);
+    }
+
+    /// True if this is the block with that number: the one that is damaged here, or the next of the chain.
+    fn is_wanted(&self, block: &Block, chain: &ChainId, number: u64) -> bool {
+        let header = &block.header;
+        if let Some(id) = self.fetching.damaged.get(&(chain.clone(), number)) {
+            return header.id() == *id;
+        }
+
+        let follows = match self.fetching.batch.last() {
+            Some(last) => header.parent == last.header.id(),
+            None => self.follows_head(block),
+        };
+        follows && block.chain() == *chain && header.number == number && header.len <= PAYLOAD_BYTES_MAX
+    }
+
+    /// True if a block is the next after the head of its chain, or after skipped ones, whose ids are unknown.
+    fn follows_head(&self, block: &Block) -> bool {
+        let chain = block.chain();
+        block.header.parent == self.head_id(&chain) || block.header.number > self.number_of(&chain) + 1
+    }
+
+    /// A holder lacks the payload of a block, or all of it. Asks another one, waits for one, or goes on without it.
+    fn on_payload_missing(&mut self, cx: &mut Cx<'_>, InFlight { chain, number, lacking, .. }: InFlight) {
+        let others = self.fetching.with(&chain, number).into_iter().filter(|node| !lacking.holders.contains(node));
+        let (alive, dead): (Vec<_>, Vec<_>) = others.partition(|node| self.is_reachable(node));
+        if !alive.is_empty() {
+            return self.ask_for(cx, chain, number, alive, lacking);
+        }
+
+        // Later blocks do not depend on a repair, so the repair can wait indefinitely. A block that is damaged on all
+        // its holders stays damaged, so that answers name it.
+        let is_repair = self.fetching.is_damaged(&chain, number);
+        let is_lost = is_repair && !lacking.is_pruned;
+        let awaits_holder = dead.iter().any(|node| is_repair || self.steady.has(node));
+        if is_lost || awaits_holder {
+            self.fetching.postponed.insert((chain, number));
+            return self.fetch_next(cx);
+        }
+
+        let Some(block) = lacking.header else { return self.skip_block(cx, chain, number) };
+        if !lacking.is_pruned {
+            self.fetching.damaged_in_batch.push(number);
+            self.fetching.incomplete.insert(chain);
+        }
+        self.on_block_complete(cx, *block);
+    }
+
+    /// Goes on behind a block of which no running holder has the header.
+    fn skip_block(&mut self, cx: &mut Cx<'_>, chain: ChainId, number: u64) {
+        // The blocks before it are written first, and then it is asked for once more.
+        if self.fetching.batch.last().is_some() {
+            return self.write_batch(cx);
+        }
+
+        if number == self.fetched_up_to(&chain) + 1 {
+            self.fetching.skipped.insert(chain.clone(), self.number_of(&chain) + 1..=number);
+            self.fetching.incomplete.insert(chain);
+        }
+        self.fetch_next(cx);
+    }
+
+    fn on_block_complete(&mut self, cx: &mut Cx<'_>, block: Block) {
+        if self.fetching.is_damaged(&block.chain(), block.header.number) {
+            return self.write_fetched(cx, &[Arc::new(block)], None);
+        }
+        self.fetching.batch.push(cx.now.mono, block);
+        self.fetch_next(cx);
+    }
+
+    fn write_batch(&mut self, cx: &mut Cx<'_>) {
+        let blocks = self.fetching.batch.take();
+        let numbers = std::mem::take(&mut self.fetching.damaged_in_batch);
+        // This gateway may have appended to a chain of its own meanwhile.
+        let Some(first) = blocks.first().filter(|first| self.follows_head(first)) else { return self.fetch_next(cx) };
+
+        let damaged = (!numbers.is_empty()).then(|| Keep::Damaged { chain: first.chain(), numbers });
+        self.write_fetched(cx, &blocks, damaged);
+    }
+
+    /// There is no timeout: the driver answers each write, and a second one would only queue up behind a slow disk.
+    fn write_fetched(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>], damaged: Option<Keep>) {
+        self.store_blocks(cx, blocks, damaged);
+        self.fetching.writing = Writing::Pending(self.seq);
+        self.fetching.due = Mono::NEVER;
+    }
+
+    /// A peer requests a chunk.
+    pub(super) fn on_block_request(
+        &mut self,
+        cx: &mut Cx<'_>,
+        from: &NodeId,
+        chain: ChainId,
+        number: u64,
+        offset: u64,
+    ) {
+        if let Some((cached, of, block)) = &self.fetching.served
+            && (cached, *of) == (&chain, number)
+        {
+            let message = chunk(&chain, number, offset, Some(block), self.fetching.is_damaged(&chain, number));
+            return self.facts.push(Fact::Send { to: from.clone(), message });
+        }
+        if self.fetching.requested.len() < REQUESTS_MAX {
+            let is_read = self.fetching.requested.iter().any(|(_, other, of, _)| (other, *of) == (&chain, number));
+            self.fetching.requested.push((from.clone(), chain.clone(), number, offset));
+            if !is_read {
+                cx.fx.push(Effect::ReadBlock { chain, number });
+            }
+        }
+    }
+
+    /// The driver has read a block for those that asked.
+    pub(crate) fn on_block_read(&mut self, chain: ChainId, number: u64, block: Option<Arc<Block>>) {
+        let is_damaged = self.fetching.is_damaged(&chain, number);
+        let requested = self.fetching.requested.extract_if(.., |(_, other, of, _)| (&*other, *of) == (&chain, number));
+        for (to, _, _, offset) in requested {
+            self.facts.push(Fact::Send { to, message: chunk(&chain, number, offset, block.as_deref(), is_damaged) });
+        }
+        self.fetching.served = block.map(|block| (chain, number, block));
+    }
+}
+
+pub(super) fn chunk(
+    chain: &ChainId,
+    number: u64,
+    offset: u64,
+    block: Option<&Block>,
+    is_damaged: bool,
+) -> HistoryMessage {
+    let payload = block.and_then(|block| block.payload.as_deref());
+    let from = usize::try_from(offset).unwrap_or(usize::MAX);
+    let data = payload.and_then(|payload| payload.get(from..)).unwrap_or_default();
+    HistoryMessage::HistoryBlock(HistoryBlock {
+        chain: chain.clone(),
+        number,
+        block: block.map(|block| Box::new(Block { payload: None, ..block.clone() })),
+        thinned: block.is_some() && payload.is_none(),
+        damaged: is_damaged && payload.is_none(),
+        offset,
+        data: data[..data.len().min(CHUNK_BYTES)].to_vec(),
+        holdings: None,
+    })
+}

@@ -1,0 +1,330 @@
+//! A history that begins empty is *filling* until it has what the other gateways hold for it. Meanwhile their disks are
+//! still needed, so its gateway is unhealthy.
+//!
+//! It sends an *inquiry* to its neighbours on the ring and to its host. Once no neighbour has segments left to return or
+//! adopt, it asks for their tails, each followed by another inquiry. A link keeps the order, so that answer marks the end
+//! of the tail. Filling ends when these tails and all blocks are on disk.
+//!
+//! Invariant: filling does not end for lack of knowledge about the other gateways.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::data::hlc::Hlc;
+use crate::data::system::HistoryLag;
+use crate::history::fetch::ANSWER_MAX;
+use crate::history::replicas::Ring;
+use crate::history::{Fact, History, MEMBERS_DELAY};
+use crate::id::{ChainId, NodeId, StoreId};
+use crate::interface::cx::Cx;
+use crate::interface::message::HistoryMessage;
+use crate::interface::message::history::{HistoryBlock, HistoryFetch, Holdings, Part};
+use crate::time::Mono;
+
+/// For this long after a start, progress is checked more often than each second, and nobody is named as awaited.
+const STARTUP: Duration = Duration::from_secs(3);
+/// When a neighbour that has segments to hand over is asked again.
+const NEIGHBOUR_INTERVAL: Duration = Duration::from_millis(200);
+/// When a host that is still fetching is asked again. Its link may be metered.
+const HOST_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum names in a report.
+const AWAITED_MAX: usize = 8;
+
+/// One run of a gateway.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Incarnation {
+    pub store: StoreId,
+    pub start: Hlc,
+}
+
+/// The gateways that may hold history for this one.
+#[derive(Debug, Default)]
+pub(crate) struct Sources {
+    /// The other members of the region, however long they have been away. `None` if one has not announced its chains.
+    pub members: BTreeMap<NodeId, Option<Incarnation>>,
+    /// True if the hub keeps a copy of this site's history.
+    pub has_hub: bool,
+    /// False until this gateway has joined, and the entries of the others have arrived.
+    pub is_known: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Filling {
+    sources: Sources,
+    inquiries: BTreeMap<NodeId, Inquiry>,
+    /// True once the present host has said which blocks it has.
+    has_chains_of_host: bool,
+    /// The write after which all that has arrived is on disk.
+    flush: Option<u64>,
+}
+
+/// What one gateway was asked, and has answered.
+#[derive(Debug, Default)]
+struct Inquiry {
+    /// `None` for the host.
+    of: Option<Incarnation>,
+    request: Option<Request>,
+    answer: Option<(Holdings, Mono)>,
+    /// True once its tail has arrived.
+    has_tail: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Request {
+    id: u64,
+    sent: Mono,
+    follows_tail: bool,
+}
+
+impl Filling {
+    /// There is a new link to that gateway. What was on its way on the former one may be lost.
+    pub(super) fn on_peer_up(&mut self, node: &NodeId) {
+        if let Some(inquiry) = self.inquiries.get_mut(node) {
+            inquiry.request = None;
+        }
+    }
+
+    pub(super) fn set_has_chains_of_host(&mut self, has_chains: bool) {
+        self.has_chains_of_host = has_chains;
+    }
+
+    pub(super) fn on_write_failed(&mut self) {
+        self.flush = None;
+    }
+
+    /// What a gateway has answered last.
+    pub(super) fn holdings_of(&self, node: &NodeId) -> Option<&Holdings> {
+        self.inquiries.get(node)?.answer.as_ref().map(|(holdings, _)| holdings)
+    }
+}
+
+impl History {
+    /// True if the history has begun empty, and has not caught up since.
+    pub(crate) fn is_filling(&self) -> bool {
+        self.filling.is_some()
+    }
+
+    /// Asks for what is unknown, and ends the filling if nothing is missing. Call it after
+    /// [`on_members`](Self::on_members).
+    pub(crate) fn advance_filling(&mut self, cx: &mut Cx<'_>, sources: Sources) {
+        let Some(mut filling) = self.filling.take() else { return };
+        filling.sources = sources;
+        self.inquire(cx, &mut filling);
+
+        if !self.has_everything(&filling) {
+            filling.flush = None;
+        } else if filling.flush.is_none() {
+            filling.flush = Some(self.keep_tail(cx));
+        }
+
+        if filling.flush.is_some_and(|seq| self.storing.is_written(seq)) {
+            self.store_filled(cx);
+        } else {
+            self.filling = Some(filling);
+            if self.is_starting_up(cx.now.mono) {
+                self.members_due = self.members_due.min(cx.now.mono + MEMBERS_DELAY);
+            }
+        }
+        self.update_lag(cx.now.mono);
+    }
+
+    /// A write is durable, which may be the last one that the filling needs.
+    pub(super) fn on_filling_written(&mut self, now: Mono) {
+        if self.filling.as_ref().and_then(|filling| filling.flush).is_some_and(|seq| self.storing.is_written(seq)) {
+            self.members_due = now;
+        }
+    }
+
+    /// How far the filling is, and for whom it waits.
+    pub(super) fn filling_lag(&self, now: Mono) -> Option<HistoryLag> {
+        let filling = self.filling.as_ref()?;
+        let count = self.count_blocks(|holder| self.is_source(filling, holder));
+        let mut lag = HistoryLag { blocks: count.stored, blocks_total: count.total, ..HistoryLag::filling() };
+        if !self.is_starting_up(now) {
+            lag.waits_for = self.awaited_members(filling).into_iter().take(AWAITED_MAX).cloned().collect();
+            lag.waits_for_hub = self.awaits_hub(filling);
+        }
+        Some(lag)
+    }
+
+    fn is_starting_up(&self, now: Mono) -> bool {
+        self.started.is_none_or(|started| now.since(started) < STARTUP)
+    }
+
+    fn is_source(&self, filling: &Filling, holder: &NodeId) -> bool {
+        filling.sources.members.contains_key(holder) || (filling.sources.has_hub && self.host() == Some(holder))
+    }
+
+    fn has_everything(&self, filling: &Filling) -> bool {
+        filling.sources.is_known
+            && self.ring.has(&self.me.node)
+            && !self.awaits_hub(filling)
+            && !self.count_blocks(|holder| self.is_source(filling, holder)).is_behind()
+            && !self.has_repairs()
+            && self.awaited_members(filling).is_empty()
+    }
+
+    fn awaits_hub(&self, filling: &Filling) -> bool {
+        let holdings = self.host().and_then(|host| filling.holdings_of(host));
+        let is_known = filling.has_chains_of_host && holdings.is_some_and(|holdings| !holdings.is_fetching);
+        filling.sources.has_hub && !is_known
+    }
+
+    /// The members whose answer or tail is missing, and those that are away with blocks that are missing here.
+    fn awaited_members<'a>(&self, filling: &'a Filling) -> BTreeSet<&'a NodeId> {
+        let origins = self.origins(&filling.sources);
+        let is_handed_over = self.is_handed_over(filling);
+        let members = filling.sources.members.iter().filter(|(node, incarnation)| {
+            let is_open = filling.inquiries.get(*node).is_some_and(|inquiry| {
+                let lacks_tail = is_handed_over && origins.contains(*node) && !inquiry.has_tail;
+                lacks_tail || !self.is_settled(&filling.sources, inquiry)
+            });
+            incarnation.is_none() || is_open || (!self.is_reachable(node) && self.may_hold_more(node))
+        });
+        members.map(|(node, _)| node).collect()
+    }
+
+    /// The ring of all members, however long they have been away.
+    fn whole_ring(&self, sources: &Sources) -> Ring {
+        Ring::new(sources.members.keys().chain([&self.me.node]).cloned())
+    }
+
+    /// The members of which this gateway is a replica, also in place of one that is away.
+    fn origins(&self, sources: &Sources) -> BTreeSet<NodeId> {
+        let whole = self.whole_ring(sources);
+        let origins = sources.members.keys().filter(|node| {
+            whole.replicas_of(node).chain(self.steady.replicas_of(node)).any(|replica| *replica == self.me.node)
+        });
+        origins.cloned().collect()
+    }
+
+    /// True if a gateway has answered, and has nothing more to fetch, return or adopt that is to be held here.
+    fn is_settled(&self, sources: &Sources, inquiry: &Inquiry) -> bool {
+        let Some((holdings, _)) = &inquiry.answer else { return false };
+        if inquiry.of.is_none() {
+            return !holdings.is_fetching;
+        }
+
+        // The gateway that has made the segments still has them, unless it has restarted or lost its disk.
+        let is_at_origin = |chain: &ChainId, incarnation: Hlc| {
+            let present = sources.members.get(&chain.node).copied().flatten();
+            *chain == self.me || present.is_some_and(|it| it.store == chain.store && it.start <= incarnation)
+        };
+        let mut tails = holdings.tails.iter();
+        tails.all(|(chain, incarnation)| is_at_origin(chain, *incarnation) || !self.replicates_chain(chain))
+    }
+
+    /// True if the tails of the running members have all segments that any of them holds.
+    fn is_handed_over(&self, filling: &Filling) -> bool {
+        let mut running = filling.inquiries.iter().filter(|(node, _)| self.ring.has(node));
+        running.all(|(_, inquiry)| self.is_settled(&filling.sources, inquiry))
+    }
+
+    /// Sends the inquiries that are due.
+    fn inquire(&mut self, cx: &mut Cx<'_>, filling: &mut Filling) {
+        let origins = self.origins(&filling.sources);
+        self.choose_inquired(filling, &origins);
+        let is_handed_over = self.is_handed_over(filling);
+
+        let now = cx.now.mono;
+        for (node, inquiry) in &mut filling.inquiries {
+            if !is_handed_over {
+                // Its tail may yet get older readings.
+                inquiry.has_tail = false;
+                inquiry.request.take_if(|request| request.follows_tail);
+            }
+
+            let wants_tail = is_handed_over && origins.contains(node) && !inquiry.has_tail;
+            let interval = if inquiry.of.is_some() { NEIGHBOUR_INTERVAL } else { HOST_INTERVAL };
+            let is_due = match (inquiry.request, &inquiry.answer) {
+                (Some(Request { sent, .. }), _) => {
+                    now.since(sent) >= ANSWER_MAX && !self.congestion.delays(now, node, sent)
+                }
+                (None, None) => true,
+                (None, Some((_, at))) => {
+                    wants_tail || (now.since(*at) >= interval && !self.is_settled(&filling.sources, inquiry))
+                }
+            };
+            if !is_due || !self.is_reachable(node) {
+                continue;
+            }
+
+            let mut request = inquiry.request.unwrap_or_else(|| Request {
+                id: Part::inquiry_id(cx.rng.bits()),
+                sent: now,
+                follows_tail: wants_tail,
+            });
+            request.sent = now;
+            inquiry.request = Some(request);
+
+            if let (true, Some(Incarnation { store, .. })) = (request.follows_tail, inquiry.of) {
+                let chain = ChainId { node: node.clone(), store };
+                let part = Part::After(self.complete_up_to(&chain));
+                self.request(node, chain, part);
+            }
+            self.request(node, self.me.clone(), Part::header(request.id));
+        }
+    }
+
+    /// Updates whom to ask: the origins, the own replicas, and the host. An answer from before a restart does not count.
+    fn choose_inquired(&self, filling: &mut Filling, origins: &BTreeSet<NodeId>) {
+        let sources = &filling.sources;
+        let whole = self.whole_ring(sources);
+        let replicas = whole.replicas_of(&self.me.node).chain(self.steady.replicas_of(&self.me.node));
+
+        let neighbours = origins.iter().chain(replicas);
+        let mut inquired: BTreeMap<&NodeId, Option<Incarnation>> =
+            neighbours.filter_map(|node| Some((node, Some((*sources.members.get(node)?)?)))).collect();
+        if sources.has_hub {
+            inquired.extend(self.host().map(|host| (host, None)));
+        }
+
+        filling.inquiries.retain(|node, inquiry| inquired.get(node) == Some(&inquiry.of));
+        for (node, of) in inquired {
+            filling.inquiries.entry(node.clone()).or_insert_with(|| Inquiry { of, ..Inquiry::default() });
+        }
+    }
+
+    fn request(&mut self, to: &NodeId, chain: ChainId, part: Part) {
+        let message = HistoryMessage::HistoryFetch(HistoryFetch { chain, part });
+        self.facts.push(Fact::Send { to: to.clone(), message });
+    }
+
+    /// A gateway that is filling asks what is held here.
+    pub(super) fn on_inquiry(&mut self, from: &NodeId, chain: ChainId, id: u64) {
+        let mut chains = self.chains().chains;
+        if !self.steady.has(from) {
+            chains.retain(|held| held.node == *from || held.node == self.me.node);
+        }
+
+        let mut theirs = self.fetching.chains_of(from);
+        let is_fetching = self.is_filling()
+            || theirs.any(|(chain, _)| {
+                self.fetched_up_to(chain) < self.fetching.newest_among(chain, |it| self.ring.has(it))
+            });
+        let holdings = Holdings { chains, tails: self.unsealed_copies(), is_fetching };
+
+        let message = HistoryMessage::HistoryBlock(HistoryBlock::answer_to_inquiry(chain, id, holdings));
+        self.facts.push(Fact::Send { to: from.clone(), message });
+    }
+
+    /// A gateway has answered an inquiry. Version 0.1.7 sends no holdings, so only its announcement counts.
+    pub(super) fn on_holdings(&mut self, cx: &mut Cx<'_>, from: &NodeId, id: u64, holdings: Option<Box<Holdings>>) {
+        let Some(filling) = &mut self.filling else { return };
+        let Some(inquiry) = filling.inquiries.get_mut(from) else { return };
+        let Some(request) = inquiry.request.take_if(|request| request.id == id) else { return };
+
+        let is_host = inquiry.of.is_none();
+        filling.has_chains_of_host |= is_host && holdings.is_some();
+        let mut holdings = holdings.map(|holdings| *holdings).unwrap_or_default();
+        holdings.chains.retain(|chain| !is_host || chain.node == self.me.node);
+
+        self.fetching.add_chains(from, &holdings.chains);
+        inquiry.answer = Some((holdings, cx.now.mono));
+        inquiry.has_tail |= request.follows_tail;
+        filling.flush = None;
+
+        self.members_due = cx.now.mono;
+        self.fetch_next(cx);
+    }
+}

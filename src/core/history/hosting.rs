@@ -1,0 +1,88 @@
+//! The history of a gateway that is alone in its site, kept at its hub (M6).
+//!
+//! A gateway of the hub to which it has a link, its *host*, gets the tail and fetches the blocks. Two more gateways of the hub
+//! fetch the blocks from the host, as they would those of any member.
+
+use crate::data::roster::Roster;
+use crate::data::system::Chains;
+use crate::history::{History, REPLACED_AFTER};
+use crate::id::{ChainId, NodeId};
+use crate::interface::cx::Cx;
+use crate::time::Mono;
+
+impl History {
+    /// Sets the hub gateway that stores our history. Returns true if it has changed.
+    pub(crate) fn set_host(&mut self, cx: &mut Cx<'_>, host: Option<NodeId>) -> bool {
+        if self.host == host {
+            return false;
+        }
+        if let Some(former) = std::mem::replace(&mut self.host, host) {
+            self.on_chains(cx, &former, &Chains::default());
+        }
+        if let Some(filling) = &mut self.filling {
+            filling.set_has_chains_of_host(false);
+        }
+        // From the newest segment the host learns which ones it lacks.
+        self.notify_host();
+        true
+    }
+
+    /// The gateway that keeps our history at the hub.
+    pub(crate) fn host(&self) -> Option<&NodeId> {
+        self.host.as_ref()
+    }
+
+    /// Sends the newest segment to the host.
+    pub(super) fn notify_host(&mut self) {
+        if let Some((host, segment)) = self.host.clone().zip(self.tail.back().cloned()) {
+            self.send_tail(host, self.me.clone(), vec![segment]);
+        }
+    }
+
+    /// The only gateway of a site announces its chains. Returns true if it is a new guest.
+    pub(crate) fn on_guest(&mut self, cx: &mut Cx<'_>, guest: ChainId, mut chains: Chains) -> bool {
+        let node = guest.node.clone();
+        let is_new = self.guests.insert(guest, Mono::NEVER) != Some(Mono::NEVER);
+        if is_new {
+            // A copy of its former store may be here.
+            self.members_due = cx.now.mono;
+        }
+        chains.chains.retain(|chain| chain.node == node);
+        self.on_chains(cx, &node, &chains);
+        is_new
+    }
+
+    /// The link to a peer is gone. If that is a guest and stays offline, its tail goes into our own history.
+    pub(crate) fn on_guest_gone(&mut self, cx: &mut Cx<'_>, guest: &ChainId) {
+        if let Some(until) = self.guests.get_mut(guest) {
+            *until = cx.now.mono + REPLACED_AFTER;
+            self.on_chains(cx, &guest.node, &Chains::default());
+        }
+    }
+
+    /// Stops waiting for guests that were removed from the cluster, so that their tails go into our own history now.
+    pub(crate) fn drop_removed_guests(&mut self, roster: &Roster) {
+        let is_any_gone = self.guests.values().any(|until| *until != Mono::NEVER);
+        if is_any_gone {
+            let removed = roster.removed_names();
+            self.guests.retain(|guest, _| !removed.contains(&guest.node));
+        }
+    }
+
+    /// True while that gateway sends its tail here, as to its host.
+    pub(crate) fn is_host_of(&self, node: &NodeId) -> bool {
+        self.guests.iter().any(|(guest, until)| guest.node == *node && *until == Mono::NEVER)
+    }
+
+    /// True if we are that gateway's host, or were a short time ago.
+    pub(crate) fn is_guest(&self, node: &NodeId) -> bool {
+        self.guests.keys().any(|guest| guest.node == *node)
+    }
+
+    /// The chains of one gateway, as far as they are held here.
+    pub(crate) fn chains_of(&self, node: &NodeId) -> Chains {
+        let mut stored = self.chains();
+        stored.chains.retain(|chain| chain.node == *node);
+        stored
+    }
+}

@@ -1,0 +1,74 @@
+//! How far the blocks here are behind those of other gateways.
+//!
+//! A history that is [filling](super::filling) always reports that. Any other lag is reported only once it lasts.
+
+use std::time::Duration;
+
+use crate::data::system::HistoryLag;
+use crate::history::{Fact, History};
+use crate::id::NodeId;
+use crate::time::Mono;
+
+/// A lag of a history that is not filling is reported after this time.
+const REPORTED_AFTER: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+pub(super) struct Lagging {
+    /// Since when blocks are missing without a break.
+    since: Option<Mono>,
+    /// What the other gateways are told.
+    reported: Option<HistoryLag>,
+}
+
+impl Lagging {
+    pub(super) fn new(is_filling: bool) -> Self {
+        Self { since: None, reported: is_filling.then(HistoryLag::filling) }
+    }
+}
+
+/// The blocks of the chains that are to be held here, and that some other gateways have.
+#[derive(Clone, Copy, Default)]
+pub(super) struct BlockCount {
+    pub stored: u64,
+    pub total: u64,
+}
+
+impl BlockCount {
+    pub(super) fn is_behind(self) -> bool {
+        self.stored < self.total
+    }
+}
+
+impl History {
+    /// The lag that is reported, if any.
+    pub(crate) fn lag(&self) -> Option<HistoryLag> {
+        self.lagging.reported.clone()
+    }
+
+    /// Counts the missing blocks anew.
+    pub(super) fn update_lag(&mut self, now: Mono) {
+        let count = self.count_blocks(|holder| self.is_reachable(holder));
+        let since = count.is_behind().then(|| self.lagging.since.unwrap_or(now));
+        self.lagging.since = since;
+
+        let lasts = since.is_some_and(|since| now.since(since) > REPORTED_AFTER);
+        let behind = HistoryLag { blocks: count.stored, blocks_total: count.total, ..HistoryLag::default() };
+        let lag = self.filling_lag(now).or(lasts.then_some(behind));
+
+        if lag != self.lagging.reported {
+            self.lagging.reported = lag;
+            // The lag is published with the chains.
+            self.facts.push(Fact::Grown);
+        }
+    }
+
+    pub(super) fn count_blocks(&self, counts: impl Fn(&NodeId) -> bool) -> BlockCount {
+        let mut count = BlockCount::default();
+        for chain in self.fetching.chains().filter(|chain| self.replicates_chain(chain)) {
+            let newest = self.fetching.newest_among(chain, &counts);
+            count.stored += self.fetched_up_to(chain).min(newest);
+            count.total = count.total.saturating_add(newest);
+        }
+        count
+    }
+}

@@ -1,0 +1,251 @@
+//! Returns lost segments to their gateway, so that its chain and its query results are complete again. If it does not
+//! accept them, the replica adopts them into its own chain.
+//!
+//! Invariant: a chain takes a segment only if it has none with the same identity, and a later write stays the last.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::history::{Fact, History, MESSAGE_BYTES};
+use crate::id::{ChainId, Channel, NodeId};
+use crate::interface::cx::Cx;
+use crate::interface::keeping::{Segment, TailPosition};
+use crate::interface::message::HistoryMessage;
+use crate::interface::message::history::{HistoryConfirm, HistoryReturn, Medium};
+use crate::series::{self, Sample, Series, Source};
+use crate::time::{Mono, Wall};
+
+/// Segments that their gateway has not confirmed are sent again after this time.
+const RESEND_INTERVAL: Duration = Duration::from_secs(3);
+/// Segments are adopted after this time if their gateway is gone or cannot accept them. A gateway that has just started
+/// is known by then.
+const ADOPT_UNKNOWN_AFTER: Duration = Duration::from_secs(6);
+/// Segments are adopted after this time in any case.
+const ADOPT_AFTER: Duration = Duration::from_secs(60);
+/// Bytes of the newest corrections that stay in memory after they are sealed.
+const CORRECTION_BYTES_MAX: usize = 1 << 20;
+
+/// Segments being returned to their gateways.
+#[derive(Debug)]
+pub(super) struct Returns {
+    chains: BTreeMap<ChainId, Pending>,
+    /// Our newest segments with corrections, which may be sealed before the readings that they correct return.
+    corrections: VecDeque<Arc<Segment>>,
+    pub due: Mono,
+}
+
+#[derive(Debug)]
+struct Pending {
+    segments: BTreeMap<TailPosition, Arc<Segment>>,
+    since: Mono,
+    /// The first segment of the last message, and when that was sent.
+    sent: Option<(TailPosition, Mono)>,
+}
+
+impl Default for Returns {
+    fn default() -> Self {
+        Self { chains: BTreeMap::new(), corrections: VecDeque::new(), due: Mono::NEVER }
+    }
+}
+
+impl Returns {
+    /// True while segments of this chain are on their way.
+    pub(super) fn has(&self, chain: &ChainId) -> bool {
+        self.chains.contains_key(chain)
+    }
+
+    pub(super) fn segments(&self) -> impl Iterator<Item = (&ChainId, &Arc<Segment>)> {
+        self.chains.iter().flat_map(|(chain, pending)| pending.segments.values().map(move |segment| (chain, segment)))
+    }
+
+    pub(super) fn add(&mut self, now: Mono, chain: &ChainId, segments: &[Arc<Segment>]) {
+        for segment in segments.iter().filter(|segment| series::count(&segment.samples) > 0) {
+            let pending = self.chains.entry(chain.clone()).or_insert(Pending {
+                segments: BTreeMap::new(),
+                since: now,
+                sent: None,
+            });
+            pending.segments.insert(segment.place, Arc::clone(segment));
+            self.due = Mono::ZERO;
+        }
+    }
+}
+
+impl History {
+    /// Sends each gateway the first segments that it has lost.
+    pub(super) fn return_segments(&mut self, cx: &mut Cx<'_>) {
+        if self.has_begun {
+            self.adopt_overdue(cx);
+        }
+        self.returns.due = if self.returns.chains.is_empty() { Mono::NEVER } else { cx.now.mono + RESEND_INTERVAL };
+
+        for (chain, pending) in &mut self.returns.chains {
+            let node = &chain.node;
+            let can_take = *node != self.me.node && self.ring.has(node) && self.writers.confirming.contains(node);
+            let first = pending.segments.keys().next().copied();
+            let is_on_its_way = pending
+                .sent
+                .is_some_and(|(position, at)| Some(position) == first && self.congestion.delays(cx.now.mono, node, at));
+            if !can_take || is_on_its_way {
+                continue;
+            }
+            pending.sent = first.map(|position| (position, cx.now.mono));
+
+            let mut bytes = 0;
+            let fitting = pending.segments.values().take_while(|segment| {
+                let fits = bytes < MESSAGE_BYTES;
+                bytes += segment.samples.len();
+                fits
+            });
+            let segments = fitting.cloned().collect();
+            let message = HistoryMessage::HistoryReturn(HistoryReturn { chain: chain.clone(), pieces: segments });
+            self.facts.push(Fact::Send { to: chain.node.clone(), message });
+        }
+    }
+
+    fn adopt_overdue(&mut self, cx: &mut Cx<'_>) {
+        for (chain, pending) in std::mem::take(&mut self.returns.chains) {
+            let waited = cx.now.mono.since(pending.since);
+            let is_gone = !self.writers.confirming.contains(&chain.node) && waited >= ADOPT_UNKNOWN_AFTER;
+            let is_final = is_gone || chain.node == self.me.node;
+            if is_final || waited >= ADOPT_AFTER {
+                self.take_segments(cx, &chain, pending.segments.values(), None);
+                self.delay_releases(&chain);
+            }
+            if !is_final {
+                self.returns.chains.insert(chain, pending);
+            }
+        }
+    }
+
+    /// Appends those of these segments of `chain` to the own tail that our chain lacks. They go to our replicas, and to
+    /// the `sender`, which is about to drop its copy.
+    fn take_segments<'a>(
+        &mut self,
+        cx: &mut Cx<'_>,
+        chain: &ChainId,
+        segments: impl IntoIterator<Item = &'a Arc<Segment>>,
+        sender: Option<&NodeId>,
+    ) {
+        self.cut(cx);
+        let before = self.last;
+
+        let mut unsealed: BTreeSet<_> = self.tail.iter().map(|segment| segment.id(self.me.store)).collect();
+        let mut taken = Vec::new();
+        for segment in segments {
+            let id = segment.id(chain.store);
+            if !self.inventory.contains(id) && unsealed.insert(id) {
+                self.push(cx, segment.copied_to(self.last.next(), chain.store));
+                taken.push(segment);
+            }
+        }
+
+        // What is adopted from another gateway yields to that gateway's own chain anyway.
+        if chain.node == self.me.node
+            && let Some(newest) = taken.iter().map(|segment| segment.id(chain.store).1).max()
+        {
+            for (source, samples) in self.replacements(&taken, newest) {
+                self.take_samples(cx, source, samples);
+            }
+            self.cut_unsent(cx);
+        }
+
+        for replica in self.replicas().chain(sender).cloned().collect::<BTreeSet<_>>() {
+            self.on_tail_request(&replica, before);
+        }
+    }
+
+    /// Our samples that were written after the segments `taken`, and replace samples in them. The last sample of a time
+    /// counts, so these have to follow `taken` once more. `newest` is the original position of the last of `taken`.
+    fn replacements(&self, taken: &[&Arc<Segment>], newest: TailPosition) -> Series {
+        let mut end = Wall::default();
+        each_samples(
+            taken.iter().copied(),
+            |_, _| true,
+            Wall::from_millis(u64::MAX),
+            |_, samples| {
+                end = samples.iter().map(|sample| sample.time + Duration::from_millis(1)).fold(end, Wall::max);
+            },
+        );
+
+        let corrections = self.returns.corrections.iter();
+        let sealed = corrections.filter(|segment| self.tail.front().is_none_or(|first| segment.place < first.place));
+        let segments = sealed.chain(&self.tail);
+        let segments = segments.filter(|segment| segment.id(self.me.store).1 > newest);
+        let mut later = Series::new();
+        each_samples(
+            segments,
+            |node, _| *node == self.me.node,
+            end,
+            |source, samples| {
+                later.entry(source).or_default().extend(samples);
+            },
+        );
+        for samples in later.values_mut() {
+            samples.sort_by_key(|sample| sample.time);
+        }
+
+        let mut replacements = Series::new();
+        let has_later = |node: &NodeId, channel: &Channel| later.contains_key(&(node.clone(), channel.clone()));
+        each_samples(taken.iter().copied(), has_later, end, |source, samples| {
+            let later = &later[&source];
+            for sample in samples {
+                let last = later[..later.partition_point(|other| other.time <= sample.time)].last();
+                if let Some(last) = last.filter(|last| last.time == sample.time && **last != sample) {
+                    replacements.entry(source.clone()).or_default().push(last.clone());
+                }
+            }
+        });
+        replacements
+    }
+
+    /// The samples that were taken after the segment `before` are a correction.
+    pub(crate) fn on_corrected(&mut self, cx: &mut Cx<'_>, before: TailPosition) {
+        self.cut(cx);
+        let corrections = &mut self.returns.corrections;
+        corrections.extend(self.tail.iter().filter(|segment| segment.place > before).cloned());
+        let mut bytes: usize = corrections.iter().map(|segment| segment.samples.len()).sum();
+        while let Some(oldest) = corrections.pop_front_if(|_| bytes > CORRECTION_BYTES_MAX) {
+            bytes -= oldest.samples.len();
+        }
+        self.seal_soon(cx.now.mono);
+    }
+
+    /// A replica gives back what this gateway has lost.
+    pub(super) fn on_returned(&mut self, cx: &mut Cx<'_>, from: &NodeId, returned: HistoryReturn) {
+        let HistoryReturn { chain, pieces: segments } = returned;
+        if chain.node != self.me.node || !self.has_begun {
+            return;
+        }
+        self.take_segments(cx, &chain, &segments, Some(from));
+        let positions = segments.iter().map(|segment| segment.place).collect();
+        self.store_own(cx, Some((from.clone(), HistoryConfirm { chain, places: positions, medium: Medium::Disk })));
+    }
+
+    /// A gateway confirms that the returned segments are on its disk.
+    pub(super) fn on_return_confirmed(&mut self, cx: &mut Cx<'_>, confirm: &HistoryConfirm) {
+        let Some(Pending { segments, .. }) = self.returns.chains.get_mut(&confirm.chain) else { return };
+        let before = segments.len();
+        for position in &confirm.places {
+            segments.remove(position);
+        }
+        if segments.len() < before {
+            self.returns.chains.retain(|_, pending| !pending.segments.is_empty());
+            self.return_segments(cx);
+        }
+    }
+}
+
+/// Calls `take` with the samples before `end` of each wanted channel, segment by segment. A seal skips unreadable
+/// segments too.
+fn each_samples<'a>(
+    segments: impl Iterator<Item = &'a Arc<Segment>>,
+    wanted: impl Fn(&NodeId, &Channel) -> bool,
+    end: Wall,
+    mut take: impl FnMut(Source, Vec<Sample>),
+) {
+    for segment in segments {
+        let _ = series::each_samples(&segment.samples, &wanted, Wall::default()..end, &mut take);
+    }
+}

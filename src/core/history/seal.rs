@@ -1,0 +1,192 @@
+//! Seals the tail into blocks after each full hour, and whenever it is long. Old data also gets rollups, which
+//! summarize it and outlast its samples.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::data::fusion::params::Rules;
+use crate::history::History;
+use crate::id::{ChainId, Hash, RegionId};
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
+use crate::interface::keeping::{Block, Inventory, Keep, TailPosition};
+use crate::interface::work::Work;
+use crate::series::{self, Header, Sealed, Span};
+use crate::time::{Mono, Wall};
+
+/// Approximate number of samples and bytes per seal. An unpacked sample takes a hundred bytes of memory.
+pub(super) const SEAL_SAMPLES: usize = 250_000;
+pub(super) const SEAL_BYTES_MAX: usize = 4 << 20;
+/// The parts of a correction that come within this time are sealed together.
+const CORRECTION_DELAY: Duration = Duration::from_secs(2);
+
+impl History {
+    /// True if the tail is sealed before its hour is over.
+    pub(super) fn is_tail_long(&self) -> bool {
+        self.tail_bytes >= self.params.tail_bytes_max || self.tail_samples >= SEAL_SAMPLES
+    }
+
+    /// Schedules an early seal for a correction. If replicas adopted the tail with the correction still in it, the
+    /// block that it corrects would take precedence.
+    pub(super) fn seal_soon(&mut self, now: Mono) {
+        self.seal_due = self.seal_due.min(now + CORRECTION_DELAY);
+    }
+
+    /// From now on, the channels that these rules retain are sealed apart from the others.
+    pub(crate) fn follow(&mut self, rules: Arc<Rules>, region: &RegionId) {
+        self.retention = rules.longest_keep_ms().map(|_| (rules, region.clone()));
+    }
+
+    /// Makes a block of the tail.
+    pub(super) fn seal(&mut self, cx: &mut Cx<'_>) {
+        if self.sealing.is_some() || self.is_rollup_running || self.is_behind() {
+            self.seal_due = cx.now.mono + self.params.try_again;
+            self.is_seal_waiting |= self.is_rollup_running;
+            return;
+        }
+
+        self.seal_due = Mono::NEVER;
+        self.is_seal_waiting = false;
+
+        let mut segments = Vec::new();
+        let mut samples = 0;
+        let mut bytes = 0;
+        for segment in &self.tail {
+            if samples >= SEAL_SAMPLES || bytes >= SEAL_BYTES_MAX {
+                self.seal_due = cx.now.mono + self.params.try_again;
+                break;
+            }
+            samples += series::count(&segment.samples);
+            bytes += segment.samples.len();
+            segments.push(Arc::clone(segment));
+        }
+        debug_assert_eq!(
+            segments.iter().map(|segment| segment.id(self.me.store)).collect::<BTreeSet<_>>().len(),
+            segments.len(),
+            "a chain takes each segment once"
+        );
+
+        if let Some(last) = segments.last() {
+            self.sealing = Some(last.place);
+            let work = match self.retention.clone() {
+                Some((rules, region)) => Work::SealRetained { pieces: segments, rules, region },
+                None => Work::Seal { pieces: segments },
+            };
+            cx.fx.push(Effect::Compute { work });
+        }
+    }
+
+    /// Our chain has grown. Sealing takes priority over rollups, which may have a backlog of years, unless a full
+    /// history waits for one.
+    pub(super) fn continue_chain(&mut self, cx: &mut Cx<'_>) {
+        self.start_requested_rollup(cx);
+        if self.is_seal_waiting || self.is_tail_long() {
+            self.seal(cx);
+        }
+        self.sum_up(cx);
+    }
+
+    /// The driver cannot make room until a rollup is stored.
+    pub(crate) fn request_rollup(&mut self) {
+        self.is_rollup_needed = true;
+    }
+
+    pub(super) fn start_requested_rollup(&mut self, cx: &mut Cx<'_>) {
+        if self.is_rollup_needed {
+            self.sum_up(cx);
+        }
+    }
+
+    /// True if others hold more of our chain than we do: then our disk is an older copy, and what is missing is fetched
+    /// before the chain goes on.
+    fn is_behind(&self) -> bool {
+        self.fetching.newest_of(&self.me).is_some_and(|number| number > self.fetched_up_to(&self.me))
+    }
+
+    /// The payloads of new blocks are made: one, or more if there were readings of several days.
+    pub fn on_sealed(&mut self, cx: &mut Cx<'_>, sealed: Vec<Sealed>) {
+        let Some(up_to) = self.sealing else { return };
+        if sealed.is_empty() {
+            self.sealing = None;
+            return self.sum_up(cx);
+        }
+        self.append(cx, sealed, up_to);
+    }
+
+    /// Stores blocks as the next of our chain. The last of them covers the tail up to this segment.
+    fn append(&mut self, cx: &mut Cx<'_>, blocks: Vec<Sealed>, up_to: TailPosition) {
+        let blocks = self.next_blocks(&self.me, blocks, up_to);
+        let inventory = self.record_sealed(up_to);
+        self.store_blocks(cx, &blocks, inventory.map(Keep::Inventory));
+    }
+
+    /// Adds the tail up to `up_to` to the inventory. Returns the inventory unless the chain's new head implies it.
+    fn record_sealed(&mut self, up_to: TailPosition) -> Option<Inventory> {
+        let mut exceeds_head = false;
+        for segment in self.tail.iter().take_while(|segment| segment.place <= up_to) {
+            self.inventory.insert((self.me.store, segment.place));
+            self.inventory.insert(segment.id(self.me.store));
+            exceeds_head |= segment.place.number == 1 || segment.is_copy();
+        }
+        exceeds_head.then(|| self.inventory.clone())
+    }
+
+    /// The blocks with these payloads that follow the head of a chain.
+    pub(super) fn next_blocks(&self, chain: &ChainId, blocks: Vec<Sealed>, up_to: TailPosition) -> Vec<Arc<Block>> {
+        let head = self.heads.get(chain).copied();
+        let mut next = Vec::new();
+        let (mut number, mut parent) = head.map_or((0, Header::no_parent()), |head| (head.number, head.id));
+        let count = blocks.len();
+        for (index, sealed) in blocks.into_iter().enumerate() {
+            number += 1;
+            let header = Header {
+                node: chain.node.clone(),
+                store: chain.store,
+                number,
+                parent,
+                kind: sealed.kind,
+                from: sealed.from,
+                to: sealed.to,
+                count: sealed.count,
+                len: sealed.payload.len() as u64,
+                payload: Hash::of(&sealed.payload),
+            };
+            parent = header.id();
+            let covers = if index + 1 == count { up_to } else { head.map(|head| head.covers).unwrap_or_default() };
+            next.push(Arc::new(Block { header, covers, payload: Some(sealed.payload) }));
+        }
+        next
+    }
+
+    /// Requests the next rollup. Meanwhile no other block is appended, since a rollup covers all blocks before it.
+    fn sum_up(&mut self, cx: &mut Cx<'_>) {
+        if self.sealing.is_none() && !self.is_rollup_running && !self.is_behind() {
+            self.is_rollup_running = true;
+            self.is_rollup_needed = false;
+            cx.fx.push(Effect::SumUp { now: cx.now.wall });
+        }
+    }
+
+    /// A rollup of our chain is done, or none is due until the next block.
+    pub(crate) fn on_summed_up(&mut self, cx: &mut Cx<'_>, sums: Option<Sealed>) {
+        match sums {
+            Some(sums) => {
+                self.append(cx, vec![sums], self.covered_by_blocks(&self.me));
+            }
+            None => {
+                self.is_rollup_running = false;
+                self.start_requested_rollup(cx);
+                if self.is_seal_waiting {
+                    self.seal(cx);
+                }
+            }
+        }
+    }
+}
+
+/// How long until the next full hour.
+pub(super) fn until_next_hour(now: Wall) -> Duration {
+    let hour = Duration::from_secs(3600).as_millis() as u64;
+    Duration::from_millis(hour - now.as_millis().saturating_sub(Span::Hour.start(now).as_millis()).min(hour - 1))
+}

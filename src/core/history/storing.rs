@@ -1,0 +1,254 @@
+//! Writing segments to disk: the own tail, and the copies of other gateways' tails.
+//!
+//! Invariant: after a failed write nothing counts as durable that was asked for before the failure was known. All of it is
+//! written again.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use crate::history::{Fact, History};
+use crate::id::{ChainId, NodeId};
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
+use crate::interface::keeping::{Block, Keep, Segment, TailPosition};
+use crate::interface::message::HistoryMessage;
+use crate::interface::message::history::HistoryConfirm;
+use crate::series::Kind;
+use crate::time::Mono;
+
+/// The progress of writing segments to disk.
+#[derive(Debug)]
+pub(super) struct Storing {
+    /// The newest own segment that is on disk.
+    pub durable: TailPosition,
+    /// The newest own segment whose write was requested.
+    pub requested: TailPosition,
+    /// When everything is written that is not on disk yet.
+    pub due: Mono,
+    in_flight: VecDeque<Write>,
+    releases: Vec<Release>,
+}
+
+/// A write that the driver has not answered.
+#[derive(Debug)]
+struct Write {
+    seq: u64,
+    /// The newest own segment that is on disk after it.
+    tail: TailPosition,
+    /// The confirmation to send once the write is durable.
+    confirm: Option<(NodeId, HistoryConfirm)>,
+}
+
+/// Copies that may be deleted once the own tail is durable up to `after`.
+#[derive(Debug)]
+struct Release {
+    after: TailPosition,
+    chain: ChainId,
+    places: Vec<TailPosition>,
+}
+
+impl Storing {
+    pub(super) fn new(durable: TailPosition) -> Self {
+        Self { durable, requested: durable, due: Mono::NEVER, in_flight: VecDeque::new(), releases: Vec::new() }
+    }
+
+    /// True if no write of segments up to this number is in flight.
+    pub(super) fn is_written(&self, seq: u64) -> bool {
+        self.in_flight.front().is_none_or(|write| write.seq > seq)
+    }
+}
+
+impl History {
+    /// Writes everything that is not on disk yet. Returns the number of the write that makes it all durable.
+    pub(crate) fn keep_tail(&mut self, cx: &mut Cx<'_>) -> u64 {
+        let mut items = self.unwritten_tail(cx);
+        self.storing.due = Mono::NEVER;
+        items.extend(self.unwritten_copies());
+
+        let durable = self.storing.durable;
+        let releasable = self
+            .storing
+            .releases
+            .extract_if(.., |release| release.after <= durable && !self.returns.has(&release.chain));
+        for Release { chain, mut places, .. } in releasable {
+            // Keep segments that their gateway has sent again in the meantime.
+            places.retain(|position| self.copies.get(&chain).is_none_or(|copy| !copy.contains(*position)));
+            items.push(Keep::Release { chain, places });
+        }
+        if !self.storing.releases.is_empty() {
+            self.schedule_store(cx);
+        }
+
+        items.extend(self.due_watermarks(cx.now.mono));
+        if !items.is_empty() {
+            self.write(cx, items, None);
+        }
+        self.seq
+    }
+
+    /// Writes the own tail. `confirm` is sent once it is durable.
+    pub(super) fn store_own(&mut self, cx: &mut Cx<'_>, confirm: Option<(NodeId, HistoryConfirm)>) {
+        let items = self.unwritten_tail(cx);
+        self.write(cx, items, confirm);
+    }
+
+    /// Writes the copies. `confirm` is sent once they are durable.
+    pub(super) fn store_copies(&mut self, cx: &mut Cx<'_>, confirm: (NodeId, HistoryConfirm)) {
+        let items = self.unwritten_copies();
+        self.write(cx, items, Some(confirm));
+    }
+
+    /// Writes segments that leave a copy in order to be returned or adopted. No later write of the copies has them.
+    pub(super) fn store_returning(&mut self, cx: &mut Cx<'_>, chain: &ChainId, segments: Vec<Arc<Segment>>) {
+        if !segments.is_empty() {
+            self.write(cx, vec![Keep::Copy { chain: chain.clone(), pieces: segments }], None);
+        }
+    }
+
+    /// Records that the history is no longer filling.
+    pub(super) fn store_filled(&mut self, cx: &mut Cx<'_>) {
+        self.write(cx, vec![Keep::Filled], None);
+    }
+
+    /// Something is not on disk yet, and is written within the interval.
+    pub(super) fn schedule_store(&mut self, cx: &Cx<'_>) {
+        self.storing.due = self.storing.due.min(cx.now.mono + self.params.keep_interval);
+    }
+
+    /// These copies are no longer needed, once all that was taken into the own history so far is durable.
+    pub(super) fn release(&mut self, cx: &Cx<'_>, chain: &ChainId, positions: Vec<TailPosition>) {
+        if !positions.is_empty() {
+            self.storing.releases.push(Release { after: self.newest(), chain: chain.clone(), places: positions });
+            self.schedule_store(cx);
+        }
+    }
+
+    /// Defers deleting copies of this chain until the current own tail is durable.
+    pub(super) fn delay_releases(&mut self, chain: &ChainId) {
+        for release in self.storing.releases.iter_mut().filter(|release| release.chain == *chain) {
+            release.after = self.last;
+        }
+    }
+
+    fn unwritten_tail(&mut self, cx: &mut Cx<'_>) -> Vec<Keep> {
+        if !self.fresh.is_empty() {
+            self.cut(cx);
+        }
+        let first = self.tail.partition_point(|segment| segment.place <= self.storing.requested);
+        let new: Vec<_> = self.tail.range(first..).cloned().collect();
+        let Some(last) = new.last() else { return Vec::new() };
+        self.storing.requested = last.place;
+        vec![Keep::Tail(new)]
+    }
+
+    fn unwritten_copies(&mut self) -> Vec<Keep> {
+        let unwritten = self.copies.iter_mut().map(|(chain, copy)| (chain.clone(), copy.take_unwritten()));
+        unwritten
+            .filter(|(_, segments)| !segments.is_empty())
+            .map(|(chain, segments)| Keep::Copy { chain, pieces: segments })
+            .collect()
+    }
+
+    fn write(&mut self, cx: &mut Cx<'_>, items: Vec<Keep>, confirm: Option<(NodeId, HistoryConfirm)>) {
+        self.seq += 1;
+        self.storing.in_flight.push_back(Write { seq: self.seq, tail: self.storing.requested, confirm });
+        cx.fx.push(Effect::Keep { seq: self.seq, items });
+    }
+
+    /// Writes consecutive blocks of one chain atomically, so that none is stored without its predecessors. `along` is an
+    /// item about them.
+    pub(super) fn store_blocks(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>], along: Option<Keep>) {
+        self.seq += 1;
+        let items = blocks.iter().cloned().map(Keep::Block).chain(along).collect();
+        self.pending_blocks.insert(self.seq, blocks.to_vec());
+        cx.fx.push(Effect::Keep { seq: self.seq, items });
+    }
+
+    /// A write by the driver has succeeded or failed.
+    pub fn on_kept(&mut self, cx: &mut Cx<'_>, seq: u64, outcome: Result<(), String>) {
+        self.start_requested_rollup(cx);
+        let blocks = self.pending_blocks.remove(&seq).unwrap_or_default();
+        self.fetching.on_written(cx.now.mono, seq, outcome.is_ok());
+        if let Some((_, request)) = self.correcting.take_if(|(write, _)| *write == seq) {
+            self.facts.push(Fact::Secured { request, outcome: outcome.clone() });
+        }
+
+        if let Err(why) = outcome {
+            return self.on_failed(cx, &blocks, why);
+        }
+
+        while let Some(write) = self.storing.in_flight.pop_front_if(|write| write.seq <= seq) {
+            debug_assert!(write.tail <= self.storing.requested, "a write from before a failure does not count");
+            self.storing.durable = self.storing.durable.max(write.tail);
+            if let Some((to, confirm)) = write.confirm {
+                self.facts.push(Fact::Send { to, message: HistoryMessage::HistoryConfirm(confirm) });
+            }
+        }
+
+        self.trouble = None;
+        self.on_blocks_stored(cx, &blocks);
+        self.fetch_next(cx);
+        self.answer_writers(cx);
+        self.on_filling_written(cx.now.mono);
+    }
+
+    fn on_failed(&mut self, cx: &Cx<'_>, blocks: &[Arc<Block>], why: String) {
+        self.refuse_writers(&why);
+        self.trouble = Some(why);
+        if let Some(filling) = &mut self.filling {
+            filling.on_write_failed();
+        }
+
+        self.storing.in_flight.clear();
+        self.storing.requested = self.storing.durable;
+        self.storing.due = self.storing.due.min(cx.now.mono + self.params.try_again);
+        for copy in self.copies.values_mut() {
+            copy.mark_unwritten();
+        }
+        self.schedule_watermarks(self.storing.due);
+
+        if let Some(block) = blocks.last() {
+            self.pending_blocks.retain(|_, others| others.last().is_some_and(|other| other.chain() != block.chain()));
+            if block.chain() == self.me {
+                self.sealing = None;
+                self.is_rollup_running = false;
+                self.seal_due = cx.now.mono + self.params.try_again;
+            }
+        }
+    }
+
+    fn on_blocks_stored(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>]) {
+        let Some(last) = blocks.last() else { return };
+        let chain = last.chain();
+        self.fetching.on_kept(&chain, last.header.number);
+        if self.number_of(&chain) >= last.header.number {
+            // A damaged block has been repaired.
+            return;
+        }
+
+        // The blocks may be of several incarnations, and each says where its own ends.
+        for block in blocks {
+            self.advance_head(cx, &chain, block);
+        }
+        if chain == self.me {
+            self.continue_chain(cx);
+        }
+        if self.lag().is_some() {
+            self.update_lag(cx.now.mono);
+        }
+        self.facts.push(Fact::Grown);
+    }
+
+    fn advance_head(&mut self, cx: &mut Cx<'_>, chain: &ChainId, block: &Block) {
+        let head = block.head();
+        self.heads.insert(chain.clone(), head);
+        if *chain == self.me {
+            self.storing.durable = self.storing.durable.max(head.covers);
+            self.drop_covered(head.covers);
+            self.is_rollup_running &= block.header.kind == Kind::Raw;
+            self.inventory.insert_up_to((chain.store, head.covers));
+        } else {
+            self.on_covered(cx, chain, head.covers);
+        }
+    }
+}

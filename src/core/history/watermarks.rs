@@ -1,0 +1,101 @@
+//! Tracks how far the copies of other gateways' tails reach, and when that is written to disk.
+//!
+//! Invariant: a watermark that is found after a restart counts only if the copy that it describes is found too.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::data::hlc::Hlc;
+use crate::history::History;
+use crate::id::{ChainId, NodeId};
+use crate::interface::cx::Cx;
+use crate::interface::keeping::{Keep, StoredWatermark, TailPosition, Watermark, Watermarks, missing_segments};
+use crate::time::Mono;
+
+/// Watermarks that only advance are written this often.
+const WRITE_INTERVAL: Duration = Duration::from_secs(3600);
+
+impl History {
+    /// The watermark of each gateway of which this one has a copy.
+    pub fn watermarks(&self) -> BTreeMap<NodeId, Watermark> {
+        self.watermarks.iter().map(|(node, stored)| (node.clone(), stored.watermark)).collect()
+    }
+
+    /// Takes those of the stored watermarks whose copies are intact. Adopted copies are in the own tail.
+    pub(super) fn recover_watermarks(&mut self, mut stored: Watermarks, is_tail_intact: bool) {
+        stored.retain(|node, watermark| {
+            if watermark.is_adopted {
+                return is_tail_intact;
+            }
+            let chain = ChainId { node: node.clone(), store: watermark.store };
+            let covered = self.covered_by_blocks(&chain);
+            let mut segments = self.segments_after(&chain, covered);
+            segments.retain(|segment| segment.place <= watermark.position);
+            let last = segments.last().map_or(covered, |segment| segment.place);
+            last >= watermark.position && missing_segments(covered, &segments).next().is_none()
+        });
+        self.watermarks = stored;
+    }
+
+    /// A gateway has sent its tail up to `position`, and nothing of it is missing here. `is_last` if it is stopping.
+    pub(super) fn advance_watermark(&mut self, cx: &Cx<'_>, chain: &ChainId, position: TailPosition, is_last: bool) {
+        let before = self.watermarks.get(&chain.node).copied();
+        if let Some(known) = before.filter(|known| known.store == chain.store) {
+            // A request for a confirmation repeats segments, also the last one.
+            let repeats_stop = known.position == position && known.watermark.stopped_start.is_some();
+            if known.position > position || repeats_stop {
+                return;
+            }
+        }
+
+        let stopped_start = is_last.then(|| position.life.wall());
+        let watermark = Watermark { time: cx.now.wall, stopped_start };
+        let stored = StoredWatermark { watermark, store: chain.store, position, is_adopted: false };
+        self.watermarks.insert(chain.node.clone(), stored);
+
+        // Without a first watermark on disk, a power cut would leave all of that gateway's past in doubt.
+        let has_changed = before.is_none_or(|known| known.watermark.stopped_start != stopped_start);
+        self.schedule_watermarks(cx.now.mono + if has_changed { Duration::ZERO } else { WRITE_INTERVAL });
+    }
+
+    /// Ends the clean stop of each gateway that is known to have started again. `start_of` gives its latest start.
+    pub(crate) fn on_starts(&mut self, now: Mono, start_of: impl Fn(&NodeId) -> Option<Hlc>) {
+        for (node, stored) in &mut self.watermarks {
+            let stopped_start = &mut stored.watermark.stopped_start;
+            if stopped_start.take_if(|stopped| start_of(node).is_some_and(|start| start.wall() > *stopped)).is_some() {
+                self.watermarks_due = now;
+            }
+        }
+    }
+
+    /// The copy of this chain leaves the file of copies, and its readings stay in a chain that is stored here.
+    pub(super) fn on_copy_adopted(&mut self, now: Mono, chain: &ChainId) {
+        if let Some(stored) = self.watermarks.get_mut(&chain.node).filter(|stored| stored.store == chain.store) {
+            stored.is_adopted = true;
+            self.schedule_watermarks(now);
+        }
+    }
+
+    /// Segments of this gateway are dropped here although the block that has them is not stored here.
+    pub(super) fn forget_watermark(&mut self, now: Mono, node: &NodeId) {
+        if self.watermarks.remove(node).is_some() {
+            self.watermarks_due = now;
+        }
+    }
+
+    /// Writes the watermarks by this time at the latest.
+    pub(super) fn schedule_watermarks(&mut self, due: Mono) {
+        if !self.watermarks.is_empty() {
+            self.watermarks_due = self.watermarks_due.min(due);
+        }
+    }
+
+    /// The watermarks, if their write is due.
+    pub(super) fn due_watermarks(&mut self, now: Mono) -> Option<Keep> {
+        if self.watermarks_due > now {
+            return None;
+        }
+        self.watermarks_due = Mono::NEVER;
+        Some(Keep::Watermarks(self.watermarks.clone()))
+    }
+}

@@ -1,0 +1,202 @@
+//! Writers waiting for their readings to reach the requested durability in the history.
+//!
+//! Invariant: a write is called safe only after the own disk and enough replicas have confirmed each of its segments.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::history::replicas::COPIES;
+use crate::history::{Fact, History};
+use crate::id::{NodeId, RequestId};
+use crate::interface::cx::Cx;
+use crate::interface::keeping::{Segment, TailPosition};
+use crate::interface::message::HistoryMessage;
+use crate::interface::message::history::{HistoryConfirm, HistoryTail, Medium};
+use crate::time::Mono;
+
+/// Initial and maximum backoff for re-requesting confirmations from replicas.
+const REQUEST_RETRY: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(16)];
+/// No client waits longer than this.
+const WAIT_MAX: Duration = Duration::from_secs(200);
+
+/// The durability that a write requires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Safety {
+    /// Whether the write must reach this gateway's disk. It also must if the region has fewer replicas than `copies`.
+    pub own_disk: bool,
+    /// Number of replicas required. There are at most two.
+    pub copies: usize,
+    /// The medium on which the replicas must store the readings.
+    pub medium: Medium,
+}
+
+/// The writes that wait.
+#[derive(Debug)]
+pub(super) struct Writers {
+    waiting: BTreeMap<RequestId, Writer>,
+    pub due: Mono,
+    /// The gateways of the region that confirm segments.
+    pub confirming: BTreeSet<NodeId>,
+    /// Gateways that may soon be replicas: they have just died, or have not been seen yet.
+    pub absent: usize,
+}
+
+#[derive(Debug)]
+struct Writer {
+    safety: Safety,
+    segments: Vec<Arc<Segment>>,
+    /// Position of its last segment.
+    last: TailPosition,
+    confirmed: BTreeMap<NodeId, BTreeSet<TailPosition>>,
+    /// When each replica was last sent the segments.
+    asked: BTreeMap<NodeId, Mono>,
+    began: Mono,
+    ask_due: Mono,
+}
+
+impl Writer {
+    fn is_confirmed_by(&self, replica: &NodeId) -> bool {
+        self.confirmed.get(replica).is_some_and(|positions| positions.len() == self.segments.len())
+    }
+
+    fn copies(&self) -> usize {
+        if self.segments.is_empty() {
+            COPIES
+        } else {
+            self.confirmed.keys().filter(|replica| self.is_confirmed_by(replica)).count()
+        }
+    }
+}
+
+impl Default for Writers {
+    fn default() -> Self {
+        Self { waiting: BTreeMap::new(), due: Mono::NEVER, confirming: BTreeSet::new(), absent: COPIES }
+    }
+}
+
+impl History {
+    /// The position of the newest segment. New readings go into later ones.
+    pub fn last(&self) -> TailPosition {
+        self.last
+    }
+
+    /// Reports by [`Fact::Secured`] when all that was taken after the segment `after` is safe.
+    pub(crate) fn secure(&mut self, cx: &mut Cx<'_>, request: RequestId, after: TailPosition, safety: Safety) {
+        let safety = Safety { copies: safety.copies.min(COPIES), ..safety };
+        if safety.copies == 0 {
+            self.cut(cx);
+        } else {
+            // The replicas get the segment with the request to confirm it.
+            self.cut_unsent(cx);
+        }
+
+        let first = self.tail.partition_point(|segment| segment.place <= after);
+        let segments = if safety.copies > 0 { self.tail.range(first..).cloned().collect() } else { Vec::new() };
+        let began = cx.now.mono;
+        let confirmed = BTreeMap::new();
+        let writer =
+            Writer { safety, segments, last: self.last, confirmed, asked: BTreeMap::new(), began, ask_due: began };
+        self.writers.waiting.insert(request, writer);
+
+        self.request_confirmations(cx, request);
+        self.answer_writers(cx);
+    }
+
+    /// Asks replicas again if that is due, or in any case if they are `new`.
+    pub(super) fn remind_replicas(&mut self, cx: &mut Cx<'_>, new: bool) {
+        let now = cx.now.mono;
+        for (request, _) in self.writers.waiting.extract_if(.., |_, writer| now.since(writer.began) >= WAIT_MAX) {
+            let outcome = Err("too few of the gateways that keep copies have confirmed it".to_owned());
+            self.facts.push(Fact::Secured { request, outcome });
+        }
+
+        let due = self.writers.waiting.iter().filter(|(_, writer)| new || writer.ask_due <= now);
+        for request in due.map(|(request, _)| *request).collect::<Vec<_>>() {
+            self.request_confirmations(cx, request);
+        }
+        self.writers.due = self.writers.waiting.values().map(|writer| writer.ask_due).fold(Mono::NEVER, Mono::min);
+        self.answer_writers(cx);
+    }
+
+    fn request_confirmations(&mut self, cx: &Cx<'_>, request: RequestId) {
+        let Some(writer) = self.writers.waiting.get_mut(&request) else { return };
+        writer.ask_due = cx.now.mono + cx.now.mono.since(writer.began).clamp(REQUEST_RETRY[0], REQUEST_RETRY[1]);
+        self.writers.due = self.writers.due.min(writer.ask_due);
+        if writer.copies() >= writer.safety.copies {
+            return;
+        }
+
+        let mut replicas: Vec<&NodeId> = self.ring.replicas_of(&self.me.node).collect();
+        replicas.retain(|replica| !writer.is_confirmed_by(replica));
+        for to in replicas {
+            if writer.asked.get(to).is_some_and(|sent| self.congestion.delays(cx.now.mono, to, *sent)) {
+                continue;
+            }
+            writer.asked.insert(to.clone(), cx.now.mono);
+
+            let segments = writer.segments.clone();
+            let confirm = Some(writer.safety.medium);
+            let tail =
+                HistoryTail { chain: self.me.clone(), before: self.before, pieces: segments, confirm, last: false };
+            self.facts.push(Fact::Send { to: to.clone(), message: HistoryMessage::HistoryTail(tail) });
+        }
+    }
+
+    /// A replica holds segments of our tail.
+    pub(super) fn on_confirmed(&mut self, cx: &mut Cx<'_>, from: &NodeId, confirm: &HistoryConfirm) {
+        for writer in self.writers.waiting.values_mut().filter(|writer| writer.safety.medium <= confirm.medium) {
+            for segment in writer.segments.iter().filter(|segment| confirm.places.contains(&segment.place)) {
+                writer.confirmed.entry(from.clone()).or_default().insert(segment.place);
+            }
+        }
+        self.answer_writers(cx);
+    }
+
+    /// Number of replicas whose confirmation is worth waiting for.
+    fn copies_possible(&self) -> usize {
+        let confirming = self.replicas().filter(|replica| self.writers.confirming.contains(*replica)).count();
+        confirming + self.writers.absent.min(COPIES - self.replicas().count())
+    }
+
+    pub(super) fn answer_writers(&mut self, cx: &mut Cx<'_>) {
+        if self.writers.waiting.is_empty() {
+            return;
+        }
+
+        let possible = self.copies_possible();
+        let durable = self.storing.durable;
+        let mut wanted = TailPosition::default();
+        let safe = self.writers.waiting.extract_if(.., |_, writer| {
+            // With too few replicas, the own disk must have the write.
+            writer.safety.own_disk |= writer.copies().max(possible) < writer.safety.copies;
+            if writer.safety.own_disk && writer.last > durable {
+                wanted = wanted.max(writer.last);
+                return false;
+            }
+            writer.copies() >= writer.safety.copies.min(possible)
+        });
+        for (request, writer) in safe {
+            let has_copies = !writer.safety.own_disk && writer.copies() >= writer.safety.copies;
+            debug_assert!(
+                has_copies || writer.last <= durable,
+                "a safe write is on the own disk, or on enough replicas"
+            );
+            self.facts.push(Fact::Secured { request, outcome: Ok(()) });
+        }
+
+        if self.writers.waiting.is_empty() {
+            self.writers.due = Mono::NEVER;
+        }
+        if wanted > self.storing.requested {
+            self.store_own(cx, None);
+        }
+    }
+
+    /// The local disk has failed: fails the writes that need it.
+    pub(super) fn refuse_writers(&mut self, why: &str) {
+        let durable = self.storing.durable;
+        let failed = self.writers.waiting.extract_if(.., |_, writer| writer.safety.own_disk && writer.last > durable);
+        self.facts.extend(failed.map(|(request, _)| Fact::Secured { request, outcome: Err(why.to_owned()) }));
+    }
+}
