@@ -4,6 +4,7 @@ use crate::cluster::consensus::{Contents, Snapshot};
 use crate::cluster::hierarchy;
 use crate::data::hlc::Stamp;
 use crate::data::ledger::document::Document;
+use crate::data::ledger::payload::Payload;
 use crate::data::state::entry::{Scope, Value};
 use crate::data::system;
 use crate::data::system::CheckpointRef;
@@ -111,7 +112,8 @@ impl Node {
         let present = parent.header().all_regions().map(|(region, _)| region.clone()).collect();
         let fused = self.replication.fuse_regions(self.summaries(), &present, &regions, &rules.fusion, time.wall());
         let (rules, fused) = rules.into_fields(&mut self.archive, fused);
-        let snapshot = Snapshot { taken_at, counts, contents: Contents::Regions { regions, fused }, rules };
+        let payload = Payload { fused, rules, ..Payload::default() };
+        let snapshot = Snapshot { taken_at, counts, contents: Contents::Regions { regions }, payload };
 
         self.reports.on_proposed(cx.now.mono);
         let Some(hierarchy) = &mut self.hierarchy else { return };

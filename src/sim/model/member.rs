@@ -17,6 +17,7 @@ use sensorctl_core::hierarchy::{Hierarchy, Lead};
 use sensorctl_core::hlc::{Hlc, Stamp};
 use sensorctl_core::id::{GroupId, Hash, NodeId, PersistSeq, Round, StoreId, Term, Voter};
 use sensorctl_core::ledger::document::{Counts, Document};
+use sensorctl_core::ledger::payload;
 use sensorctl_core::message::agreement::{ElectionVote, Heartbeat, HeartbeatAck, Refusal};
 use sensorctl_core::message::relay::{Carried, Relay, RelayAnswer};
 use sensorctl_core::message::{AgreementMessage, Message, RelayMessage};
@@ -352,17 +353,12 @@ impl ModelNode {
         let time = Hlc::new(Wall::from_millis(hard.accepted.index.get() + 1), hard.term.get() as u16);
         let taken_at = Stamp { time, node: self.group().me().node.clone() };
         let contents = match self.machine {
-            Machine::Region(_) => Contents::Readings {
-                body: Hash::of(b"no body"),
-                fused: None,
-                founds_top: false,
-                removed: BTreeSet::new(),
-                history: Vec::new(),
-                alarms: None,
-            },
-            Machine::Top { .. } => Contents::Regions { regions: BTreeMap::new(), fused: None },
+            Machine::Region(_) => {
+                Contents::Readings { body: Hash::of(b"no body"), founds_top: false, removed: BTreeSet::new() }
+            }
+            Machine::Top { .. } => Contents::Regions { regions: BTreeMap::new() },
         };
-        Snapshot { taken_at, counts: Counts::default(), contents, rules: None }
+        Snapshot { taken_at, counts: Counts::default(), contents, payload: payload::Payload::default() }
     }
 
     /// Proposes a checkpoint that removes this voter. All voters count as having answered just before that, even if

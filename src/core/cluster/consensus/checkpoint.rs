@@ -1,15 +1,12 @@
 //! Checkpoints: a leader proposes a document, voters accept it, and all learn that it is committed (C4 to C6, C9).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use crate::cluster::consensus::membership::without_voting;
 use crate::cluster::consensus::{AfterWrite, Documents, Fact, Group, RoleState};
-use crate::data::alarm::state::Alarms;
-use crate::data::fusion::document::Fused;
 use crate::data::hlc::Stamp;
-use crate::data::ledger::document::{Chain, Counts, Document, Header, RegionCheckpoint, TopOrigin};
-use crate::data::ledger::rules::RuleSet;
+use crate::data::ledger::document::{Counts, Document, Header, RegionCheckpoint, TopOrigin};
+use crate::data::ledger::payload::Payload;
 use crate::id::{GroupId, Hash, Index, NodeId, RegionId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::hard_state::{Accepted, Position, Record};
@@ -26,28 +23,18 @@ pub struct Snapshot {
     pub counts: Counts,
     /// The readings, or the checkpoints of regions.
     pub contents: Contents,
-    /// The agreed rules with which they were made.
-    pub rules: Option<Arc<RuleSet>>,
+    /// The fields that the group passes on without reading them.
+    pub payload: Payload,
 }
 
 /// What a document is about. That differs between a region and the top.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Contents {
-    /// In a region: the hash of the body, which the node already holds, and estimates of its readings. With
-    /// `founds_top`, a cluster without regions gets its top level by this document. `removed` are the voters that
-    /// operators have removed, `history` the chains of sealed readings that it names, and `alarms` those of the
-    /// region.
-    Readings {
-        body: Hash,
-        fused: Option<Box<Fused>>,
-        founds_top: bool,
-        removed: BTreeSet<Voter>,
-        history: Vec<Chain>,
-        alarms: Option<Box<Alarms>>,
-    },
-    /// At the top: the newest known checkpoint of each region, and estimates merged from the summaries of their
-    /// leaders.
-    Regions { regions: BTreeMap<RegionId, RegionCheckpoint>, fused: Option<Box<Fused>> },
+    /// In a region: the hash of the body, which the node already holds. With `founds_top`, a cluster without regions
+    /// gets its top level by this document. `removed` are the voters that operators have removed.
+    Readings { body: Hash, founds_top: bool, removed: BTreeSet<Voter> },
+    /// At the top: the newest known checkpoint of each region.
+    Regions { regions: BTreeMap<RegionId, RegionCheckpoint> },
 }
 
 impl Group {
@@ -79,11 +66,11 @@ impl Group {
         let mut epochs = inherited.map(|header| header.epochs.clone()).unwrap_or_default();
         epochs.append(&mut leading.epochs);
 
-        let (body, fused, regions, top, removed, history, alarms) = match snapshot.contents {
-            Contents::Readings { body, fused, founds_top, removed, history, alarms } => {
-                (Some(body), fused, BTreeMap::new(), self.top_origin(founds_top), removed, history, alarms)
+        let (body, regions, top, removed) = match snapshot.contents {
+            Contents::Readings { body, founds_top, removed } => {
+                (Some(body), BTreeMap::new(), self.top_origin(founds_top), removed)
             }
-            Contents::Regions { regions, fused } => (None, fused, regions, None, BTreeSet::new(), Vec::new(), None),
+            Contents::Regions { regions } => (None, regions, None, BTreeSet::new()),
         };
 
         let voters = next.unwrap_or_else(|| self.next_voters(cx, change));
@@ -101,13 +88,13 @@ impl Group {
             voters,
             counts: snapshot.counts,
             body,
-            fused,
+            fused: snapshot.payload.fused,
             regions,
             top,
             removed,
-            history,
-            alarms,
-            rules: snapshot.rules,
+            history: snapshot.payload.history,
+            alarms: snapshot.payload.alarms,
+            rules: snapshot.payload.rules,
             genesis: None,
             epochs,
         });

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::*;
 use crate::data::hlc::Stamp;
 use crate::data::ledger::document::Counts;
+use crate::data::ledger::payload::Payload;
 use crate::id::{Index, RegionId, StoreId};
 use crate::interface::cx::with_test_cx;
 use crate::interface::effect::Effect;
@@ -213,15 +214,8 @@ impl Fixture {
         let accepted = self.group.accepted().header().taken_at.time;
         let time = (0..after).fold(accepted, |time, _| time.next());
         let taken_at = Stamp { time, node: self.group.me().node.clone() };
-        let contents = Contents::Readings {
-            body: Hash::of(b"body"),
-            fused: None,
-            founds_top: false,
-            removed: BTreeSet::new(),
-            history: Vec::new(),
-            alarms: None,
-        };
-        let snapshot = Snapshot { taken_at, counts: Counts::default(), contents, rules: None };
+        let contents = Contents::Readings { body: Hash::of(b"body"), founds_top: false, removed: BTreeSet::new() };
+        let snapshot = Snapshot { taken_at, counts: Counts::default(), contents, payload: Payload::default() };
         self.with(|group, cx, shelf| group.propose(cx, shelf, snapshot));
     }
 }

@@ -7,6 +7,7 @@ use crate::cluster::archive::Archive;
 use crate::cluster::consensus::{Contents, Snapshot};
 use crate::data::hlc::{Hlc, Stamp};
 use crate::data::ledger::document::{Counts, RegionCheckpoint};
+use crate::data::ledger::payload::Payload;
 use crate::data::system::{CheckpointRef, RegionVoters};
 use crate::data::voters::Voters;
 use crate::id::{Hash, Index, PersistSeq, Round, StoreId};
@@ -108,8 +109,8 @@ impl Leader {
         });
         let time = Hlc::new(Wall::from_millis(1_700_000_000_000 + 5_000 * ahead), 2);
         let taken_at = Stamp { time, node: voter(0, 0).node };
-        let contents = Contents::Regions { regions: all.collect(), fused: None };
-        let snapshot = Snapshot { taken_at, counts: Counts::default(), contents, rules: None };
+        let contents = Contents::Regions { regions: all.collect() };
+        let snapshot = Snapshot { taken_at, counts: Counts::default(), contents, payload: Payload::default() };
         self.act(|top, archive, cx| top.group_mut(cx, LEADS).propose(cx, archive, snapshot));
     }
 

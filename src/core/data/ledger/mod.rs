@@ -7,6 +7,7 @@ mod counts;
 pub mod difference;
 pub mod document;
 pub(crate) mod epoch;
+pub mod payload;
 pub mod rules;
 pub(crate) mod rules_body;
 pub mod rules_report;

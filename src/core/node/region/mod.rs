@@ -14,6 +14,7 @@ use crate::data::alarm::state::Alarms;
 use crate::data::fusion::document::Summary;
 use crate::data::hlc::Stamp;
 use crate::data::ledger::document::Document;
+use crate::data::ledger::payload::Payload;
 use crate::data::state::entry::{Scope, Value};
 use crate::data::system;
 use crate::data::system::{CheckpointRef, LeaderClaim, RegionVoters};
@@ -353,8 +354,9 @@ impl Region {
         let anchor = group.accepted().next_anchor(group.id(), group.hard().accepted.index);
         let history = self.named.next(anchor, made.taken_at.wall(), naming::newest(replication.chains_of_region()));
         let (rules, fused) = rules.map_or((None, None), |rules| rules.into_fields(archive, made.fused));
-        let contents = Contents::Readings { body: hash, fused, founds_top, removed, history, alarms };
-        group.propose(cx, archive, Snapshot { taken_at, counts: made.counts, contents, rules });
+        let contents = Contents::Readings { body: hash, founds_top, removed };
+        let payload = Payload { fused, history, alarms, rules };
+        group.propose(cx, archive, Snapshot { taken_at, counts: made.counts, contents, payload });
         false
     }
 
