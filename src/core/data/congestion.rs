@@ -3,7 +3,6 @@
 //! Everything else on such a link waits behind that frame, in order, and is not lost. So a late answer is no reason to ask
 //! again: each repetition would queue up too, and make the next answer later still.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::id::{LinkId, NodeId};
@@ -30,12 +29,11 @@ pub(crate) enum Direction {
     Outbound,
 }
 
-/// The reports about the links of one node. The node records them here, and its parts read them.
-///
-/// A clone refers to the same reports. The parts cannot borrow them for a call: [`Cx`](crate::interface::cx::Cx) and the
-/// methods that take it are public, and have no place for another value. Only one thread runs a node, so the lock is free.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Congestion(Arc<Mutex<VecMap<LinkId, Reports>>>);
+/// The reports about the links of one node. The node records them, and its parts read them in the context of a call.
+#[derive(Debug, Default)]
+pub struct Congestion {
+    links: VecMap<LinkId, Reports>,
+}
 
 /// The reports about one link.
 #[derive(Debug)]
@@ -70,41 +68,37 @@ impl Backlog {
 }
 
 impl Congestion {
-    fn links(&self) -> MutexGuard<'_, VecMap<LinkId, Reports>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A frame on the `link` to `peer` takes long to arrive.
-    pub(crate) fn record(&self, now: Mono, link: LinkId, peer: &NodeId, direction: Direction) {
-        let mut links = self.links();
-        let (inbound, outbound) = links.get(&link).map(|known| (known.inbound, known.outbound)).unwrap_or_default();
+    pub(crate) fn record(&mut self, now: Mono, link: LinkId, peer: &NodeId, direction: Direction) {
+        let (inbound, outbound) =
+            self.links.get(&link).map(|known| (known.inbound, known.outbound)).unwrap_or_default();
 
         let mut reports = Reports { peer: peer.clone(), last: now, inbound, outbound };
         match direction {
             Direction::Inbound => reports.inbound.extend(now),
             Direction::Outbound => reports.outbound.extend(now),
         }
-        links.insert(link, reports);
+        self.links.insert(link, reports);
     }
 
     /// Forgets the links that are closed, once their peers no longer count as congested.
-    pub(crate) fn forget_closed(&self, now: Mono, is_open: impl Fn(LinkId) -> bool) {
-        self.links().retain(|link, reports| reports.is_recent(now) || is_open(*link));
+    pub(crate) fn forget_closed(&mut self, now: Mono, is_open: impl Fn(LinkId) -> bool) {
+        self.links.retain(|link, reports| reports.is_recent(now) || is_open(*link));
     }
 
     /// True if a link to `peer` is congested, in either direction.
     pub(crate) fn affects_peer(&self, now: Mono, peer: &NodeId) -> bool {
-        self.links().values().any(|reports| reports.peer == *peer && reports.is_recent(now))
+        self.links.values().any(|reports| reports.peer == *peer && reports.is_recent(now))
     }
 
     /// True if `link` is congested, in either direction.
     pub(crate) fn affects_link(&self, now: Mono, link: LinkId) -> bool {
-        self.links().get(&link).is_some_and(|reports| reports.is_recent(now))
+        self.links.get(&link).is_some_and(|reports| reports.is_recent(now))
     }
 
     /// True if the open `link` has been congested at any time.
     pub(crate) fn has_affected_link(&self, link: LinkId) -> bool {
-        self.links().get(&link).is_some()
+        self.links.get(&link).is_some()
     }
 
     /// True if a message that was `sent` to a peer, or its answer, is probably still on its way.
@@ -114,7 +108,7 @@ impl Congestion {
 
     /// Since when one long frame has followed another on `link`, if that is still so.
     pub(crate) fn backlog_since(&self, now: Mono, link: LinkId, direction: Direction) -> Option<Mono> {
-        let backlog = self.links().get(&link).map(|reports| match direction {
+        let backlog = self.links.get(&link).map(|reports| match direction {
             Direction::Inbound => reports.inbound,
             Direction::Outbound => reports.outbound,
         })?;
@@ -139,19 +133,18 @@ mod tests {
     }
 
     #[test]
-    fn a_clone_sees_later_reports_until_they_expire() {
-        let congestion = Congestion::default();
-        let seen_by_part = congestion.clone();
+    fn a_report_affects_only_its_peer_and_only_until_it_expires() {
+        let mut congestion = Congestion::default();
         congestion.record(START, LINK, &peer(), Direction::Inbound);
 
-        assert!(seen_by_part.affects_peer(START, &peer()) && seen_by_part.affects_link(START, LINK));
-        assert!(!seen_by_part.affects_peer(START, &NodeId::new("gw-3").unwrap()));
-        assert!(!seen_by_part.affects_peer(START + CONGESTED_FOR, &peer()));
+        assert!(congestion.affects_peer(START, &peer()) && congestion.affects_link(START, LINK));
+        assert!(!congestion.affects_peer(START, &NodeId::new("gw-3").unwrap()));
+        assert!(!congestion.affects_peer(START + CONGESTED_FOR, &peer()));
     }
 
     #[test]
     fn a_backlog_has_one_direction_and_ends_with_a_pause() {
-        let congestion = Congestion::default();
+        let mut congestion = Congestion::default();
         let next = START + REPORT_INTERVAL;
         for now in [START, next] {
             congestion.record(now, LINK, &peer(), Direction::Inbound);
@@ -167,7 +160,7 @@ mod tests {
 
     #[test]
     fn only_a_closed_link_is_forgotten_and_only_after_its_report_has_expired() {
-        let congestion = Congestion::default();
+        let mut congestion = Congestion::default();
         congestion.record(START, LINK, &peer(), Direction::Outbound);
 
         congestion.forget_closed(START, |_| false);

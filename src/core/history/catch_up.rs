@@ -10,7 +10,6 @@ use crate::interface::cx::Cx;
 use crate::interface::keeping::{Segment, TailPosition};
 use crate::interface::message::HistoryMessage;
 use crate::interface::message::history::{HistoryFetch, Part};
-use crate::time::Mono;
 
 /// Time between two requests to the other replica.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -30,7 +29,8 @@ impl History {
     }
 
     /// Asks the other replicas of dead gateways for newer segments.
-    pub(super) fn catch_up(&mut self, now: Mono) {
+    pub(super) fn catch_up(&mut self, cx: &Cx<'_>) {
+        let now = cx.now.mono;
         if now < self.catch_up_due {
             return;
         }
@@ -43,7 +43,7 @@ impl History {
             for to in self.ring.replicas_of(&chain.node).filter(|replica| **replica != self.me.node) {
                 // The answer to the last request may still be on its way.
                 let request = (chain.clone(), to.clone());
-                if self.catch_up_asked.get(&request).is_some_and(|asked| self.congestion.delays(now, to, *asked)) {
+                if self.catch_up_asked.get(&request).is_some_and(|asked| cx.congestion.delays(now, to, *asked)) {
                     continue;
                 }
 

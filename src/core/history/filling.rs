@@ -238,7 +238,7 @@ impl History {
             let interval = if inquiry.of.is_some() { NEIGHBOUR_INTERVAL } else { HOST_INTERVAL };
             let is_due = match (inquiry.request, &inquiry.answer) {
                 (Some(Request { sent, .. }), _) => {
-                    now.since(sent) >= ANSWER_MAX && !self.congestion.delays(now, node, sent)
+                    now.since(sent) >= ANSWER_MAX && !cx.congestion.delays(now, node, sent)
                 }
                 (None, None) => true,
                 (None, Some((_, at))) => {

@@ -32,7 +32,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::data::congestion::Congestion;
 use crate::data::fusion::params::Rules;
 use crate::data::hlc::Hlc;
 use crate::data::system::{Chain, Chains};
@@ -175,8 +174,6 @@ pub struct History {
     /// `None` once the history has caught up with the other gateways.
     filling: Option<Filling>,
     lagging: Lagging,
-    /// Peers to which nothing is sent a second time, since the first copy or its answer is still on its way.
-    congestion: Congestion,
     /// When to recompute the replicas, after a new gateway has announced a history.
     members_due: Mono,
     /// The driver's storage error, if any.
@@ -254,7 +251,6 @@ impl History {
             fetching: Fetching::default(),
             filling: found.is_filling.then(Filling::default),
             lagging: Lagging::new(found.is_filling),
-            congestion: Congestion::default(),
             members_due: Mono::NEVER,
             trouble: None,
             facts: Vec::new(),
@@ -318,11 +314,6 @@ impl History {
         let own = [self.members_due, self.segment_due, self.resend_due, self.seal_due, self.watermarks_due];
         let parts = [self.storing.due, self.writers.due, self.returns.due, self.fetching.deadline()];
         own.into_iter().chain(parts).fold(Mono::NEVER, Mono::min)
-    }
-
-    /// Lets the history wait for the replicas whose links are congested.
-    pub(crate) fn with_congestion(self, congestion: &Congestion) -> Self {
-        Self { congestion: congestion.clone(), ..self }
     }
 
     /// The link to `peer` is congested: what is awaited from it gets more time.
@@ -585,7 +576,7 @@ impl History {
         self.guests.retain(|_, until| cx.now.mono < *until);
         let guests: VecSet<ChainId> = self.guests.keys().cloned().collect();
         self.adopt_lost_copies(cx, |chain| !guests.contains(chain) && is_lost(chain));
-        self.catch_up(cx.now.mono);
+        self.catch_up(cx);
         self.query_former_origins(cx.now.mono);
         self.update_lag(cx.now.mono);
         self.fetch_next(cx);

@@ -86,7 +86,7 @@ impl History {
             let first = pending.segments.keys().next().copied();
             let is_on_its_way = pending
                 .sent
-                .is_some_and(|(position, at)| Some(position) == first && self.congestion.delays(cx.now.mono, node, at));
+                .is_some_and(|(position, at)| Some(position) == first && cx.congestion.delays(cx.now.mono, node, at));
             if !can_take || is_on_its_way {
                 continue;
             }

@@ -6,7 +6,7 @@ mod lag;
 mod tails;
 
 use super::*;
-use crate::data::congestion::Direction;
+use crate::data::congestion::{Congestion, Direction};
 use crate::id::{Hash, LinkId, StoreId};
 use crate::interface::cx::with_test_cx;
 use crate::interface::effect::Effect;
@@ -19,6 +19,7 @@ use crate::time::Now;
 struct Gateway {
     history: History,
     now: Now,
+    congestion: Congestion,
     effects: Vec<Effect>,
 }
 
@@ -26,11 +27,15 @@ impl Gateway {
     fn start(found: RecoveredHistory) -> Self {
         let history = History::recover(&chain("gw-1"), HistoryParams::default(), found);
         let now = Now { mono: Mono::from_micros(1), wall: Wall::from_millis(1_700_000_000_000) };
-        Self { history, now, effects: Vec::new() }
+        Self { history, now, congestion: Congestion::default(), effects: Vec::new() }
     }
 
     fn act(&mut self, act: impl FnOnce(&mut History, &mut Cx<'_>)) {
-        with_test_cx(self.now, &mut self.effects, |cx| act(&mut self.history, cx));
+        with_test_cx(self.now, &mut self.effects, |cx| {
+            std::mem::swap(&mut cx.congestion, &mut self.congestion);
+            act(&mut self.history, cx);
+            std::mem::swap(&mut cx.congestion, &mut self.congestion);
+        });
     }
 
     fn pass(&mut self, time: Duration) {
@@ -39,7 +44,7 @@ impl Gateway {
     }
 
     fn report_congestion(&mut self, peer: &str) {
-        self.history.congestion.record(self.now.mono, LinkId(1), &name(peer), Direction::Inbound);
+        self.congestion.record(self.now.mono, LinkId(1), &name(peer), Direction::Inbound);
         self.history.on_congested(self.now.mono, &name(peer));
     }
 

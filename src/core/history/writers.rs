@@ -130,7 +130,7 @@ impl History {
         let mut replicas: Vec<&NodeId> = self.ring.replicas_of(&self.me.node).collect();
         replicas.retain(|replica| !writer.is_confirmed_by(replica));
         for to in replicas {
-            if writer.asked.get(to).is_some_and(|sent| self.congestion.delays(cx.now.mono, to, *sent)) {
+            if writer.asked.get(to).is_some_and(|sent| cx.congestion.delays(cx.now.mono, to, *sent)) {
                 continue;
             }
             writer.asked.insert(to.clone(), cx.now.mono);

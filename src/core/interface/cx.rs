@@ -1,6 +1,7 @@
 //! The context of a call. Every part of the node gets it as its first argument: time, random numbers, the state of
-//! writes, and the list of effects.
+//! writes and of links, and the list of effects.
 
+use crate::data::congestion::Congestion;
 use crate::id::{LinkId, PersistSeq, RequestId};
 use crate::interface::effect::Effect;
 use crate::interface::event::{RefusedCommand, Reply};
@@ -21,6 +22,8 @@ pub struct Cx<'a> {
     pub rng: &'a mut Rng,
     /// Which of the node's writes are on disk.
     pub writes: &'a mut Writes,
+    /// Which links are congested. The node moves its reports here for the call.
+    pub congestion: Congestion,
     /// What the driver is to do, in order.
     pub fx: &'a mut Vec<Effect>,
 }
@@ -71,7 +74,7 @@ impl Cx<'_> {
 impl<'a> Cx<'a> {
     /// A context with a right clock, for a test that keeps its random numbers or its writes from call to call.
     pub(crate) fn for_test(now: Now, rng: &'a mut Rng, writes: &'a mut Writes, fx: &'a mut Vec<Effect>) -> Self {
-        Self { now, raw_wall: now.wall, rng, writes, fx }
+        Self { now, raw_wall: now.wall, rng, writes, congestion: Congestion::default(), fx }
     }
 }
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 use crate::cluster::archive::Archive;
 use crate::cluster::consensus::Group;
 use crate::cluster::session::Sessions;
-use crate::data::congestion::Congestion;
 use crate::data::hlc::Hlc;
 use crate::data::ledger::document::Document;
 use crate::id::{Channel, Index, NodeId, PersistSeq, RegionId, RequestId};
@@ -31,8 +30,6 @@ pub(super) struct Clients {
     history: BTreeMap<RequestId, Option<Reply>>,
     peers: BTreeMap<RequestId, PeersAck>,
     confirm_due: Mono,
-    /// A peer behind a congested link is not asked again, since the first request is still on its way.
-    congestion: Congestion,
     /// When all peers were last asked for the confirmations that are missing.
     all_asked: Mono,
     checkpoint: Vec<(RequestId, Stamped)>,
@@ -94,13 +91,12 @@ impl Voting {
 }
 
 impl Clients {
-    pub(super) fn new(congestion: &Congestion) -> Self {
+    pub(super) fn new() -> Self {
         Self {
             disk: Vec::new(),
             history: BTreeMap::new(),
             peers: BTreeMap::new(),
             confirm_due: Mono::NEVER,
-            congestion: congestion.clone(),
             all_asked: Mono::ZERO,
             checkpoint: Vec::new(),
             voting: Vec::new(),
@@ -230,8 +226,9 @@ impl Clients {
 
         self.confirm_due = cx.now.mono + CONFIRM_RETRY;
         let now = cx.now.mono;
+        // A peer behind a congested link is not asked again, since the first request is still on its way.
         let (delayed, asked): (Vec<NodeId>, Vec<NodeId>) =
-            sessions.peers().into_iter().partition(|peer| self.congestion.delays(now, peer, self.all_asked));
+            sessions.peers().into_iter().partition(|peer| cx.congestion.delays(now, peer, self.all_asked));
         if delayed.is_empty() {
             self.all_asked = now;
         }

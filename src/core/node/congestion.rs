@@ -32,8 +32,8 @@ impl Node {
         let Some(peer) = self.sessions.name_on(link).cloned() else { return };
         let now = cx.now.mono;
 
-        self.congestion.record(now, link, &peer, direction);
-        self.congestion.forget_closed(now, |link| self.sessions.name_on(link).is_some());
+        cx.congestion.record(now, link, &peer, direction);
+        cx.congestion.forget_closed(now, |link| self.sessions.name_on(link).is_some());
 
         // What is already waiting for this peer gets a later timeout.
         self.archive.on_congested(now, &peer);

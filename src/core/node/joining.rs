@@ -352,8 +352,7 @@ impl Node {
             let region = self.params.region.clone();
             let params = self.params.top.clone();
             let is_added_region = self.access.roster().is_closed() && !self.params.initial_voters.contains_key(&region);
-            let mut hierarchy =
-                Hierarchy::recover(cx, me, region, params, hard, accepted, committed).with_congestion(&self.congestion);
+            let mut hierarchy = Hierarchy::recover(cx, me, region, params, hard, accepted, committed);
             if is_added_region {
                 hierarchy.yield_to_first_regions();
             }
@@ -362,7 +361,7 @@ impl Node {
         } else {
             let params = self.params.consensus.clone();
             let group = Group::recover(cx, id, me, params, hard, accepted, committed);
-            self.region.take_up(group.with_congestion(&self.congestion));
+            self.region.take_up(group);
         }
     }
 

@@ -132,6 +132,7 @@ pub struct Node {
     writes: Writes,
     access: Access,
     sessions: Sessions,
+    /// Empty during a call, for which it is in the [`Cx`].
     congestion: Congestion,
     replication: Replication,
     archive: Archive,
@@ -178,7 +179,6 @@ impl Node {
         let params = Arc::new(params);
         let me = Voter { node: params.node.clone(), store: identity.id };
         let sessions = Sessions::new(&params, identity.id, rng.bits() as u32, recovered.cluster);
-        let congestion = Congestion::default();
         let documents = &recovered.documents;
         let bodies = &recovered.bodies;
         let retained = params.consensus.bodies_kept;
@@ -188,7 +188,7 @@ impl Node {
             writes: Writes::default(),
             access: Access::new(recovered.roster, params.key),
             sessions,
-            replication: Replication::new(&params, &me, recovered.clock_mark, now, recovered.last_seen, &congestion),
+            replication: Replication::new(&params, &me, recovered.clock_mark, now, recovered.last_seen),
             archive: Archive::recover(
                 &params.region,
                 retained,
@@ -205,7 +205,7 @@ impl Node {
             reports: RegionReports::default(),
             metering: Metering::default(),
             joining: Joining::default(),
-            clients: Clients::new(&congestion),
+            clients: Clients::new(),
             alerting: Alerting::default(),
             last_event: None,
             resumed_at: Vec::new(),
@@ -217,20 +217,24 @@ impl Node {
             queries: Queries::default(),
             probes: Probes::new(&params),
             deliveries: Deliveries::recover(&recovered.own),
-            history: recovered
-                .history
-                .map(|found| History::recover(&me, params.history.clone(), found).with_congestion(&congestion)),
+            history: recovered.history.map(|found| History::recover(&me, params.history.clone(), found)),
             leave_due: Mono::NEVER,
             leaderless_since: Mono::NEVER,
-            congestion,
+            congestion: Congestion::default(),
             me,
             params,
         };
 
         let mut writes = Writes::default();
         let mut fx = Vec::new();
-        let mut cx =
-            Cx { now: node.believed(now), raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx: &mut fx };
+        let mut cx = Cx {
+            now: node.believed(now),
+            raw_wall: now.wall,
+            rng: &mut rng,
+            writes: &mut writes,
+            congestion: Congestion::default(),
+            fx: &mut fx,
+        };
 
         node.replication.keeps_history = node.history.is_some();
         node.replication.is_history_filling = node.history.as_ref().is_some_and(History::is_filling);
@@ -257,8 +261,10 @@ impl Node {
     pub fn handle(&mut self, event: Event, now: Now, fx: &mut Vec<Effect>) {
         let mut rng = self.rng.clone();
         let mut writes = std::mem::take(&mut self.writes);
+        let congestion = std::mem::take(&mut self.congestion);
         let before = fx.len();
-        let mut cx = Cx { now: self.believed(now), raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx };
+        let mut cx =
+            Cx { now: self.believed(now), raw_wall: now.wall, rng: &mut rng, writes: &mut writes, congestion, fx };
 
         self.note_if_stalled(cx.now);
 
@@ -285,6 +291,7 @@ impl Node {
             }
         }
 
+        self.congestion = cx.congestion;
         self.rng = rng;
         self.writes = writes;
     }
@@ -318,7 +325,8 @@ impl Node {
             }
             Event::LinkDown { link } => {
                 self.access.on_link_down(link);
-                self.sessions.on_link_down(cx, link, self.replication.gossip().awaits_first_repair(link));
+                let awaits_first_repair = self.replication.gossip().awaits_first_repair(cx, link);
+                self.sessions.on_link_down(cx, link, awaits_first_repair);
                 queries::on_link_down(cx, topology!(self), &mut self.queries, link);
                 self.replication.gossip.on_disconnected(cx.now.mono, link);
             }

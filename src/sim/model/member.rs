@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::model::registry::{Fingerprints, Payload, Registry};
+use sensorctl_core::congestion::Congestion;
 use sensorctl_core::consensus::{Contents, Documents, Fact, Group, Member as Candidate, Snapshot};
 use sensorctl_core::cx::Cx;
 use sensorctl_core::effect::Effect;
@@ -139,7 +140,14 @@ impl ModelNode {
         let mut fx = Vec::new();
         let now = at(Mono::ZERO);
         let mut writes = Writes::default();
-        let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx: &mut fx };
+        let mut cx = Cx {
+            now,
+            raw_wall: now.wall,
+            rng: &mut rng,
+            writes: &mut writes,
+            congestion: Congestion::default(),
+            fx: &mut fx,
+        };
         let me = registry.voters[index as usize].clone();
         let group = Group::recover(&mut cx, registry.group.clone(), me, params, durable.clone(), accepted, committed);
 
@@ -455,7 +463,14 @@ impl ModelNode {
         let group = next.group();
         let own = [Some(group.accepted().hash()), group.committed().map(Document::hash), arrived];
         let now = at(next.at + STEP);
-        let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut next.writes, fx: &mut fx };
+        let mut cx = Cx {
+            now,
+            raw_wall: now.wall,
+            rng: &mut rng,
+            writes: &mut next.writes,
+            congestion: Congestion::default(),
+            fx: &mut fx,
+        };
         let mut known = KnownDocuments { registry, stored: own.into_iter().flatten().collect() };
 
         act(&mut next.machine, &mut cx, &mut known);
@@ -587,7 +602,14 @@ fn facts_of(relay: &mut Hierarchy) -> Vec<hierarchy::Fact> {
     let now = at(Mono::ZERO);
     let mut rng = Rng::new(1);
     let mut fx = Vec::new();
-    let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx };
+    let mut cx = Cx {
+        now,
+        raw_wall: now.wall,
+        rng: &mut rng,
+        writes: &mut Writes::default(),
+        congestion: Congestion::default(),
+        fx: &mut fx,
+    };
     relay.take_facts(&mut cx, Lead { leads: false, term: Term(1) }, &|_| true)
 }
 

@@ -14,7 +14,6 @@ use crate::interface::message::AgreementMessage;
 use crate::interface::message::agreement::{ElectionRequest, ElectionVote, Heartbeat, HeartbeatAck, Refusal};
 use crate::interface::message::content::Content;
 use crate::interface::notice::{Notice, StepDown};
-use crate::time::Mono;
 use crate::vec_map::VecMap;
 
 /// A voter that has granted a pre-vote does not campaign for this fraction of its shortest election timeout (a sixth).
@@ -113,7 +112,7 @@ impl Group {
             return;
         }
         if campaign.pre {
-            self.note_congested_leader(cx.now.mono);
+            self.note_congested_leader(cx);
             self.start_election(cx);
         } else {
             self.become_leader(cx);
@@ -434,7 +433,7 @@ impl Group {
         }
         // Without a quorum nothing commits, and the others may have a new leader. Stepping down fails the waiting
         // reads, and lets the voters that still hear us grant pre-votes.
-        if !self.is_quorum_active(now) {
+        if !self.is_quorum_active(cx) {
             return self.become_follower(cx, StepDown::NoQuorum);
         }
 
@@ -447,7 +446,7 @@ impl Group {
             self.facts.push(Fact::WantCheckpoint);
         } else if !leading.settled && leading.resend_due <= now {
             leading.resend_due = now + resend_interval;
-            self.resend_overdue_proposal(now);
+            self.resend_overdue_proposal(cx);
         }
 
         if matches!(&self.role_state, RoleState::Leader(leading) if leading.heartbeat_due <= now)
@@ -459,7 +458,8 @@ impl Group {
 
     /// True if a quorum has responded within an election timeout. At the start of a term, all voters count as
     /// responsive, since none has had time to answer.
-    fn is_quorum_active(&self, now: Mono) -> bool {
+    fn is_quorum_active(&self, cx: &Cx<'_>) -> bool {
+        let now = cx.now.mono;
         let RoleState::Leader(leading) = &self.role_state else { return false };
         let is_responsive = |voter: &Voter| {
             let last_seen = leading.last_answers.get(voter).map_or(leading.since, |last_answer| last_answer.at);
@@ -467,7 +467,7 @@ impl Group {
             // without this leader is decided by `give_way_if_slow`.
             *voter == self.me
                 || now.since(last_seen) < self.answer_timeout()
-                || self.congestion.affects_peer(now, &voter.node)
+                || cx.congestion.affects_peer(now, &voter.node)
         };
         self.active_voter_sets().iter().all(|voters| voters.is_quorum(is_responsive))
     }

@@ -36,7 +36,6 @@ use std::time::Duration;
 
 use crate::cluster::consensus::slow_links::AnswerDelay;
 use crate::cluster::consensus::take_over::TakeOverCheck;
-use crate::data::congestion::Congestion;
 use crate::data::ledger::document::Document;
 use crate::data::voters::Voters;
 use crate::id::{GroupId, Hash, NodeId, PersistSeq, RegionId, RequestId, Round, Term, Voter};
@@ -120,7 +119,6 @@ pub struct Group {
     /// The newest term for which this node has granted a pre-vote (C14).
     awaited_term: Option<Term>,
     take_over_check: Option<TakeOverCheck>,
-    congestion: Congestion,
     /// When the leadership last changed because the leader's links were congested (C15).
     congestion_handover: Option<Mono>,
     /// When this node last sent its proposal to all voters that lack it.
@@ -282,7 +280,6 @@ impl Group {
             late_vote_delay: Duration::ZERO,
             awaited_term: None,
             take_over_check: None,
-            congestion: Congestion::default(),
             congestion_handover: None,
             proposed_to_all: Mono::ZERO,
             term_write: PersistSeq(0),

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::cluster::consensus::{Group, RoleState};
-use crate::data::congestion::{Congestion, postponed};
+use crate::data::congestion::postponed;
 use crate::id::{GroupId, NodeId, Round, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::notice::StepDown;
@@ -52,11 +52,6 @@ impl AnswerDelay {
 }
 
 impl Group {
-    /// Lets the group wait for the voters whose links are congested.
-    pub(crate) fn with_congestion(self, congestion: &Congestion) -> Self {
-        Self { congestion: congestion.clone(), ..self }
-    }
-
     /// The link to a voter is congested, and the other voters that can be reached are no quorum.
     pub(crate) fn on_needed_voter_congested(&mut self, now: Mono) {
         // A new campaign would void the vote that is on its way, and its own request would be just as late. But if a
@@ -91,8 +86,9 @@ impl Group {
     }
 
     /// This node is about to replace its leader: notes if the link to that leader is congested.
-    pub(super) fn note_congested_leader(&mut self, now: Mono) {
-        if self.leader.as_ref().is_some_and(|leader| self.congestion.affects_peer(now, leader)) {
+    pub(super) fn note_congested_leader(&mut self, cx: &Cx<'_>) {
+        let now = cx.now.mono;
+        if self.leader.as_ref().is_some_and(|leader| cx.congestion.affects_peer(now, leader)) {
             self.congestion_handover = Some(now);
         }
     }
@@ -123,10 +119,11 @@ impl Group {
 
     /// Sends the proposal again, except on congested links: there the first copy is still on its way, and may be what
     /// congests them.
-    pub(super) fn resend_overdue_proposal(&mut self, now: Mono) {
+    pub(super) fn resend_overdue_proposal(&mut self, cx: &Cx<'_>) {
+        let now = cx.now.mono;
         let voters = self.electorate();
         let delayed: Vec<&Voter> =
-            voters.iter().filter(|voter| self.congestion.delays(now, &voter.node, self.proposed_to_all)).collect();
+            voters.iter().filter(|voter| cx.congestion.delays(now, &voter.node, self.proposed_to_all)).collect();
 
         // The time stays while a voter is skipped, so that `delays` runs out. A link may be congested for good, and its
         // voter may have dropped the first copy.

@@ -27,7 +27,6 @@ use crate::cluster::gossip::repair::{Merged, Repair};
 use crate::cluster::gossip::routes::Routes;
 use crate::cluster::gossip::uplink::Uplinks;
 use crate::cluster::session::Peer;
-use crate::data::congestion::Congestion;
 use crate::data::hlc::Hlc;
 use crate::data::replica::Replica;
 use crate::data::state::entry::{Entry, EntryRefusal, Key, KeyedEntry, Scope};
@@ -176,15 +175,9 @@ impl Gossip {
         self.behind = by;
     }
 
-    /// Lets repairs wait for the links that are congested.
-    pub(crate) fn with_congestion(mut self, congestion: &Congestion) -> Self {
-        self.repair.congestion = congestion.clone();
-        self
-    }
-
     /// True if a link is to have a first repair, and that has not ended yet.
-    pub(crate) fn awaits_first_repair(&self, link: LinkId) -> bool {
-        self.repair.awaits_first_result(link)
+    pub(crate) fn awaits_first_repair(&self, cx: &Cx<'_>, link: LinkId) -> bool {
+        self.repair.awaits_first_result(cx, link)
     }
 
     /// There is room for more on a link.

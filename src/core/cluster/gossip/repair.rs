@@ -21,7 +21,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use crate::cluster::session::Peer;
-use crate::data::congestion::{Congestion, Direction};
+use crate::data::congestion::Direction;
 use crate::data::hlc::Hlc;
 use crate::data::replica::{Cursor, Replica, Share};
 use crate::data::state::entry::{Entry, Key, KeyRef, KeyedEntry, Scope};
@@ -86,7 +86,6 @@ pub(super) struct Repair {
     /// New links whose first repair is still to begin.
     awaiting_first: BTreeSet<LinkId>,
     suspects: Suspects,
-    pub(super) congestion: Congestion,
 }
 
 /// The repairs with one linked peer.
@@ -189,7 +188,6 @@ impl Repair {
             cross_due: Mono::ZERO,
             awaiting_first: BTreeSet::new(),
             suspects: Suspects::default(),
-            congestion: Congestion::default(),
         }
     }
 
@@ -221,7 +219,7 @@ impl Repair {
 
     /// Opens an exchange with the peer on `link` that covers young entries as well, as soon as no other is under way.
     pub(super) fn start_with(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId) {
-        if self.partners.keys().any(|link| self.is_busy(cx.now.mono, *link)) {
+        if self.partners.keys().any(|link| self.is_busy(cx, *link)) {
             // Several peers at once would each send us the same missing entries.
             self.awaiting_first.insert(link);
         } else {
@@ -274,12 +272,12 @@ impl Repair {
     }
 
     fn on_opened(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, theirs: &StateDigest) {
-        if self.is_filled_by_another(cx.now.mono, link) {
+        if self.is_filled_by_another(cx, link) {
             // While another peer fills our replica, a second one would only send the same again.
             return;
         }
         // What we lack is on its way. The first exchange of a link is answered, since that peer may lack everything.
-        if self.has_compared(link) && self.has_backlog(cx.now.mono) {
+        if self.has_compared(link) && self.has_backlog(cx) {
             return;
         }
 
@@ -520,7 +518,7 @@ impl Repair {
         // The peer has all of ours. Now we ask for its entries, unless another peer is sending the same ones.
         let done = partner.answers.pop_front().map(|answer| answer.remaining);
         if let Some(Remaining::Rest { both: Some(request), .. }) = done
-            && !self.is_filled_by_another(cx.now.mono, link)
+            && !self.is_filled_by_another(cx, link)
             && let Some(partner) = self.partners.get_mut(&link)
         {
             partner.filling = Some(cx.now.mono);
@@ -549,7 +547,7 @@ impl Repair {
         let now = cx.now.mono;
         for link in self.suspects.take_due(now, replica, self.params.gossip.settle_after) {
             // Push is late there, not broken.
-            if self.is_busy(now, link) || self.is_congested(now, link) || self.has_backlog(now) {
+            if self.is_busy(cx, link) || self.is_congested(cx, link) || self.has_backlog(cx) {
                 continue;
             }
             self.open(cx, replica, link, false);
@@ -581,7 +579,7 @@ impl Repair {
         self.due = now + cx.rng.between(interval / 2, interval * 3 / 2);
 
         // While a peer fills our replica, another repair would ask for the same entries again.
-        if self.partners.keys().any(|link| self.is_filled(now, *link)) {
+        if self.partners.keys().any(|link| self.is_filled(cx, *link)) {
             return false;
         }
 
@@ -592,12 +590,11 @@ impl Repair {
             return false;
         }
 
-        if self.has_backlog(now) {
+        if self.has_backlog(cx) {
             return false;
         }
 
-        let free_links =
-            links.iter().copied().filter(|link| !self.is_busy(now, *link) && !self.is_congested(now, *link));
+        let free_links = links.iter().copied().filter(|link| !self.is_busy(cx, *link) && !self.is_congested(cx, *link));
         let candidates: Vec<LinkId> = free_links.filter(|link| self.is_worth_comparing(now, replica, *link)).collect();
         if let Some(link) = cx.rng.pick(&candidates) {
             if self.partners.get(link).is_some_and(|partner| partner.share == Share::Global) {
@@ -626,50 +623,52 @@ impl Repair {
 
     /// Lets the first repair of a new link begin as soon as no other exchange is under way.
     fn schedule_first_repair(&mut self, cx: &Cx<'_>) {
-        if !self.awaiting_first.is_empty() && !self.partners.keys().any(|link| self.is_busy(cx.now.mono, *link)) {
+        if !self.awaiting_first.is_empty() && !self.partners.keys().any(|link| self.is_busy(cx, *link)) {
             self.due = cx.now.mono;
         }
     }
 
     /// True while an exchange that we have opened is under way with this peer, or the peer fills our replica.
-    fn is_busy(&self, now: Mono, link: LinkId) -> bool {
+    fn is_busy(&self, cx: &Cx<'_>, link: LinkId) -> bool {
         let Some(partner) = self.partners.get(&link) else { return false };
-        partner.open.as_ref().is_some_and(|open| self.is_recent(now, link, open.last_seen)) || self.is_filled(now, link)
+        partner.open.as_ref().is_some_and(|open| self.is_recent(cx, link, open.last_seen)) || self.is_filled(cx, link)
     }
 
-    fn is_filled(&self, now: Mono, link: LinkId) -> bool {
+    fn is_filled(&self, cx: &Cx<'_>, link: LinkId) -> bool {
         let Some(partner) = self.partners.get(&link) else { return false };
-        let awaits_chunk = partner.filling.is_some_and(|last_seen| self.is_recent(now, link, last_seen));
+        let awaits_chunk = partner.filling.is_some_and(|last_seen| self.is_recent(cx, link, last_seen));
         // On a slow link, an exchange by symbols takes as long as one by filters does on a fast link.
         let is_in_exchange = partner.open.is_some() || partner.equal.is_none();
 
-        awaits_chunk || (is_in_exchange && self.is_held_off(now, link, Direction::Inbound))
+        awaits_chunk || (is_in_exchange && self.is_held_off(cx, link, Direction::Inbound))
     }
 
     /// True while much is arriving from some peer. Others would send the same entries, probably through the same
     /// bottleneck.
-    fn has_backlog(&self, now: Mono) -> bool {
-        self.partners.keys().any(|link| self.is_held_off(now, *link, Direction::Inbound))
+    fn has_backlog(&self, cx: &Cx<'_>) -> bool {
+        self.partners.keys().any(|link| self.is_held_off(cx, *link, Direction::Inbound))
     }
 
     /// True while much is on its way to the peer on `link`, which a repair would find missing and send again.
-    fn is_congested(&self, now: Mono, link: LinkId) -> bool {
-        self.partners.contains_key(&link) && self.is_held_off(now, link, Direction::Outbound)
+    fn is_congested(&self, cx: &Cx<'_>, link: LinkId) -> bool {
+        self.partners.contains_key(&link) && self.is_held_off(cx, link, Direction::Outbound)
     }
 
     /// True while a backlog on `link` holds off repairs.
-    fn is_held_off(&self, now: Mono, link: LinkId, direction: Direction) -> bool {
-        self.congestion.backlog_since(now, link, direction).is_some_and(|start| now.since(start) < HELD_OFF_MAX)
+    fn is_held_off(&self, cx: &Cx<'_>, link: LinkId, direction: Direction) -> bool {
+        let now = cx.now.mono;
+        cx.congestion.backlog_since(now, link, direction).is_some_and(|start| now.since(start) < HELD_OFF_MAX)
     }
 
-    fn is_filled_by_another(&self, now: Mono, link: LinkId) -> bool {
-        self.partners.keys().any(|other| *other != link && self.is_filled(now, *other))
+    fn is_filled_by_another(&self, cx: &Cx<'_>, link: LinkId) -> bool {
+        self.partners.keys().any(|other| *other != link && self.is_filled(cx, *other))
     }
 
     /// True if the peer on `link` has not abandoned its exchange, whose last message came at `last_seen`.
-    fn is_recent(&self, now: Mono, link: LinkId, last_seen: Mono) -> bool {
+    fn is_recent(&self, cx: &Cx<'_>, link: LinkId, last_seen: Mono) -> bool {
+        let now = cx.now.mono;
         let silence = now.since(last_seen);
-        let is_only_delayed = || silence < HELD_OFF_MAX && self.congestion.affects_link(now, link);
+        let is_only_delayed = || silence < HELD_OFF_MAX && cx.congestion.affects_link(now, link);
         silence < self.params.gossip.repair_interval * SILENT_INTERVALS_MAX || is_only_delayed()
     }
 
@@ -684,9 +683,9 @@ impl Repair {
     }
 
     /// True if no exchange with the peer on `link` has ended, nor has a long frame been seen on its way.
-    pub(super) fn awaits_first_result(&self, link: LinkId) -> bool {
+    pub(super) fn awaits_first_result(&self, cx: &Cx<'_>, link: LinkId) -> bool {
         self.partners.get(&link).is_some_and(|partner| partner.equal.is_none())
-            && !self.congestion.has_affected_link(link)
+            && !cx.congestion.has_affected_link(link)
     }
 
     /// Share of peers with which the last exchange found no difference older than `settle_after`.

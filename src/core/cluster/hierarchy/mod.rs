@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use crate::cluster::consensus;
 use crate::cluster::consensus::Group;
-use crate::data::congestion::Congestion;
 use crate::data::ledger::document::Document;
 use crate::id::{GroupId, NodeId, RegionId, Term, Voter};
 use crate::interface::cx::Cx;
@@ -122,11 +121,6 @@ impl Hierarchy {
     ) -> Self {
         let group = Group::recover(cx, GroupId::Top, me, params, hard, accepted, committed);
         Self::around(region, group)
-    }
-
-    /// See [`Group::with_congestion`].
-    pub(crate) fn with_congestion(self, congestion: &Congestion) -> Self {
-        Self { group: self.group.with_congestion(congestion), ..self }
     }
 
     /// Starts with a group and no requests in flight. A relay may lose those at any time.

@@ -27,7 +27,6 @@ use crate::cluster::liveness::Liveness;
 use crate::cluster::session::Peer;
 use crate::cluster::{gossip, liveness};
 use crate::data::alarm::notification::AlarmConfig;
-use crate::data::congestion::Congestion;
 use crate::data::hlc::Hlc;
 use crate::data::ledger::body::Body;
 use crate::data::replica::Replica;
@@ -111,12 +110,11 @@ impl Replication {
         mark: Hlc,
         now: Now,
         last_seen: BTreeMap<NodeId, Addr>,
-        congestion: &Congestion,
     ) -> Self {
         Self {
             clock: Timekeeper::recover(params, mark, now),
             replica: Replica::new(params.clock_skew_max, params.retain, params.gossip.sketch_symbols_max),
-            gossip: Gossip::new(params, last_seen).with_congestion(congestion),
+            gossip: Gossip::new(params, last_seen),
             liveness: Liveness::new(params),
             own: Own::default(),
             keeps_history: false,
