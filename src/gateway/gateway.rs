@@ -39,7 +39,7 @@ use crate::text::chain;
 use sensorctl_core::effect::StopReason;
 use sensorctl_core::hard_state::Record;
 use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{PersistSeq, Voter};
+use sensorctl_core::id::{ChainId, PersistSeq};
 use sensorctl_core::params::Params;
 use sensorctl_runtime::access::{Identity, IdentityError, Keyring, seed};
 use sensorctl_runtime::clock::Clock;
@@ -205,7 +205,7 @@ impl Gateway {
             checkpointed::Record::create(dir, opened.recovered.clock_mark != Hlc::ZERO);
         }
 
-        let me = Voter { node: config.params.node.clone(), store: opened.identity.id };
+        let me = ChainId { node: config.params.node.clone(), store: opened.identity.id };
         let history = config.history_bytes_max.map(|bytes_max| {
             let dir = config.data_dir.as_deref();
             let (history, found) = History::open(dir, &me, history::room(dir, bytes_max), depth);

@@ -217,7 +217,7 @@ pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: 
         unheard.remove(&member.voter.node);
         let is_present = member.alive || member.since < REPLACED_AFTER;
         if is_present {
-            stores.insert(member.voter.clone());
+            stores.insert(member.voter.chain());
         } else {
             confirming.remove(&member.voter.node);
         }

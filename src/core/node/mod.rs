@@ -217,7 +217,7 @@ impl Node {
             queries: Queries::default(),
             probes: Probes::new(&params),
             deliveries: Deliveries::recover(&recovered.own),
-            history: recovered.history.map(|found| History::recover(&me, params.history.clone(), found)),
+            history: recovered.history.map(|found| History::recover(&me.chain(), params.history.clone(), found)),
             leave_due: Mono::NEVER,
             leaderless_since: Mono::NEVER,
             congestion: Congestion::default(),

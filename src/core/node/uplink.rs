@@ -230,7 +230,7 @@ fn on_chains_of_site(
 ) {
     if history.host() == Some(&peer.node) {
         history.on_chains(cx, &peer.node, &chains);
-    } else if !gossip.is_metered() && !is_site && history.on_guest(cx, peer.clone(), chains) {
+    } else if !gossip.is_metered() && !is_site && history.on_guest(cx, peer.chain(), chains) {
         send_chains(cx, gossip, link, history.chains_of(&peer.node));
     }
 }

@@ -405,7 +405,7 @@ impl Cluster {
         self.oracles.history.wiped(&member.id);
         self.oracles.stamps.excuse(&member.id);
         member.disk.wipe(store);
-        member.store = HistoryStore::new(&member.voter, member.store.size_max);
+        member.store = HistoryStore::new(&member.voter.chain(), member.store.size_max);
         member.key = key_of(store);
         self.check_loss(m, at_risk);
     }

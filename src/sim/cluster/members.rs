@@ -153,7 +153,7 @@ impl Cluster {
         let channels = (0..self.plan.scenario.load.channels).map(channel_id).collect();
         let voter = Voter { node: id.clone(), store };
         self.members.push(Gateway {
-            store: HistoryStore::new(&voter, size_max),
+            store: HistoryStore::new(&voter.chain(), size_max),
             voter,
             key: key_of(store),
             id,
@@ -296,7 +296,7 @@ impl Cluster {
         member.paused_until = 0;
 
         let (identity, mut recovered) = member.disk.recover();
-        recovered.history = self.plan.scenario.history.then(|| member.store.reopen(&member.voter));
+        recovered.history = self.plan.scenario.history.then(|| member.store.reopen(&member.voter.chain()));
         let acknowledged = self.oracles.acks.recovered(&member.id, member.disk.store());
         let now = member.clock.now(at);
         let agreed: Vec<KeyedEntry> =

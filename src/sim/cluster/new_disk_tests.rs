@@ -74,7 +74,7 @@ fn replace_a_disk_amid_faults(seed: u64) {
 
     site.0.crash(new, false);
     if rng.chance(0.7) {
-        let chain = site.0.members[other].voter.clone();
+        let chain = site.0.members[other].voter.chain();
         let first = 1 + rng.below_u64(site.blocks_of(other, &chain) - 2);
         let part = if rng.chance(0.5) { BlockPart::Header } else { BlockPart::Payload };
         site.damage(other, &chain, first..=first + rng.below_u64(2), part);
@@ -108,7 +108,7 @@ fn many_disks_that_are_replaced_amid_faults_get_all_that_is_intact() {
 #[test]
 fn filling_outlasts_an_outage_of_the_link_and_a_restart() {
     let mut site = Site::with_blocks(2, 1);
-    let chain = site.0.members[0].voter.clone();
+    let chain = site.0.members[0].voter.chain();
     site.0.net.limit_bandwidth(1, 64);
     site.replace_disk(1);
     site.until(FILLED_WITHIN, |site| site.node(1).group().is_some()).expect("it joins");
@@ -130,7 +130,7 @@ fn the_copy_goes_on_behind_blocks_that_nobody_has() {
     for part in [BlockPart::Header, BlockPart::Payload] {
         for numbers in [1..=1, 3..=4] {
             let mut site = Site::with_blocks(2, 1);
-            let chain = site.0.members[0].voter.clone();
+            let chain = site.0.members[0].voter.chain();
             site.0.crash(1, false);
             site.damage(0, &chain, numbers.clone(), part);
 

@@ -44,9 +44,9 @@ impl Cluster {
     }
 
     fn keep_next(&mut self, m: usize, up_to: u64) -> Option<u64> {
-        let Gateway { disk, store, voter: own_chain, clock, .. } = &mut self.members[m];
+        let Gateway { disk, store, voter, clock, .. } = &mut self.members[m];
         let (seq, items) = disk.take_history_write(up_to)?;
-        self.oracles.history.copied(own_chain, &items);
+        self.oracles.history.copied(&voter.chain(), &items);
         let stored_id = |chain: &ChainId, number| Some(store.history.headers(chain, number..=number).pop()?.id());
         let answer = self.oracles.history.persisted(stored_id, &items);
         store.folder.set_time(clock.now(self.queue.now()).wall);
@@ -57,11 +57,11 @@ impl Cluster {
 
     /// A gateway's store computes the rollup that is due.
     pub(super) fn on_sum_up(&mut self, m: usize, now: Wall) {
-        let Gateway { store, voter: own_chain, .. } = &self.members[m];
+        let Gateway { store, voter, .. } = &self.members[m];
         let sums = store.history.sum_up(now);
         // In a year, samples are deleted, and answers show whether the rollups are right.
         if let (Some(rollup), false) = (&sums, self.plan.scenario.year) {
-            let answer = adds_up(own_chain, &store.history.all_blocks().collect::<Vec<_>>(), rollup);
+            let answer = adds_up(&voter.chain(), &store.history.all_blocks().collect::<Vec<_>>(), rollup);
             self.check("history", answer);
         }
         self.step(m, Event::SummedUp { sums });
@@ -122,7 +122,7 @@ impl Cluster {
         if let Effect::Send { message, .. } = effect
             && let Message::History(HistoryMessage::HistoryConfirm(confirm)) = message
         {
-            let answer = self.oracles.history.confirmed(&self.members[m].voter, confirm);
+            let answer = self.oracles.history.confirmed(&self.members[m].voter.chain(), confirm);
             self.check("copies on disk", answer);
         }
     }
@@ -159,10 +159,10 @@ impl Cluster {
             return None;
         }
 
-        for Gateway { voter: own_chain, store, .. } in &self.members {
+        for Gateway { voter, store, .. } in &self.members {
             let [tail, _] = store.history.stored_segments();
             if let Some(why) =
-                self.oracles.history.duplicate(own_chain, &store.history.all_blocks().collect::<Vec<_>>(), &tail)
+                self.oracles.history.duplicate(&voter.chain(), &store.history.all_blocks().collect::<Vec<_>>(), &tail)
             {
                 return Some(("stored once", why));
             }

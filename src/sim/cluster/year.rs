@@ -180,7 +180,7 @@ impl Cluster {
 
     /// A gateway gets a new disk, with the blocks of its last backup.
     fn restore_disk(&mut self, m: usize) {
-        let former = self.members[m].voter.clone();
+        let former = self.members[m].voter.chain();
         self.lose_disk(m);
         let store = &self.members[m].store;
         let Some((backup, _)) = self.year.backups.get(&m).map(|folder| folder.open(&former, store.size_max)) else {

@@ -389,8 +389,21 @@ pub struct Voter {
     pub store: StoreId,
 }
 
+impl Voter {
+    /// The chain that this gateway writes on this store.
+    pub fn chain(&self) -> ChainId {
+        ChainId { node: self.node.clone(), store: self.store }
+    }
+}
+
 /// Identifies a chain: the history that one gateway has written on one store, whether or not the gateway votes.
-pub type ChainId = Voter;
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ChainId {
+    /// The gateway's name.
+    pub node: NodeId,
+    /// The data directory that the chain was written in.
+    pub store: StoreId,
+}
 
 #[cfg(test)]
 mod tests {

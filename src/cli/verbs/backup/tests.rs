@@ -101,7 +101,7 @@ fn a_file_that_is_damaged_unrelated_or_forked_is_renamed() {
 
     // A cluster of the same name was founded on another store.
     write();
-    let voters = BTreeMap::from([("main".parse().unwrap(), vec![Voter { store: StoreId(2), ..chain() }])]);
+    let voters = BTreeMap::from([("main".parse().unwrap(), vec![Voter { node: chain().node, store: StoreId(2) }])]);
     assert!(!stays(Previous::open(&path, &Identity::new(&Document::genesis("lab", voters).unwrap(), None, []))));
 
     // The file is no backup. It is the fourth to be renamed, and overwrites none of the others.

@@ -253,7 +253,7 @@ fn the_hub_keeps_the_hourly_block_of_a_site_of_one_gateway() {
 
 fn assert_hub_keeps_history(sealing: Sealing) {
     let mut world = hub_and(&[("b", 1)]);
-    let chain = world.nodes["b1"].identity().clone();
+    let chain = world.nodes["b1"].identity().chain();
     put(&mut world, "b1", 1.0, Ack::Memory);
     let tail = |w: &World, node: &str| w.nodes[node].history().unwrap().segments_after(&chain, Default::default());
     world.pass(SECONDS(50));

@@ -311,7 +311,7 @@ impl World {
                 self.queue.push_back((node.to_owned(), Event::Kept { seq, outcome: Err("the disk is full".into()) }));
             }
             Effect::Keep { seq, items } => {
-                let me = self.nodes[node].identity().clone();
+                let me = self.nodes[node].identity().chain();
                 self.pasts.entry(node.to_owned()).or_default().keep(&me, items);
                 self.queue.push_back((node.to_owned(), Event::Kept { seq, outcome: Ok(()) }));
             }
@@ -323,7 +323,7 @@ impl World {
                 if let Some(stuck) = &mut self.stuck_rollups {
                     return stuck.push(node.to_owned());
                 }
-                let me = self.nodes[node].identity().clone();
+                let me = self.nodes[node].identity().chain();
                 let sums = self.pasts.get(node).and_then(|past| past.sum_up(&me, now));
                 self.queue.push_back((node.to_owned(), Event::SummedUp { sums }));
             }

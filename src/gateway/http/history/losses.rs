@@ -81,8 +81,10 @@ pub(crate) async fn withdraw_own_losses(api: Api) {
 async fn first_run(api: &Api) -> Result<Option<Wall>, Failure> {
     let stored = api.node.inspect(|node: &Node, _| {
         let history = node.history()?;
-        let tail =
-            history.segments_after(node.identity(), TailPosition::default()).first().map(|segment| segment.place);
+        let tail = history
+            .segments_after(&node.identity().chain(), TailPosition::default())
+            .first()
+            .map(|segment| segment.place);
         Some((history.heads().keys().cloned().collect::<Vec<_>>(), tail))
     });
     let (chains, tail) = stored.await?.unwrap_or_default();

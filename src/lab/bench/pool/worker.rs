@@ -24,7 +24,7 @@ use crate::bench::pool::starting::{STALLED_AFTER, Starting, stalled};
 use crate::host::resident_kib;
 use crate::pace;
 use sensorctl_cli::error::CliError;
-use sensorctl_core::id::{Channel, Voter};
+use sensorctl_core::id::{ChainId, Channel};
 use sensorctl_core::node::Node;
 use sensorctl_core::params::{LivenessParams, Params};
 use sensorctl_core::reading::Reading;
@@ -209,7 +209,7 @@ impl Worker {
         }
 
         let history = (plan.history && dir.is_some()).then(|| {
-            let me = Voter { node: params.node.clone(), store: opened.identity.id };
+            let me = ChainId { node: params.node.clone(), store: opened.identity.id };
             let room = history::room(dir.as_deref(), history::SIZE_MAX);
             let (history, found) = History::open(dir.as_deref(), &me, room, Depth::Disk);
             opened.recovered.history = Some(found);
