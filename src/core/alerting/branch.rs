@@ -17,7 +17,7 @@ use std::time::Duration;
 use crate::alerting::Inputs;
 use crate::alerting::shared_backlog::SharedBacklog;
 use crate::data::alarm::about::Cause;
-use crate::data::alarm::evaluation::Verdict;
+use crate::data::alarm::finding::Verdict;
 use crate::data::alarm::incident::Incident;
 use crate::data::alarm::notification::{Receipt, Receipts};
 use crate::data::alarm::state::{Alarm, Alarms, Delivery, State, is_later};

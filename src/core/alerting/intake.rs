@@ -18,7 +18,7 @@ use crate::data::alarm::SEEN_WITHIN;
 use crate::data::alarm::about::About;
 use crate::data::alarm::adoption::Report;
 use crate::data::alarm::episode::{COPY_WITHIN, Episode};
-use crate::data::alarm::evaluation::{Finding, Verdict};
+use crate::data::alarm::finding::{Finding, Verdict};
 use crate::data::alarm::rule::{Checked, position_of};
 use crate::data::alarm::state::{Alarm, Alarms};
 use crate::id::NodeId;

@@ -12,7 +12,7 @@ use crate::api::model::Stopped;
 use crate::membership::regions::Regions;
 use crate::status::members::is_cut_off;
 use crate::status::regions::RegionState;
-use sensorctl_core::alarm::evaluation::Scene;
+use sensorctl_core::alarm::scene::Scene;
 use sensorctl_core::alarm::{RESTART_MAX, has_stopped, replaced_sensors};
 use sensorctl_core::fusion::estimate::Contribution;
 use sensorctl_core::fusion::params::Rules;

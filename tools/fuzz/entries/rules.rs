@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sensorctl_core::alarm::evaluation::{Scene, evaluate};
+use sensorctl_core::alarm::evaluation::evaluate;
+use sensorctl_core::alarm::scene::Scene;
 use sensorctl_core::alarm::state::Alarms;
 use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::fusion::params::Rules;

@@ -256,3 +256,8 @@ impl From<Detail> for String {
         detail.to_string()
     }
 }
+
+/// Whether a door or a leak sensor can show this value.
+pub(super) fn is_switch_value(value: f64) -> bool {
+    value == 0.0 || value == 1.0
+}

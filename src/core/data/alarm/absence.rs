@@ -11,10 +11,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::data::alarm::about::{About, Cause, DETAIL_CHARS_MAX, Observation};
-use crate::data::alarm::evaluation::{Finding, Findings, Scene, Verdict, evaluate_groups, is_member};
+use crate::data::alarm::evaluation::{evaluate_groups, is_member};
+use crate::data::alarm::finding::{Finding, Findings, Verdict};
 use crate::data::alarm::gap;
 use crate::data::alarm::readers::are_of_same_sensor;
 use crate::data::alarm::rule::Checked;
+use crate::data::alarm::scene::Scene;
 use crate::data::state::entry::Key;
 use crate::id::NodeId;
 use crate::reading::Reading;

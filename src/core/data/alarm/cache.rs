@@ -11,10 +11,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::data::alarm::about::About;
-use crate::data::alarm::evaluation::{Findings, GroupFindings, Scene, evaluate_beside, excursions, update_groups};
+use crate::data::alarm::evaluation::{GroupFindings, evaluate_beside, excursions, update_groups};
+use crate::data::alarm::finding::Findings;
 use crate::data::alarm::index::AlarmIndex;
 use crate::data::alarm::limit_units;
 use crate::data::alarm::rule::Checked;
+use crate::data::alarm::scene::Scene;
 use crate::data::fusion::groups::{Groups, SteadyCache};
 use crate::data::fusion::partial::Sensor;
 use crate::data::state::entry::Key;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::data::alarm::evaluation::Scene;
-use crate::data::alarm::flapping::is_switch_value;
+use crate::data::alarm::about::is_switch_value;
 use crate::data::alarm::index::AlarmIndex;
 use crate::data::alarm::readers::are_of_same_sensor;
 use crate::data::alarm::rule::Checked;
+use crate::data::alarm::scene::Scene;
 use crate::data::fusion::params::Rules;
 use crate::data::fusion::partial::Sensor;
 use crate::data::fusion::{groups, places};

@@ -9,10 +9,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::data::alarm::about::{About, Detail, Observation};
-use crate::data::alarm::evaluation::{Finding, Findings, Scene, Verdict, evaluate, of_groups_with, of_reading};
+use crate::data::alarm::evaluation::{evaluate, of_groups_with, of_reading};
+use crate::data::alarm::finding::{Finding, Findings, Verdict};
 use crate::data::alarm::index::{IndexedRules, Watchers};
 use crate::data::alarm::queued;
 use crate::data::alarm::rule::{Checked, position_of};
+use crate::data::alarm::scene::Scene;
 use crate::data::alarm::state::{Alarm, State, is_zero, next_state};
 use crate::data::fusion::groups::Groups;
 use crate::data::fusion::params::Rules;

@@ -6,171 +6,23 @@ mod members;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::data::alarm::about::{About, Cause, Observation};
-use crate::data::alarm::contradiction::Contradiction;
+use crate::data::alarm::finding::{Combination, Finding, Findings, Verdict, violation};
 use crate::data::alarm::index::{AlarmIndex, IndexedRules};
-use crate::data::alarm::problems::ProblemId;
-use crate::data::alarm::queued::Cached;
 use crate::data::alarm::rule::{Checked, Condition, Names, Selector};
+use crate::data::alarm::scene::Scene;
 use crate::data::alarm::{gap, limit_units, queued, readers};
 use crate::data::fusion::groups::{Groups, SteadyCache};
-use crate::data::fusion::params::Rules;
 use crate::data::fusion::units;
 use crate::data::state::entry::Key;
-use crate::id::{NodeId, RegionId};
 use crate::reading::{Quality, Reading};
-use crate::time::Wall;
 
 pub(super) use groups::{GroupFindings, evaluate_groups, is_member, of_groups_with, update_groups};
-pub use left_out::IgnoredProbe;
-pub(super) use members::{Combination, Member, Members};
 
 /// Readings that are older than this when they are written are archives, and notify nobody.
 pub(crate) const ARCHIVE_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
-
-/// The input of one rule evaluation.
-#[derive(Clone, Debug)]
-pub struct Scene<'a> {
-    /// The evaluation time.
-    pub at: Wall,
-    /// The region.
-    pub region: &'a RegionId,
-    /// How its readings are fused.
-    pub rules: &'a Rules,
-    /// The newest reading of each of its sensors.
-    pub readings: &'a [(Key, Reading)],
-    /// Its gateways, and whether each one is lost.
-    pub gateways: &'a BTreeMap<NodeId, bool>,
-    /// All regions, and whether each one is lost.
-    pub regions: &'a BTreeMap<RegionId, bool>,
-}
-
-/// Whether a subject satisfies a rule.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Verdict {
-    /// The subject is fine.
-    Right,
-    /// No alarm begins, and a firing one continues.
-    Between,
-    /// The rule is violated, or a required value is missing.
-    Wrong,
-    /// There is no evidence either way. An alarm stays as it is.
-    Unknown,
-}
-
-/// The result of one rule for one subject.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Finding {
-    /// Whether the subject satisfies the rule.
-    pub verdict: Verdict,
-    /// The observation of the subject.
-    pub sight: Observation,
-    /// When the violation began, if known.
-    pub since: Option<Wall>,
-    /// The time of the supporting readings. Readings older than an alarm's own do not resolve it.
-    pub evidence: Option<Wall>,
-    /// Whether readings of some sensors of the group have expired.
-    pub is_partial: bool,
-    /// The expiry time of a reading that would contradict this finding. The finding does not resolve alarms that began
-    /// before that time.
-    pub contradicted_until: Option<Wall>,
-    /// If a room is within its limits: the probes that are beyond them and left out, the worst first.
-    pub ignored: Vec<IgnoredProbe>,
-    /// Set if the finding is that the sensors of a group contradict each other.
-    pub(crate) contradiction: Option<Contradiction>,
-    /// The same sensor as other gateways read it.
-    pub(crate) aliases: Vec<About>,
-    /// The problems that an unhealthy gateway has, each with its grace.
-    pub(crate) problems: BTreeMap<ProblemId, Duration>,
-    /// Its present and its recent problems. All others are over. `None` until it has been watched for long enough.
-    pub(crate) recent_problems: Option<Vec<ProblemId>>,
-    /// How long the violation has to last if its rule has no `for`.
-    pub(crate) grace: Duration,
-    /// Whether that grace is the wait for the report after a failed one, which a rule with `for` has too.
-    pub(crate) awaits_retry: bool,
-    /// Set if a sensor of the group has failed: how long it has to come back.
-    pub(crate) failed_member: Option<Duration>,
-    /// If the sensors of a group contradict each other: how far the worst of them is beyond the limit.
-    pub(crate) worst_excess: Option<f64>,
-    /// Whether it is about a group whose sensors all show 0 or 1, without a unit.
-    pub(crate) has_only_switches: bool,
-    /// Whether it is about a group whose value means the same with fewer sensors, unlike a sum, a count or an extreme.
-    pub(crate) is_of_mean: bool,
-    /// Whether it is about a group whose value leaves out a sensor as an outlier, or as suspect.
-    pub(crate) has_outvoted: bool,
-    /// Whether it rests on values that were queued for longer than their `ttl`. It resolves no alarm then.
-    pub(crate) may_be_outdated: bool,
-    /// Set if it rests on a bridge's cache.
-    pub(crate) cached: Option<Cached>,
-    /// The members of a group under a rule with a limit. Those of a mean only if it violates the rule, or leaves out a probe
-    /// that does.
-    pub(crate) members: Option<Arc<Members>>,
-    /// For an excursion between two evaluations: the first sensor whose own reading crossed the limit.
-    pub(crate) trigger: Option<Key>,
-    /// Whether the group's alarm goes on because of a member that may never be good again, so that an acknowledgement ends it.
-    pub(crate) is_held: bool,
-    /// Whether the sensor's own gateway decides if the excursion has lasted.
-    pub(crate) has_finder: bool,
-}
-
-impl Finding {
-    pub(crate) fn new(verdict: Verdict, observation: Observation) -> Self {
-        Self {
-            verdict,
-            sight: observation,
-            since: None,
-            evidence: None,
-            is_partial: false,
-            contradicted_until: None,
-            ignored: Vec::new(),
-            contradiction: None,
-            aliases: Vec::new(),
-            problems: BTreeMap::new(),
-            recent_problems: None,
-            grace: Duration::ZERO,
-            awaits_retry: false,
-            failed_member: None,
-            worst_excess: None,
-            has_only_switches: false,
-            is_of_mean: false,
-            has_outvoted: false,
-            may_be_outdated: false,
-            cached: None,
-            members: None,
-            trigger: None,
-            is_held: false,
-            has_finder: false,
-        }
-    }
-
-    /// The finding about a subject that should exist and has no reading. `last` is what was last known of it.
-    pub(super) fn missing(last: &Observation) -> Self {
-        let cause = last.cause.filter(|cause| matches!(cause, Cause::Silent | Cause::Lost));
-        let detail = cause.is_none().then(|| "there is no reading".to_owned().into());
-        violation(
-            Observation { unit: last.unit.clone(), detail, ..Observation::default() },
-            cause.unwrap_or(Cause::CannotTell),
-            None,
-        )
-    }
-
-    /// The findings about the members of a group that have no value.
-    pub fn of_missing_members(&self) -> impl Iterator<Item = &Self> {
-        self.members.iter().flat_map(|members| members.without_value()).map(|member| &member.own)
-    }
-
-    /// Sets the evidence. With `must_be_new`, the reading that an alarm fired on does not resolve that alarm.
-    fn measured_at(self, time: Wall, must_be_new: bool) -> Self {
-        let margin = Duration::from_millis(u64::from(must_be_new && self.verdict != Verdict::Wrong));
-        Self { evidence: Some(time - margin), ..self }
-    }
-}
-
-/// All findings, by rule index and subject.
-pub type Findings = BTreeMap<(usize, About), Finding>;
 
 /// Evaluates the rules for all their subjects.
 pub fn evaluate(rules: &[Checked], scene: &Scene<'_>) -> Findings {
@@ -370,55 +222,6 @@ pub(super) fn of_reading(
     found
 }
 
-impl Scene<'_> {
-    /// The groups of its readings, as far as these rules may need them.
-    pub(super) fn groups(&self, rules: &[Checked]) -> Groups {
-        // Every sensor is also in the automatic group of its channel. Hardly any alarm watches those.
-        let needs_automatic = rules.iter().any(|rule| rule.watches_any_sensor(self.region, self.rules));
-        let fusion = self.rules.clone();
-        let mut groups = if needs_automatic { Groups::new(fusion) } else { Groups::without_automatic(fusion) };
-        for (key, reading) in self.readings {
-            groups.put(self.region, &key.origin, &key.channel, reading);
-        }
-        groups
-    }
-
-    /// A reading's calibrated value, whatever its quality.
-    pub(super) fn value(&self, key: &Key, reading: &Reading) -> Option<f64> {
-        self.rules.calibrated(self.region, &key.origin, &key.channel, reading).or(reading.value)
-    }
-
-    fn observation(&self, key: &Key, reading: &Reading) -> Observation {
-        Observation {
-            value: self.value(key, reading),
-            sigma: reading.sigma,
-            unit: reading.unit.clone(),
-            ..Observation::default()
-        }
-    }
-
-    /// The observation of a reading whose value does not count, with the reason.
-    fn without_value(&self, key: &Key, reading: &Reading) -> Observation {
-        let detail = Some(gap::describe(key, reading, self).into());
-        Observation { unit: reading.unit.clone(), detail, ..Observation::default() }
-    }
-
-    pub(super) fn is_current(&self, key: &Key, reading: &Reading) -> bool {
-        self.is_within(reading, self.rules.ttl_of(self.region, &key.origin, &key.channel, reading.interval_s))
-    }
-
-    fn is_within(&self, reading: &Reading, age_ms: u64) -> bool {
-        i128::from(self.at.millis_after(reading.time)) < i128::from(age_ms)
-    }
-
-    /// Whether this region raises alarms about regions. To avoid duplicates, only the first region that is not lost
-    /// does.
-    fn begins_for_regions(&self) -> bool {
-        let first = self.regions.iter().find(|(_, is_lost)| !**is_lost);
-        first.is_none_or(|(first, _)| first == self.region)
-    }
-}
-
 fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
     let finding = if rule.condition == Condition::Silent {
         of_silence(rule, key, reading, scene)
@@ -433,7 +236,7 @@ fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) ->
 /// Whether a sensor is silent.
 fn of_silence(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
     if reading.value.is_none() || reading.quality == Quality::Bad {
-        let finding = violation(scene.without_value(key, reading), Cause::Silent, None);
+        let finding = violation(gap::without_value(key, reading, scene), Cause::Silent, None);
         return Finding { grace: gap::grace(reading.retry_s), ..finding };
     }
 
@@ -456,7 +259,7 @@ fn of_limits(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) ->
 
     let is_urgent = is_current && shows_excursion(rule, key, reading, scene);
     let grace = if is_urgent { Duration::ZERO } else { gap::grace(reading.retry_s) };
-    Finding { grace, ..compare(rule, scene.without_value(key, reading), is_difference) }
+    Finding { grace, ..compare(rule, gap::without_value(key, reading, scene), is_difference) }
 }
 
 /// Whether a sensor has measured a value beyond the limit, even if that is doubted.
@@ -492,11 +295,6 @@ fn compare(rule: &Checked, observation: Observation, is_difference: bool) -> Fin
     } else {
         Finding::new(if is_back { Verdict::Right } else { Verdict::Between }, observation)
     }
-}
-
-fn violation(observation: Observation, cause: Cause, since: Option<Wall>) -> Finding {
-    let grace = if matches!(cause, Cause::CannotTell | Cause::Silent) { gap::grace(None) } else { Duration::ZERO };
-    Finding { since, grace, ..Finding::new(Verdict::Wrong, Observation { cause: Some(cause), ..observation }) }
 }
 
 #[cfg(test)]

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::data::alarm::about::{About, Detail, Observation};
-use crate::data::alarm::evaluation::Findings;
+use crate::data::alarm::about::{About, Detail, Observation, is_switch_value};
+use crate::data::alarm::finding::Findings;
 use crate::data::alarm::rule::{Checked, Rule, position_of};
 use crate::data::alarm::state::{ALARMS_MAX, Alarm, Alarms, Ending, State, is_zero};
 use crate::time::Wall;
@@ -357,9 +357,4 @@ fn count(times: &mut Vec<Wall>, now: Wall) -> bool {
 /// Whether a time is near `now`. One far ahead is from a wrong clock, and must not hold anything.
 fn is_within(time: Wall, length: Duration, now: Wall) -> bool {
     Duration::from_millis(now.millis_after(time).unsigned_abs()) < length
-}
-
-/// Whether a door or a leak sensor can show this value.
-pub(super) fn is_switch_value(value: f64) -> bool {
-    value == 0.0 || value == 1.0
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::data::alarm::about::DETAIL_CHARS_MAX;
-use crate::data::alarm::evaluation::Scene;
+use crate::data::alarm::about::{DETAIL_CHARS_MAX, Observation};
 use crate::data::alarm::rule::Checked;
+use crate::data::alarm::scene::Scene;
 use crate::data::state::entry::Key;
 use crate::reading::{Quality, Reading};
 use crate::spelling::written;
@@ -34,6 +34,12 @@ pub(crate) fn is_soon(retry_s: u32) -> bool {
 /// Whether a rule waits for the report after a failed one.
 pub(super) fn awaits_retries(rule: &Checked) -> bool {
     rule.delay().is_zero() || rule.delay() >= DELAY_WITH_GRACE_MIN
+}
+
+/// The observation of a reading whose value does not count, with the reason.
+pub(super) fn without_value(key: &Key, reading: &Reading, scene: &Scene<'_>) -> Observation {
+    let detail = Some(describe(key, reading, scene).into());
+    Observation { unit: reading.unit.clone(), detail, ..Observation::default() }
 }
 
 /// What a sensor shows, and what is wrong with that.

@@ -3,7 +3,7 @@
 //! Invariant: a limit keeps its unit when sensors with other units join, and when the limit is edited.
 
 use crate::data::alarm::about::Observation;
-use crate::data::alarm::evaluation::Findings;
+use crate::data::alarm::finding::Findings;
 use crate::data::alarm::rule::Checked;
 use crate::data::fusion::units::{self, Conversion};
 

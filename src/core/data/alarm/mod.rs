@@ -4,6 +4,8 @@
 //!
 //! - [`about`]: the subject of an alarm.
 //! - [`rule`]: rules and their validation.
+//! - [`scene`]: what rules are evaluated against.
+//! - [`finding`]: the results of an evaluation.
 //! - [`evaluation`]: evaluates the rules at one instant.
 //! - `index`: finds the rules that watch a sensor or a group.
 //! - `cache`: what one evaluation keeps for the next.
@@ -29,6 +31,8 @@
 
 pub mod about;
 pub mod rule;
+pub mod scene;
+pub mod finding;
 pub mod evaluation;
 mod index;
 pub(crate) mod cache;

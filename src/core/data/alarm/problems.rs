@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::data::alarm::finding::ProblemId;
 use crate::data::alarm::gap;
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::state::{Alarm, State};
@@ -13,14 +14,6 @@ use crate::time::Wall;
 
 /// Maximum number of problems that an alarm remembers.
 const PROBLEMS_MAX: usize = 32;
-
-/// What tells a problem from others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ProblemId {
-    pub key: Option<u32>,
-    /// See `system::text_hash`.
-    pub text_hash: u32,
-}
 
 impl Alarm {
     /// Takes the present problems, each with its grace. If one is new, it has been there `since` that time.

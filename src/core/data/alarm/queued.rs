@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
-use crate::data::alarm::evaluation::{Finding, Scene, Verdict};
-use crate::data::alarm::flapping::is_switch_value;
+use crate::data::alarm::about::is_switch_value;
+use crate::data::alarm::finding::{Cached, Finding, Verdict};
+use crate::data::alarm::scene::Scene;
 use crate::data::state::entry::Key;
 use crate::reading::fault::Fault;
 use crate::reading::note::Note;
@@ -15,15 +16,6 @@ use crate::time::Wall;
 
 /// A queued value counts after this time. Until then a newer one may follow, or the news that its device is offline.
 pub(super) const SETTLED_AFTER: Duration = Duration::from_secs(5);
-
-/// The values from a bridge's cache on which a finding rests.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Cached {
-    /// When they came.
-    pub since: Wall,
-    /// Whether all are on or off. Those stay uncertain until they change, which may be never.
-    pub is_of_switches: bool,
-}
 
 /// A reading as alarms take it: without the doubt about its time. A mark of the diagnosis stays, and makes a failed
 /// reading of a probe's error code.

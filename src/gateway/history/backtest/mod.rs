@@ -22,7 +22,7 @@ use crate::spans::Spans;
 use crate::text::first_few;
 use sensorctl_core::alarm::Watchers;
 use sensorctl_core::alarm::about::About;
-use sensorctl_core::alarm::evaluation::IgnoredProbe;
+use sensorctl_core::alarm::finding::IgnoredProbe;
 use sensorctl_core::alarm::rule::Checked;
 use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::fusion::params::Rules;

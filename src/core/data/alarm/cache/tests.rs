@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::*;
 use crate::data::alarm::absence::Absences;
-use crate::data::alarm::evaluation::{Verdict, evaluate_with_units};
+use crate::data::alarm::evaluation::evaluate_with_units;
+use crate::data::alarm::finding::Verdict;
 use crate::data::alarm::rule::{Rule, When};
 use crate::data::alarm::state::Alarms;
 use crate::data::fusion::derived::{DerivedRule, Operation};

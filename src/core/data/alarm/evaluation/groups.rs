@@ -5,13 +5,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::members::{Combination, Input, Members};
-use super::{Finding, Findings, Scene, Verdict, add_worst, compare, left_out, of_sensor, shows_excursion, violation};
-use crate::data::alarm::about::{About, Cause, Observation};
+use super::members::Input;
+use super::{add_worst, compare, left_out, of_sensor, shows_excursion};
+use crate::data::alarm::about::{About, Cause, Observation, is_switch_value};
 use crate::data::alarm::contradiction::Contradiction;
+use crate::data::alarm::finding::{Combination, Finding, Findings, Members, Verdict, violation};
 use crate::data::alarm::index::{AlarmIndex, IndexedRules};
 use crate::data::alarm::rule::{Checked, Condition};
-use crate::data::alarm::{flapping, gap, queued};
+use crate::data::alarm::scene::Scene;
+use crate::data::alarm::{gap, queued};
 use crate::data::fusion::derived::Operation;
 use crate::data::fusion::estimate::{Contribution, Estimate, Status};
 use crate::data::fusion::groups::{GroupKey, Groups, LeftOut, Steady, SteadyCache};
@@ -97,7 +99,7 @@ fn evaluate_group<'a>(
     let is_partial = estimate.stale > 0;
     let has_only_switches = estimate.subject.unit.is_none() && {
         let mut values = current.iter().filter_map(|(_, reading)| reading.value).peekable();
-        values.peek().is_some() && values.all(flapping::is_switch_value)
+        values.peek().is_some() && values.all(is_switch_value)
     };
 
     let watching = watching_rules(rules, key, scene.region);

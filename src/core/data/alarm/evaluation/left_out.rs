@@ -8,8 +8,9 @@ mod tests;
 
 use std::cmp::Ordering;
 
-use super::{Finding, Verdict, compare, violation};
+use super::compare;
 use crate::data::alarm::about::{Cause, Detail, Observation};
+use crate::data::alarm::finding::{Finding, IgnoredProbe, Verdict, violation};
 use crate::data::alarm::gap;
 use crate::data::alarm::rule::{Checked, Condition};
 use crate::data::fusion::estimate::{Estimate, Status};
@@ -28,16 +29,6 @@ const NAMED_MAX: usize = 3;
 /// A longer name of a probe loses its beginning, and a longer reason its end, so that a message has room for the values.
 const NAME_CHARS_MAX: usize = 48;
 const REASON_CHARS_MAX: usize = 24;
-
-/// A probe that is left out of its room's value, and is beyond a rule's limit.
-#[derive(Clone, Debug, PartialEq)]
-pub struct IgnoredProbe {
-    pub key: Key,
-    /// How far its value is beyond the limit.
-    pub excess: f64,
-    /// Its name, its value, and why it is left out.
-    pub text: String,
-}
 
 /// Adds what follows from the probes that an estimate leaves out, if the estimate itself does not violate the rule.
 pub(super) fn qualify(finding: Finding, rule: &Checked, estimate: &Estimate, left_out: &[LeftOut]) -> Finding {

@@ -1,8 +1,9 @@
 use super::*;
 use crate::data::alarm::rule::{Rule, When};
 use crate::data::fusion::derived::{DerivedRule, Operation};
-use crate::data::fusion::params::{FusionParams, GroupRule};
-use crate::id::Channel;
+use crate::data::fusion::params::{FusionParams, GroupRule, Rules};
+use crate::id::{Channel, NodeId, RegionId};
+use crate::time::Wall;
 
 const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 

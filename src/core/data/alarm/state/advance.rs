@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::data::alarm::about::{About, Cause, Observation};
-use crate::data::alarm::evaluation::{Finding, Findings, Verdict};
+use crate::data::alarm::finding::{Finding, Findings, Verdict};
 use crate::data::alarm::gap;
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::state::transition::{end, fire, step};

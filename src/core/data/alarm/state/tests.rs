@@ -1,5 +1,5 @@
 use super::*;
-use crate::data::alarm::evaluation::Findings;
+use crate::data::alarm::finding::Findings;
 use crate::data::alarm::rule::Rule;
 use crate::data::alarm::rule::When;
 use crate::data::alarm::silence::Silence;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::data::alarm::about::{Cause, Observation};
-use crate::data::alarm::evaluation::{Finding, Verdict};
+use crate::data::alarm::finding::{Finding, Verdict};
 use crate::data::alarm::gap;
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::state::{Alarm, Delivery, Ending, State};

@@ -3,9 +3,10 @@ use std::slice;
 use std::time::Duration;
 
 use super::*;
-use crate::data::alarm::evaluation::{Scene, evaluate};
+use crate::data::alarm::evaluation::evaluate;
 use crate::data::alarm::flapping::Before;
 use crate::data::alarm::rule::{Rule, When};
+use crate::data::alarm::scene::Scene;
 use crate::data::alarm::state::{Alarm, Alarms, State};
 use crate::data::fusion::params::{FusionParams, GroupRule, Rules, SensorRule};
 use crate::id::{Channel, NodeId, RegionId};
@@ -64,7 +65,7 @@ impl Room {
         self.findings().into_values().next().unwrap()
     }
 
-    fn findings(&self) -> crate::data::alarm::evaluation::Findings {
+    fn findings(&self) -> crate::data::alarm::finding::Findings {
         let readings = &Vec::from_iter(self.readings.clone());
         let (region, gateways, regions) = (&RegionId::new("main").unwrap(), &BTreeMap::new(), &BTreeMap::new());
         let scene = Scene { at: self.now, region, rules: &self.fusion, readings, gateways, regions };

@@ -1,0 +1,172 @@
+//! The results of an evaluation: a finding for each rule and subject.
+
+mod members;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::data::alarm::about::{About, Cause, Observation};
+use crate::data::alarm::contradiction::Contradiction;
+use crate::data::alarm::gap;
+use crate::data::state::entry::Key;
+use crate::time::Wall;
+
+pub(super) use members::{Combination, Member, Members};
+
+/// Whether a subject satisfies a rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Verdict {
+    /// The subject is fine.
+    Right,
+    /// No alarm begins, and a firing one continues.
+    Between,
+    /// The rule is violated, or a required value is missing.
+    Wrong,
+    /// There is no evidence either way. An alarm stays as it is.
+    Unknown,
+}
+
+/// The result of one rule for one subject.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Finding {
+    /// Whether the subject satisfies the rule.
+    pub verdict: Verdict,
+    /// The observation of the subject.
+    pub sight: Observation,
+    /// When the violation began, if known.
+    pub since: Option<Wall>,
+    /// The time of the supporting readings. Readings older than an alarm's own do not resolve it.
+    pub evidence: Option<Wall>,
+    /// Whether readings of some sensors of the group have expired.
+    pub is_partial: bool,
+    /// The expiry time of a reading that would contradict this finding. The finding does not resolve alarms that began
+    /// before that time.
+    pub contradicted_until: Option<Wall>,
+    /// If a room is within its limits: the probes that are beyond them and left out, the worst first.
+    pub ignored: Vec<IgnoredProbe>,
+    /// Set if the finding is that the sensors of a group contradict each other.
+    pub(crate) contradiction: Option<Contradiction>,
+    /// The same sensor as other gateways read it.
+    pub(crate) aliases: Vec<About>,
+    /// The problems that an unhealthy gateway has, each with its grace.
+    pub(crate) problems: BTreeMap<ProblemId, Duration>,
+    /// Its present and its recent problems. All others are over. `None` until it has been watched for long enough.
+    pub(crate) recent_problems: Option<Vec<ProblemId>>,
+    /// How long the violation has to last if its rule has no `for`.
+    pub(crate) grace: Duration,
+    /// Whether that grace is the wait for the report after a failed one, which a rule with `for` has too.
+    pub(crate) awaits_retry: bool,
+    /// Set if a sensor of the group has failed: how long it has to come back.
+    pub(crate) failed_member: Option<Duration>,
+    /// If the sensors of a group contradict each other: how far the worst of them is beyond the limit.
+    pub(crate) worst_excess: Option<f64>,
+    /// Whether it is about a group whose sensors all show 0 or 1, without a unit.
+    pub(crate) has_only_switches: bool,
+    /// Whether it is about a group whose value means the same with fewer sensors, unlike a sum, a count or an extreme.
+    pub(crate) is_of_mean: bool,
+    /// Whether it is about a group whose value leaves out a sensor as an outlier, or as suspect.
+    pub(crate) has_outvoted: bool,
+    /// Whether it rests on values that were queued for longer than their `ttl`. It resolves no alarm then.
+    pub(crate) may_be_outdated: bool,
+    /// Set if it rests on a bridge's cache.
+    pub(crate) cached: Option<Cached>,
+    /// The members of a group under a rule with a limit. Those of a mean only if it violates the rule, or leaves out a probe
+    /// that does.
+    pub(crate) members: Option<Arc<Members>>,
+    /// For an excursion between two evaluations: the first sensor whose own reading crossed the limit.
+    pub(crate) trigger: Option<Key>,
+    /// Whether the group's alarm goes on because of a member that may never be good again, so that an acknowledgement ends it.
+    pub(crate) is_held: bool,
+    /// Whether the sensor's own gateway decides if the excursion has lasted.
+    pub(crate) has_finder: bool,
+}
+
+impl Finding {
+    pub(crate) fn new(verdict: Verdict, observation: Observation) -> Self {
+        Self {
+            verdict,
+            sight: observation,
+            since: None,
+            evidence: None,
+            is_partial: false,
+            contradicted_until: None,
+            ignored: Vec::new(),
+            contradiction: None,
+            aliases: Vec::new(),
+            problems: BTreeMap::new(),
+            recent_problems: None,
+            grace: Duration::ZERO,
+            awaits_retry: false,
+            failed_member: None,
+            worst_excess: None,
+            has_only_switches: false,
+            is_of_mean: false,
+            has_outvoted: false,
+            may_be_outdated: false,
+            cached: None,
+            members: None,
+            trigger: None,
+            is_held: false,
+            has_finder: false,
+        }
+    }
+
+    /// The finding about a subject that should exist and has no reading. `last` is what was last known of it.
+    pub(super) fn missing(last: &Observation) -> Self {
+        let cause = last.cause.filter(|cause| matches!(cause, Cause::Silent | Cause::Lost));
+        let detail = cause.is_none().then(|| "there is no reading".to_owned().into());
+        violation(
+            Observation { unit: last.unit.clone(), detail, ..Observation::default() },
+            cause.unwrap_or(Cause::CannotTell),
+            None,
+        )
+    }
+
+    /// The findings about the members of a group that have no value.
+    pub fn of_missing_members(&self) -> impl Iterator<Item = &Self> {
+        self.members.iter().flat_map(|members| members.without_value()).map(|member| &member.own)
+    }
+
+    /// Sets the evidence. With `must_be_new`, the reading that an alarm fired on does not resolve that alarm.
+    pub(super) fn measured_at(self, time: Wall, must_be_new: bool) -> Self {
+        let margin = Duration::from_millis(u64::from(must_be_new && self.verdict != Verdict::Wrong));
+        Self { evidence: Some(time - margin), ..self }
+    }
+}
+
+/// All findings, by rule index and subject.
+pub type Findings = BTreeMap<(usize, About), Finding>;
+
+/// A probe that is left out of its room's value, and is beyond a rule's limit.
+#[derive(Clone, Debug, PartialEq)]
+pub struct IgnoredProbe {
+    pub key: Key,
+    /// How far its value is beyond the limit.
+    pub excess: f64,
+    /// Its name, its value, and why it is left out.
+    pub text: String,
+}
+
+/// The values from a bridge's cache on which a finding rests.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Cached {
+    /// When they came.
+    pub since: Wall,
+    /// Whether all are on or off. Those stay uncertain until they change, which may be never.
+    pub is_of_switches: bool,
+}
+
+/// What tells a problem from others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ProblemId {
+    pub key: Option<u32>,
+    /// See `system::text_hash`.
+    pub text_hash: u32,
+}
+
+/// The finding that a rule is violated for this cause.
+pub(super) fn violation(observation: Observation, cause: Cause, since: Option<Wall>) -> Finding {
+    let grace = if matches!(cause, Cause::CannotTell | Cause::Silent) { gap::grace(None) } else { Duration::ZERO };
+    Finding { since, grace, ..Finding::new(Verdict::Wrong, Observation { cause: Some(cause), ..observation }) }
+}

@@ -1,0 +1,72 @@
+//! What rules are evaluated against: the readings, gateways and regions at one instant.
+
+use std::collections::BTreeMap;
+
+use crate::data::alarm::about::Observation;
+use crate::data::alarm::rule::Checked;
+use crate::data::fusion::groups::Groups;
+use crate::data::fusion::params::Rules;
+use crate::data::state::entry::Key;
+use crate::id::{NodeId, RegionId};
+use crate::reading::Reading;
+use crate::time::Wall;
+
+/// The input of one rule evaluation.
+#[derive(Clone, Debug)]
+pub struct Scene<'a> {
+    /// The evaluation time.
+    pub at: Wall,
+    /// The region.
+    pub region: &'a RegionId,
+    /// How its readings are fused.
+    pub rules: &'a Rules,
+    /// The newest reading of each of its sensors.
+    pub readings: &'a [(Key, Reading)],
+    /// Its gateways, and whether each one is lost.
+    pub gateways: &'a BTreeMap<NodeId, bool>,
+    /// All regions, and whether each one is lost.
+    pub regions: &'a BTreeMap<RegionId, bool>,
+}
+
+impl Scene<'_> {
+    /// The groups of its readings, as far as these rules may need them.
+    pub(super) fn groups(&self, rules: &[Checked]) -> Groups {
+        // Every sensor is also in the automatic group of its channel. Hardly any alarm watches those.
+        let needs_automatic = rules.iter().any(|rule| rule.watches_any_sensor(self.region, self.rules));
+        let fusion = self.rules.clone();
+        let mut groups = if needs_automatic { Groups::new(fusion) } else { Groups::without_automatic(fusion) };
+        for (key, reading) in self.readings {
+            groups.put(self.region, &key.origin, &key.channel, reading);
+        }
+        groups
+    }
+
+    /// A reading's calibrated value, whatever its quality.
+    pub(super) fn value(&self, key: &Key, reading: &Reading) -> Option<f64> {
+        self.rules.calibrated(self.region, &key.origin, &key.channel, reading).or(reading.value)
+    }
+
+    pub(super) fn observation(&self, key: &Key, reading: &Reading) -> Observation {
+        Observation {
+            value: self.value(key, reading),
+            sigma: reading.sigma,
+            unit: reading.unit.clone(),
+            ..Observation::default()
+        }
+    }
+
+    pub(super) fn is_current(&self, key: &Key, reading: &Reading) -> bool {
+        self.is_within(reading, self.rules.ttl_of(self.region, &key.origin, &key.channel, reading.interval_s))
+    }
+
+    pub(super) fn is_within(&self, reading: &Reading, age_ms: u64) -> bool {
+        i128::from(self.at.millis_after(reading.time)) < i128::from(age_ms)
+    }
+
+    /// Whether this region raises alarms about regions. To avoid duplicates, only the first region that is not lost
+    /// does.
+    pub(super) fn begins_for_regions(&self) -> bool {
+        let first = self.regions.iter().find(|(_, is_lost)| !**is_lost);
+        first.is_none_or(|(first, _)| first == self.region)
+    }
+}
