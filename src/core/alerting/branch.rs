@@ -19,7 +19,7 @@ use crate::alerting::shared_backlog::SharedBacklog;
 use crate::data::alarm::about::Cause;
 use crate::data::alarm::finding::Verdict;
 use crate::data::alarm::incident::Incident;
-use crate::data::alarm::notification::{Receipt, Receipts};
+use crate::data::alarm::receipt::{Receipt, Receipts};
 use crate::data::alarm::state::{Alarm, Alarms, Delivery, State, is_later};
 use crate::data::ledger::rules_report::RuleWarnings;
 use crate::id::NodeId;

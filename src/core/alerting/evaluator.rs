@@ -24,7 +24,7 @@ use crate::data::alarm::about::About;
 use crate::data::alarm::cache::Cache;
 use crate::data::alarm::carried;
 use crate::data::alarm::flapping;
-use crate::data::alarm::notification::{Receipt, Receipts};
+use crate::data::alarm::receipt::{Receipt, Receipts};
 use crate::data::alarm::rule::{Checked, When, position_of};
 use crate::data::alarm::state::{Alarm, Alarms, Ending};
 use crate::data::ledger::rules_report::{RuleWarnings, WARNINGS_MAX};

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::alerting::Fact;
-use crate::data::alarm::notification::AlarmConfig;
+use crate::data::alarm::config::AlarmConfig;
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::silence::Subjects;
 use crate::data::alarm::state::{Alarm, Alarms};

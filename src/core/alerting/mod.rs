@@ -107,8 +107,9 @@ mod lost_regions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::data::alarm::config::AlarmConfig;
 use crate::data::alarm::incident::Incident;
-use crate::data::alarm::notification::{AlarmConfig, Notification, ReceiverStates};
+use crate::data::alarm::notification::{Notification, ReceiverStates};
 use crate::data::alarm::state::{Alarm, Alarms};
 use crate::data::ledger::rules_report::RuleWarnings;
 use crate::data::replica::Replica;

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::alerting::Inputs;
-use crate::data::alarm::notification::{FAILED_CHARS_MAX, Receipts, ReceiverStates, SendFailure};
+use crate::data::alarm::notification::{FAILED_CHARS_MAX, ReceiverStates, SendFailure};
+use crate::data::alarm::receipt::Receipts;
 use crate::time::{Mono, Now};
 
 /// Backoff after the first failure. Doubles up to the maximum.

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::data::alarm::notification::Receipts;
+use crate::data::alarm::receipt::Receipts;
 use crate::data::hlc::Hlc;
 use crate::data::replica::{Replica, Share};
 use crate::data::state::entry::{Key, KeyRef, KeyedEntry};

@@ -18,7 +18,7 @@
 use std::collections::BTreeMap;
 
 use crate::data::alarm::about::{About, Detail, Observation};
-use crate::data::alarm::notification::Receipt;
+use crate::data::alarm::receipt::Receipt;
 use crate::data::alarm::state::{Alarm, Alarms, Delivery, Ending, State};
 
 /// A rule, its subject, and a receiver.

@@ -4,6 +4,7 @@
 //!
 //! - [`about`]: the subject of an alarm.
 //! - [`rule`]: rules and their validation.
+//! - [`config`]: a gateway's alarm configuration.
 //! - [`scene`]: what rules are evaluated against.
 //! - [`finding`]: the results of an evaluation.
 //! - [`evaluation`]: evaluates the rules at one instant.
@@ -12,7 +13,8 @@
 //! - [`state`]: the state machine of pending, firing and resolved alarms.
 //! - `episode`: cuts a series of readings into excursions.
 //! - `adoption`: makes alarms of them.
-//! - [`notification`]: notifications, their senders and receipts.
+//! - [`notification`]: notifications and their senders.
+//! - [`receipt`]: the record that a notification was sent or given up.
 //! - `routing`: which receivers an alarm goes to, with their hours and escalation.
 //! - `backlog`: the notifications that wait for a receiver, and which one it gets next.
 //! - `carried`: alarms that go on in a restored cluster.
@@ -31,6 +33,7 @@
 
 pub mod about;
 pub mod rule;
+pub mod config;
 pub mod scene;
 pub mod finding;
 pub mod evaluation;
@@ -42,6 +45,7 @@ pub mod state;
 pub(crate) mod episode;
 pub(crate) mod adoption;
 pub mod notification;
+pub mod receipt;
 mod routing;
 mod backlog;
 pub mod carried;

@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::data::alarm::backlog;
+use crate::data::alarm::config::AlarmConfig;
+use crate::data::alarm::receipt::Receipt;
 use crate::data::alarm::rule::{Checked, Rule};
-use crate::data::alarm::state::{Alarm, Alarms, Delivery, Ending};
-use crate::data::state::entry::{VALUE_BYTES_MAX, Value};
+use crate::data::alarm::state::{Alarm, Alarms, Ending};
 use crate::id::{NodeId, RegionId};
 use crate::time::Wall;
 use crate::vec_map::VecMap;
@@ -50,68 +51,6 @@ impl ReceiverStates {
     pub fn unreachable(&self) -> impl Iterator<Item = (&String, &String)> {
         self.failing.iter().filter(|(_, failure)| !failure.is_bypassed).map(|(name, failure)| (name, &failure.why))
     }
-}
-
-/// `@alarms`: a gateway's alarm configuration.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct AlarmConfig {
-    /// When the gateway read it.
-    pub since: Wall,
-    /// Its rules.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub rules: Vec<Rule>,
-    /// The names of its receivers.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub sends: BTreeSet<String>,
-}
-
-/// `@told`: receipts for the notifications that a gateway has sent.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Receipts {
-    /// Receipts that documents may not have yet.
-    pub marks: Vec<Receipt>,
-    /// Receipts for other regions that have no leader. Older versions must not mistake them for agreed ones.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub unconfirmed: Vec<Receipt>,
-}
-
-impl Receipts {
-    /// The longest prefix of `receipts` that fits into a value.
-    pub(crate) fn first(receipts: &[Receipt]) -> Self {
-        let mut bytes = r#"{"marks":[],"unconfirmed":[]}"#.len();
-        let fitting = receipts.iter().take_while(|receipt| {
-            bytes += Value::of(receipt).as_str().len() + 1;
-            bytes <= VALUE_BYTES_MAX
-        });
-        Self { marks: fitting.cloned().collect(), unconfirmed: Vec::new() }
-    }
-}
-
-/// A receipt for a notification that was sent or given up.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Receipt {
-    /// The region of its alarm, if that is not the one of the gateway that was to send it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub region: Option<RegionId>,
-    /// The number of its alarm.
-    pub number: u64,
-    /// The revision of the notification: its sequence number within the alarm.
-    pub news: u64,
-    /// The receiver.
-    pub to: String,
-    /// When it was sent or given up.
-    pub at: Wall,
-    /// Why it could not be sent.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub failed: Option<String>,
-    /// When the alarm fired. Needed because alarm numbers that no document records are reused.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub fired: Option<Wall>,
-    /// For a message about the past: when the first of the alarms began that it stands for.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub since: Option<Wall>,
 }
 
 /// `@tell`: notifications that a region cannot send itself, and delegates to gateways of other regions.
@@ -163,37 +102,6 @@ impl Receipt {
             && self.region == notification.region
             && self.to == notification.to;
         is_same && self.is_of(&notification.alarm) && self.news >= notification.alarm.news
-    }
-
-    fn is_of(&self, alarm: &Alarm) -> bool {
-        alarm.number == Some(self.number) && (self.fired.is_none() || self.fired == alarm.rang)
-    }
-
-    /// Returns true if the receipt is new to the alarm.
-    fn apply(&self, alarm: &mut Alarm) -> bool {
-        if !self.is_of(alarm) || !self.is_new_to(alarm) {
-            return false;
-        }
-
-        let delivery =
-            Delivery { news: self.news, at: Some(self.at), failed: self.failed.clone(), ..Delivery::default() };
-        match alarm.told.get_mut(&self.to) {
-            Some(due) => *due = Delivery { by: due.by.take(), ..delivery },
-            None => {
-                alarm.told.insert(self.to.clone(), delivery);
-                alarm.drop_repetitions();
-            }
-        }
-        true
-    }
-
-    /// Whether its alarm has yet to record it.
-    pub(crate) fn is_new_to(&self, alarm: &Alarm) -> bool {
-        match alarm.told.get(&self.to) {
-            Some(delivery) => delivery.news < self.news,
-            // An acknowledgement has withdrawn an escalation that was under way. Its receiver is owed the end.
-            None => alarm.seen.is_some(),
-        }
     }
 }
 

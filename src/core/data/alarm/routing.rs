@@ -10,7 +10,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::data::alarm::notification::{AlarmConfig, ReceiverStates, SendFailure};
+use crate::data::alarm::config::AlarmConfig;
+use crate::data::alarm::notification::{ReceiverStates, SendFailure};
 use crate::data::alarm::rule::Rule;
 use crate::data::alarm::state::{Alarm, Alarms, Delivery};
 use crate::id::NodeId;

@@ -24,9 +24,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::data::alarm::about::{About, Cause, Observation};
+use crate::data::alarm::config::AlarmConfig;
 use crate::data::alarm::finding::{Finding, Verdict};
 use crate::data::alarm::flapping::{Flapping, Subject};
-use crate::data::alarm::notification::AlarmConfig;
 use crate::data::alarm::rule::{Checked, Severity};
 use crate::data::state::entry::Value;
 use crate::id::{ClusterId, NodeId};

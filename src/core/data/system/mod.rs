@@ -11,7 +11,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::data::alarm::notification::{AlarmConfig, Delegations, Receipts};
+use crate::data::alarm::config::AlarmConfig;
+use crate::data::alarm::notification::Delegations;
+use crate::data::alarm::receipt::Receipts;
 use crate::data::fusion::document::Summary;
 use crate::data::hlc::Hlc;
 pub use crate::data::ledger::document::Chain;

@@ -3,7 +3,9 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::data::alarm::notification::{AlarmConfig, Delegations, Receipts, ReceiverStates};
+use crate::data::alarm::config::AlarmConfig;
+use crate::data::alarm::notification::{Delegations, ReceiverStates};
+use crate::data::alarm::receipt::Receipts;
 use crate::data::ledger::rules_report::{self, RulesReport};
 use crate::data::system::{
     self, BorderClaim, Chains, CheckpointRef, Health, LagReport, LeaderClaim, Turn, UplinkReport,

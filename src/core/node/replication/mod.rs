@@ -26,7 +26,7 @@ use crate::cluster::gossip::Gossip;
 use crate::cluster::liveness::Liveness;
 use crate::cluster::session::Peer;
 use crate::cluster::{gossip, liveness};
-use crate::data::alarm::notification::AlarmConfig;
+use crate::data::alarm::config::AlarmConfig;
 use crate::data::hlc::Hlc;
 use crate::data::ledger::body::Body;
 use crate::data::replica::Replica;

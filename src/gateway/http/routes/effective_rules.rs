@@ -16,7 +16,7 @@ use crate::http::routes::readings;
 use crate::http::state::Api;
 use crate::offload::offload;
 use crate::status::rules::Reports;
-use sensorctl_core::alarm::notification::AlarmConfig;
+use sensorctl_core::alarm::config::AlarmConfig;
 use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules};
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::ledger::rules::{ALARM, GROUP, RuleSet, Table};

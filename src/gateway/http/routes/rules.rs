@@ -22,7 +22,7 @@ use crate::http::routes::rule_changes::{ActorQuery, Change};
 use crate::http::routes::{sensor_edits, silences};
 use crate::http::state::Api;
 use crate::status::rules::Reports;
-use sensorctl_core::alarm::notification::AlarmConfig;
+use sensorctl_core::alarm::config::AlarmConfig;
 use sensorctl_core::event::RefusedCommand;
 use sensorctl_core::ledger::rules::{ALARM, ByName, DERIVED, GROUP, RuleSet, SENSOR, Table};
 use sensorctl_core::node::Node;

@@ -26,7 +26,7 @@ use crate::http::routes::{calibrations, disk};
 use crate::http::state::Api;
 use crate::status::{history_lag, members, reasons};
 use crate::text::first_few;
-use sensorctl_core::alarm::notification::AlarmConfig;
+use sensorctl_core::alarm::config::AlarmConfig;
 use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::ledger::rules_report::RulesReport;

@@ -1,9 +1,9 @@
 //! Property: a hold is bounded. A table is advanced directly, since a timeline lasts for hours.
 
 use super::*;
+use crate::data::alarm::config::AlarmConfig;
 use crate::data::alarm::evaluation::evaluate;
 use crate::data::alarm::flapping::Before;
-use crate::data::alarm::notification::AlarmConfig;
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::silence::Silence;
 use crate::data::alarm::state::{Alarm, Alarms};
