@@ -10,7 +10,7 @@
 //! - [`evaluation`]: evaluates the rules at one instant.
 //! - `index`: finds the rules that watch a sensor or a group.
 //! - `cache`: what one evaluation keeps for the next.
-//! - [`state`]: the state machine of pending, firing and resolved alarms.
+//! - [`state`]: the state machine of pending, firing and resolved alarms, and the hold of those that flap.
 //! - `episode`: cuts a series of readings into excursions.
 //! - `adoption`: makes alarms of them.
 //! - [`notification`]: notifications and their senders.
@@ -24,7 +24,6 @@
 //! - `contradiction`: tells a contradiction that lasts from a single wrong reading.
 //! - `gap`: why a value is missing, and how long it may be.
 //! - `absence`: the last values of gateways that are lost.
-//! - `flapping`: holds back the messages about a value that crosses its limit again and again.
 //! - `problems`: which problems of an unhealthy gateway were sent.
 //! - `queued`: values that have waited at a broker.
 //! - `readers`: gateways that read the same device.
@@ -53,7 +52,6 @@ mod limit_units;
 mod contradiction;
 pub(crate) mod gap;
 pub(crate) mod absence;
-pub(crate) mod flapping;
 pub(crate) mod problems;
 pub(crate) mod queued;
 mod readers;

@@ -15,6 +15,7 @@
 
 mod advance;
 mod basis;
+pub(crate) mod flapping;
 mod transition;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,13 +27,13 @@ use serde::{Deserialize, Serialize};
 use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::config::AlarmConfig;
 use crate::data::alarm::finding::{Finding, Verdict};
-use crate::data::alarm::flapping::{Flapping, Subject};
 use crate::data::alarm::rule::{Checked, Severity};
 use crate::data::state::entry::Value;
 use crate::id::{ClusterId, NodeId};
 use crate::time::Wall;
 
 pub use basis::Basis;
+use flapping::{Flapping, Subject};
 pub use transition::due;
 pub(crate) use transition::repeat;
 pub(super) use transition::{end, fire, next_state, resolve};

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::finding::{Combination, Finding, Findings, Member, Members, Verdict};
-use crate::data::alarm::flapping;
 use crate::data::alarm::rule::Checked;
+use crate::data::alarm::state::flapping;
 use crate::data::alarm::state::{Alarm, Alarms, Ending, is_zero};
 use crate::data::state::entry::Key;
 use crate::spelling::written;

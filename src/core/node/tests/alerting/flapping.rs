@@ -1,7 +1,7 @@
 //! A value that crosses its limit again and again sends few messages, and hides no clear change.
 
 use super::*;
-use crate::data::alarm::flapping::Before;
+use crate::data::alarm::state::flapping::Before;
 use crate::data::alarm::state::{Alarm, Alarms};
 use State::{Over, Ringing};
 

@@ -3,9 +3,9 @@
 use super::*;
 use crate::data::alarm::config::AlarmConfig;
 use crate::data::alarm::evaluation::evaluate;
-use crate::data::alarm::flapping::Before;
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::silence::Silence;
+use crate::data::alarm::state::flapping::Before;
 use crate::data::alarm::state::{Alarm, Alarms};
 
 /// The time between two evaluations.

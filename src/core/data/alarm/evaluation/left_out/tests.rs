@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::*;
 use crate::data::alarm::evaluation::evaluate;
-use crate::data::alarm::flapping::Before;
 use crate::data::alarm::rule::{Rule, When};
 use crate::data::alarm::scene::Scene;
+use crate::data::alarm::state::flapping::Before;
 use crate::data::alarm::state::{Alarm, Alarms, State};
 use crate::data::fusion::params::{FusionParams, GroupRule, Rules, SensorRule};
 use crate::id::{Channel, NodeId, RegionId};
