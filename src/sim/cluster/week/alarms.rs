@@ -2,8 +2,8 @@
 //! sensors.
 
 use super::load::{DEVICE, DEVICE_INDEX, PROBE, SENSOR};
-use super::operator::{ACKNOWLEDGED_FOR, ESCALATE_AFTER, REPEAT, SILENT_FOR};
-use super::receivers::{DUTY, MANAGER, OFFICE, RECEIVERS, office_open_for};
+use super::receivers::{RECEIVERS, office_open_for};
+use super::rules::{ACKNOWLEDGED_FOR, DUTY, ESCALATE_AFTER, MANAGER, OFFICE, REPEAT, SILENT_FOR};
 use super::{CHECK_INTERVAL, CLOCK_ERROR_MAX, MINUTE, SECOND, SETTLED_AFTER};
 use crate::clock::truth;
 use crate::cluster::state::Cluster;

@@ -3,8 +3,8 @@
 //! Time passes in rounds. Timers fire together at the start of a round, which makes a quiet day cheap, and on time only just
 //! after a fault. Messages and disks always take their usual time.
 //!
-//! [`faults`] has the outages, [`load`] the sensors and [`operator`] what people do. The checks are in [`receivers`] for each
-//! notification, and in [`alarms`] and [`data`] for times without a change.
+//! [`faults`] has the outages, [`load`] the sensors, [`rules`] the alarm rules and [`operator`] what people do. The checks
+//! are in [`receivers`] for each notification, and in [`alarms`] and [`data`] for times without a change.
 
 mod alarms;
 mod data;
@@ -12,6 +12,7 @@ mod faults;
 mod load;
 mod operator;
 mod receivers;
+mod rules;
 
 use std::time::Duration;
 
@@ -83,7 +84,7 @@ pub(super) fn configure(params: &mut Params, member: usize, hub_size: usize) {
 
 impl Cluster {
     pub(super) fn start_week(&mut self) {
-        self.oracles.alarms.escalation_receivers.insert(receivers::MANAGER.to_owned());
+        self.oracles.alarms.escalation_receivers.insert(rules::MANAGER.to_owned());
         self.set_everywhere(Setting::SitesVote, false);
         for region in self.layout.clone() {
             if region.uplink == UplinkKind::Filtered {

@@ -2,11 +2,8 @@
 
 use std::ops::Range;
 
-use serde_json::json;
-
-use super::load::{DEVICE, PROBE, SENSOR};
-use super::receivers::{DUTY, MANAGER, OFFICE};
-use super::{CLOCK_ERROR_MAX, HOUR, MINUTE, SECOND, SETTLED_AFTER};
+use super::rules::{DUTY, WARM_RULE, alarm_rules};
+use super::{CLOCK_ERROR_MAX, SECOND, SETTLED_AFTER};
 use crate::clock::truth;
 use crate::cluster::records::RequestedSilence;
 use crate::cluster::state::{Cluster, Undo};
@@ -15,14 +12,6 @@ use sensorctl_core::alarm::silence::Silence;
 use sensorctl_core::event::Command;
 use sensorctl_core::ledger::rules::{ALARM, RuleSet, Table};
 
-/// The timing settings of the temperature alarm rule.
-const WARM_FOR: u64 = 5 * MINUTE;
-pub(super) const REPEAT: u64 = 4 * HOUR;
-pub(super) const ESCALATE_AFTER: u64 = 3 * HOUR;
-pub(super) const ACKNOWLEDGED_FOR: u64 = 8 * HOUR;
-/// The delay of the rule on probes, which is longer than readings are retained.
-pub(super) const SILENT_FOR: u64 = 30 * HOUR;
-const WARM_RULE: &str = "warm";
 /// The chance of each action at each check.
 const CHANCE: f64 = 0.01;
 
@@ -77,17 +66,7 @@ impl Cluster {
 
     /// Asks for rules with another limit, which still lies between the cold and the warm values.
     fn apply_rules(&mut self) {
-        let rules = [
-            json!({
-                "name": WARM_RULE, "sensor": SENSOR, "above": 25.0 + self.rng.unit(), "for_ms": WARM_FOR / 1000,
-                "send": [DUTY, OFFICE], "repeat_ms": REPEAT / 1000, "seen_for_ms": ACKNOWLEDGED_FOR / 1000,
-                "escalate": [MANAGER], "escalate_after_ms": ESCALATE_AFTER / 1000,
-            }),
-            json!({ "name": "device", "sensor": DEVICE, "above": 25.0, "for_ms": WARM_FOR / 1000, "send": [DUTY] }),
-            json!({ "name": "silent", "sensor": PROBE, "when": "silent", "for_ms": SILENT_FOR / 1000, "send": [DUTY] }),
-            json!({ "name": "gateway lost", "gateway": "*", "when": "lost", "send": [DUTY] }),
-            json!({ "name": "site lost", "region": "*", "when": "lost", "send": [DUTY] }),
-        ];
+        let rules = alarm_rules(25.0 + self.rng.unit());
 
         let tables = rules.iter().filter_map(|rule| rule.as_object()).map(|keys| Table {
             kind: ALARM.to_owned(),

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::load::{CHANGES_ONLY, REPORT_INTERVAL};
-use super::operator::SILENT_FOR;
+use super::rules::{DUTY, MANAGER, OFFICE, SILENT_FOR};
 use super::{CLOCK_ERROR_MAX, HOUR, ROUND, SECOND, SETTLED_AFTER};
 use crate::clock::truth;
 use crate::cluster::state::Cluster;
@@ -18,13 +18,7 @@ use sensorctl_core::alarm::notification::Notification;
 use sensorctl_core::alarm::state::{Alarm, Ending, State};
 use sensorctl_core::event::{Command, Event};
 
-/// The receiver of all alarms. It is down at times.
-pub(super) const DUTY: &str = "duty";
-/// The receiver of temperature alarms, during office hours only.
-pub(super) const OFFICE: &str = "office";
 const OFFICE_HOURS: Range<u64> = 8 * HOUR..18 * HOUR;
-/// The receiver of escalated alarms.
-pub(super) const MANAGER: &str = "manager";
 /// Each receiver, and the gateways of the hub that send to it. The only gateway of a hub sends to all.
 pub(super) const RECEIVERS: [(&str, Range<usize>); 3] = [(DUTY, 0..2), (OFFICE, 0..2), (MANAGER, 1..3)];
 
