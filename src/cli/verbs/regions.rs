@@ -13,7 +13,7 @@ use crate::error::CliError;
 use crate::print::output::{Column, duration_ms, number, or_dash, print_note, text, wide};
 use crate::print::{fields, output};
 use crate::verbs::majority::{self, Change, FORCE_TIMEOUT, Refusal};
-use crate::verbs::membership::join::until;
+use crate::verbs::membership::arrival::until;
 use crate::verbs::status;
 use sensorctl_core::id::RegionId;
 use sensorctl_gateway::api::endpoints;

@@ -1,6 +1,7 @@
 //! `sensorctl cluster`: manages a local cluster.
 
 mod destroy;
+mod global_checkpoint;
 mod handover;
 mod list;
 mod logs;

@@ -15,11 +15,11 @@ use crate::error::CliError;
 use crate::local::{partition, process};
 use crate::poll::until_every;
 use crate::print::output::{print_note, print_notes};
+use crate::verbs::cluster::global_checkpoint::newest_global;
 use crate::verbs::cluster::{ClusterName, nodes, remove};
 use crate::verbs::majority::{self, Change, FORCE_TIMEOUT, Refusal};
 use crate::verbs::status;
 use sensorctl_core::id::RegionId;
-use sensorctl_core::ledger::document::Document;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::fleet::AddRegion;
 use sensorctl_gateway::api::model::Status;
@@ -155,20 +155,6 @@ async fn may_be_added(client: &Client, known: &Status, region: &str) -> Result<(
     } else {
         Ok(())
     }
-}
-
-/// The document of the newest global checkpoint, if there is one.
-pub(super) async fn newest_global(
-    client: &Client,
-    linearizable: bool,
-    timeout: Duration,
-) -> Result<Option<Document>, CliError> {
-    let latest = endpoints::LATEST_CHECKPOINT.with("group", "top").with("linearizable", linearizable);
-    let Some(latest) = client.command(&latest, timeout).await?.checkpoint else { return Ok(None) };
-
-    let bytes = client.get_bytes(&endpoints::DOCUMENT.at(&latest.hash), timeout).await?;
-    let document = Document::parse(&String::from_utf8_lossy(&bytes));
-    document.map(Some).map_err(|error| CliError::because("the newest global checkpoint", &error))
 }
 
 /// The live gateways of a region.

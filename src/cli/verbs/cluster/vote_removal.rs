@@ -9,7 +9,7 @@ use crate::client::Client;
 use crate::client::retry::is_transient;
 use crate::error::CliError;
 use crate::poll::until_every;
-use crate::verbs::cluster::regions::newest_global;
+use crate::verbs::cluster::global_checkpoint::newest_global;
 use crate::verbs::majority::{has_majority, is_majority, is_top_majority, region_named, voting_regions};
 use sensorctl_core::view::Liveness;
 use sensorctl_gateway::api::endpoints;

@@ -10,7 +10,6 @@ use tokio::time::Instant;
 use crate::client::Client;
 use crate::error::CliError;
 use crate::verbs::majority::{has_majority, is_top_majority, region_named, voters_off, voting_regions};
-use crate::verbs::membership::join::until;
 use crate::verbs::status;
 use sensorctl_gateway::api::model::Status;
 
@@ -40,6 +39,19 @@ pub(super) async fn wait(client: &Client, region: &str, limit: Duration) -> Resu
         note = Some(format!("region {region} or the top level has no majority or leader yet; see `sensorctl status`"));
     }
     Ok((status, note))
+}
+
+/// Waits until the gateway's status satisfies the predicate.
+pub(crate) async fn until(
+    client: &Client,
+    limit: Duration,
+    condition: impl Fn(&Status) -> bool,
+) -> Result<Status, CliError> {
+    status::until(client, limit, condition).await.map_err(|wrong| {
+        let cause = wrong.first_cause().map(|cause| format!(": {cause}")).unwrap_or_default();
+        let why = format!("the gateway is running, but is not ready after {} s{cause}", limit.as_secs());
+        CliError::unreachable(why).hint("`sensorctl status` shows its progress, and `sensorctl cluster logs` the cause")
+    })
 }
 
 /// Whether the gateway has met another one, and its region exists.

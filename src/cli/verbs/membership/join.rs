@@ -14,9 +14,9 @@ use crate::local::process;
 use crate::poll;
 use crate::print::output::print_note;
 use crate::print::time;
+use crate::verbs::majority;
 use crate::verbs::membership::host::Host;
 use crate::verbs::membership::{Gateway, arrival, free_ports_for, print_location, rejoin, staging_dir};
-use crate::verbs::{majority, status};
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::roster::{NotAdmitted, Roster, Welcome};
 use sensorctl_gateway::api::endpoints;
@@ -200,7 +200,7 @@ async fn is_connected(cluster: &LocalCluster, node: &LocalNode) -> bool {
     let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(cluster.name.clone()) });
     let sees_other =
         |status: &Status| status.nodes.iter().any(|other| other.id != node.id && other.liveness == "alive");
-    process::runs(node) && until(&client, MEMBER_TIMEOUT, sees_other).await.is_ok()
+    process::runs(node) && arrival::until(&client, MEMBER_TIMEOUT, sees_other).await.is_ok()
 }
 
 /// Fails if a further gateway on this machine would find no free ports.
@@ -303,19 +303,6 @@ async fn request_readmission(
         std::fs::create_dir(staging_dir)?;
     }
     Ok((answer.welcome, answer.ip))
-}
-
-/// Waits until the gateway's status satisfies the predicate.
-pub(crate) async fn until(
-    client: &Client,
-    limit: Duration,
-    condition: impl Fn(&Status) -> bool,
-) -> Result<Status, CliError> {
-    status::until(client, limit, condition).await.map_err(|wrong| {
-        let cause = wrong.first_cause().map(|cause| format!(": {cause}")).unwrap_or_default();
-        let why = format!("the gateway is running, but is not ready after {} s{cause}", limit.as_secs());
-        CliError::unreachable(why).hint("`sensorctl status` shows its progress, and `sensorctl cluster logs` the cause")
-    })
 }
 
 /// The error and hint for a refusal.

@@ -3,7 +3,7 @@
 //! Each gateway is registered as a local cluster of one node, so that `cluster stop`, `cluster logs` and the others
 //! work on it.
 
-mod arrival;
+pub(crate) mod arrival;
 pub mod first;
 pub(crate) mod host;
 pub(crate) mod init;

@@ -7,28 +7,11 @@ use tokio::sync::mpsc;
 
 use crate::client::home::LocalCluster;
 use crate::local::partition;
-use crate::verbs::monitor::sources::Item;
+use crate::verbs::monitor::item::{Cut, Item};
 use sensorctl_runtime::clock::machine_micros;
 
 /// How often the file of the partition is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
-
-/// A partition begins or ends.
-pub(super) struct Cut {
-    pub time: String,
-    pub monotonic_us: u64,
-    /// The names of the gateways that are cut off from now on; `None` after the healing.
-    pub cut_off: Option<String>,
-}
-
-impl Cut {
-    pub(super) fn text(&self) -> String {
-        match &self.cut_off {
-            Some(names) => format!("a partition cuts {names} off from the others"),
-            None => "the partition has healed".to_owned(),
-        }
-    }
-}
 
 /// Reports the partition that is in force, and each change of it.
 pub(super) async fn follow_partition(cluster: LocalCluster, items: mpsc::Sender<Item>) {

@@ -2,6 +2,7 @@
 
 mod cuts;
 mod diagram;
+mod item;
 mod sources;
 mod summary;
 
@@ -22,9 +23,9 @@ use sensorctl_gateway::api::monitor::MessageRow;
 use sensorctl_gateway::config::Span;
 use sensorctl_gateway::text::counted;
 
-use cuts::Cut;
 use diagram::{Diagram, HELD};
-use sources::{Item, Sources};
+use item::{Cut, Item};
+use sources::Sources;
 use summary::Summary;
 
 /// Events of several gateways are collected for this long, and then shown in the order of their times.

@@ -12,11 +12,11 @@ use crate::client::home::{Home, LocalCluster, LocalNode};
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::order::natural;
-use crate::verbs::monitor::cuts::{Cut, follow_partition};
+use crate::verbs::monitor::cuts::follow_partition;
+use crate::verbs::monitor::item::Item;
 use crate::verbs::monitor::types_matching;
 use crate::verbs::selection;
 use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::monitor::{MessageRow, NoteRow};
 use sensorctl_gateway::api::request::{Call, Raw};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,34 +28,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(8);
 const MEMBERS_INTERVAL: Duration = Duration::from_millis(250);
 /// Short, so that a gateway's first messages after a restart are seen.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
-
-pub(super) enum Item {
-    Message(MessageRow),
-    Note(NoteRow),
-    Cut(Cut),
-    /// The cluster's gateways from now on, in the order of their lanes.
-    Gateways(Vec<String>),
-    /// The gateway has dropped events, since this command was too slow.
-    Missed {
-        gateway: String,
-        count: u64,
-    },
-    /// A remark on what is shown, such as that a gateway's messages are missing from now on.
-    Remark(String),
-    Failed(CliError),
-}
-
-impl Item {
-    /// The time by which items are sorted.
-    pub(super) fn monotonic_us(&self) -> Option<u64> {
-        match self {
-            Self::Message(message) => Some(message.monotonic_us),
-            Self::Note(note) => Some(note.monotonic_us),
-            Self::Cut(cut) => Some(cut.monotonic_us),
-            Self::Gateways(_) | Self::Missed { .. } | Self::Remark(_) | Self::Failed(_) => None,
-        }
-    }
-}
 
 /// The tasks that follow the gateways. They end when this is dropped.
 pub(super) struct Sources {
