@@ -9,6 +9,7 @@
 //!
 //! Invariant: two sensors never get the same channel, unless the user has named it.
 
+mod device_clock;
 mod lag;
 mod sensor;
 mod naming;
@@ -28,7 +29,7 @@ use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
 
-use lag::OutdatedMessages;
+use device_clock::OutdatedMessages;
 pub(super) use lag::{TimesOf, Ttl};
 pub(super) use sensor::{Health, TrackedSensor};
 

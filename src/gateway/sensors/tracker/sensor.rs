@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::lag::Lag;
+use super::device_clock::Lag;
 use super::{LOCAL, TEMPERATURE, is_within};
 use crate::formats::description::bad;
 use crate::formats::payload::{Decoded, Measured};
