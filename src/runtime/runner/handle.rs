@@ -12,31 +12,22 @@ use crate::clock::Clock;
 use crate::guard::Guard;
 use crate::history::History;
 use crate::runner::monitor::Records;
-use crate::runner::queries::Queries;
-use crate::runner::{Changes, Dials, Driver, Input, LiveRules, NoticeSubscriber, Watchers, submit};
+use crate::runner::queries::{self, Queries, QueryError};
+use crate::runner::{AskError, Changes, Dials, Driver, Input, LiveRules, NoticeSubscriber, Watchers, submit};
 use crate::storage::Storage;
 use crate::telemetry::Metrics;
 use sensorctl_core::event::{Command, Event, Reply};
-use sensorctl_core::id::Channel;
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::message::query::{Ask, Outcome, Part, Query};
 use sensorctl_core::node::Node;
 use sensorctl_core::notice::Notice;
 use sensorctl_core::params::Params;
 use sensorctl_core::reading::Reading;
+use sensorctl_core::roster::Role;
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::system::OutputProgress;
 use sensorctl_core::time::{Now, Wall};
 use sensorctl_core::view::View;
-
-/// Why a request got no reply.
-#[derive(Debug, thiserror::Error)]
-pub enum AskError {
-    /// The node has stopped.
-    #[error("the node has stopped")]
-    Stopped,
-    /// No reply in time. The request may still take effect.
-    #[error("no answer within {} ms; the request may still complete", .0.as_millis())]
-    TimedOut(Duration),
-}
 
 /// A running node. Cheap to clone.
 #[derive(Clone)]
@@ -203,5 +194,33 @@ impl NodeHandle {
     /// Its startup parameters.
     pub fn params(&self) -> &Params {
         &self.params
+    }
+}
+
+impl NodeHandle {
+    /// Sends one query over the links and waits for its answer. `id` is random, and the same for all parts of a response.
+    ///
+    /// # Errors
+    /// If the gateway cannot be reached, does not answer in time, or a link on the way breaks.
+    pub async fn query(
+        &self,
+        id: u64,
+        to: &NodeId,
+        role: Role,
+        ask: Ask,
+        timeout: Duration,
+    ) -> Result<Part, QueryError> {
+        let query = Query { id, to: to.clone(), route: Vec::new(), avoid: Vec::new(), role, ask };
+        self.queries.send(&self.params.node, &self.inputs, query, timeout).await
+    }
+
+    /// Subscribes to queries from other gateways. Each must be answered with [`NodeHandle::answer_query`].
+    pub fn incoming_queries(&self) -> mpsc::Receiver<Query> {
+        self.queries.subscribe()
+    }
+
+    /// Sends a query's response back along the query's route.
+    pub async fn answer_query(&self, query: &Query, outcome: Outcome) {
+        let _ = self.inputs.send(Input::Event(queries::answer(&self.params.node, query, outcome))).await;
     }
 }

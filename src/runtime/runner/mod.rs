@@ -54,7 +54,7 @@ pub use changes::{Change, Changes, Missed};
 use common::SharedCache;
 pub use dials::Dials;
 use drive::{Driver, Queues, drive, submit};
-pub use handle::{AskError, NodeHandle, answer};
+pub use handle::{NodeHandle, answer};
 use keep::HistoryWorker;
 use perform::Executor;
 use queries::Queries;
@@ -74,6 +74,17 @@ pub enum StopError {
     /// Another live node runs on a copy of this data directory.
     #[error("{0}")]
     Clone(String),
+}
+
+/// Why a request got no reply.
+#[derive(Debug, thiserror::Error)]
+pub enum AskError {
+    /// The node has stopped.
+    #[error("the node has stopped")]
+    Stopped,
+    /// No reply in time. The request may still take effect.
+    #[error("no answer within {} ms; the request may still complete", .0.as_millis())]
+    TimedOut(Duration),
 }
 
 /// The resources that a node needs to run.

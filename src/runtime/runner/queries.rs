@@ -7,12 +7,11 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use crate::runner::{Input, NodeHandle};
+use crate::runner::Input;
 use sensorctl_core::event::Event;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::message::QueryMessage;
-use sensorctl_core::message::query::{Ask, Outcome, Part, Query, QueryAnswer};
-use sensorctl_core::roster::Role;
+use sensorctl_core::message::query::{Outcome, Part, Query, QueryAnswer};
 use sensorctl_core::vec_map::VecMap;
 
 /// Maximum pending outgoing queries.
@@ -83,43 +82,27 @@ impl Queries {
         Some(answer(me, &query, Outcome::Failed(why)))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
-    }
-}
-
-impl Drop for Open<'_> {
-    fn drop(&mut self) {
-        self.0.state().open.remove(&self.1);
-    }
-}
-
-impl NodeHandle {
-    /// Sends one query over the links and waits for its answer. `id` is random, and the same for all parts of a response.
-    ///
-    /// # Errors
-    /// If the gateway cannot be reached, does not answer in time, or a link on the way breaks.
-    pub async fn query(
+    /// Passes a query to the node `me` through its `inputs`, and waits for the answer.
+    pub(super) async fn send(
         &self,
-        id: u64,
-        to: &NodeId,
-        role: Role,
-        ask: Ask,
+        me: &NodeId,
+        inputs: &mpsc::Sender<Input>,
+        query: Query,
         timeout: Duration,
     ) -> Result<Part, QueryError> {
         let (answer, answered) = oneshot::channel();
         let interruption = Arc::new(Notify::new());
         {
-            let open = &mut self.queries.state().open;
+            let open = &mut self.state().open;
             if open.len() >= OPEN_MAX {
-                return Err(QueryError::Failed(format!("too many requests wait at {}", self.params.node)));
+                return Err(QueryError::Failed(format!("too many requests wait at {me}")));
             }
-            open.insert(id, Outgoing { recipient: to.clone(), answer, interruption: interruption.clone() });
+            open.insert(query.id, Outgoing { recipient: query.to.clone(), answer, interruption: interruption.clone() });
         }
-        let _open = Open(&self.queries, id);
-        let query = QueryMessage::Query(Query { id, to: to.clone(), route: Vec::new(), avoid: Vec::new(), role, ask });
+        let _open = Open(self, query.id);
+        let query = QueryMessage::Query(query);
         let request = async {
-            self.inputs.send(Input::Event(Event::Query { message: Box::new(query) })).await.ok()?;
+            inputs.send(Input::Event(Event::Query { message: Box::new(query) })).await.ok()?;
             answered.await.ok()
         };
         let interrupted = async {
@@ -135,25 +118,31 @@ impl NodeHandle {
         match outcome {
             Ok(Some(Outcome::Part(part))) => Ok(part),
             Ok(Some(Outcome::Failed(why))) => Err(QueryError::Failed(why)),
-            Ok(None) => Err(QueryError::Failed(format!("{} has stopped", self.params.node))),
+            Ok(None) => Err(QueryError::Failed(format!("{me} has stopped"))),
             Err(_) => Err(QueryError::TimedOut(timeout)),
         }
     }
 
-    /// Subscribes to queries from other gateways. Each must be answered with [`NodeHandle::answer_query`].
-    pub fn incoming_queries(&self) -> mpsc::Receiver<Query> {
+    /// Replaces the receiver of incoming queries.
+    pub(super) fn subscribe(&self) -> mpsc::Receiver<Query> {
         let (sender, incoming) = mpsc::channel(INCOMING_MAX);
-        self.queries.state().incoming = Some(sender);
+        self.state().incoming = Some(sender);
         incoming
     }
 
-    /// Sends a query's response back along the query's route.
-    pub async fn answer_query(&self, query: &Query, outcome: Outcome) {
-        let _ = self.inputs.send(Input::Event(answer(&self.params.node, query, outcome))).await;
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock()
     }
 }
 
-fn answer(me: &NodeId, query: &Query, outcome: Outcome) -> Event {
+impl Drop for Open<'_> {
+    fn drop(&mut self) {
+        self.0.state().open.remove(&self.1);
+    }
+}
+
+/// The event that sends a query's answer back along its route.
+pub(super) fn answer(me: &NodeId, query: &Query, outcome: Outcome) -> Event {
     let answer = QueryAnswer { id: query.id, by: me.clone(), route: query.route.clone(), outcome };
     Event::Query { message: Box::new(QueryMessage::QueryAnswer(answer)) }
 }
