@@ -6,9 +6,9 @@
 
 pub mod block;
 mod declared;
-mod detail;
 mod due;
 pub mod rows;
+mod rollup;
 mod sample;
 mod versions;
 mod seal;
@@ -33,21 +33,22 @@ pub use block::{Header, Kind, Sealed};
 pub use due::{Due, Mark, due};
 pub use payload::{count, has_channel, hash_names};
 pub use picker::Picker;
-pub use rows::{Row, Span, Summary, coarser, fuller, rows};
+pub use rows::{Row, Span, Summary, fuller};
 pub use sample::Sample;
 pub use {
     declared::Declared,
-    detail::{Detail, has_details, has_tallies},
     due::all_due,
     profile::{KindOrigin, Profile},
     quantity::Quantity,
-    rows::{coarser_by, rows_by},
+    rollup::{coarser, coarser_by, rows, rows_by},
+    rows::detail::{Detail, has_details, has_tallies},
     seal::seal,
     summarizer::{Summarizer, is_fall, is_jump},
     tally::Tally,
     versions::resolve,
 };
 
+use rows::detail;
 use sensorctl_values::id::{Channel, NodeId};
 use sensorctl_values::time::Wall;
 

@@ -11,7 +11,7 @@ mod outlier;
 
 use smol_str::SmolStr;
 
-use super::detail::Detail;
+use super::rows::detail::Detail;
 use super::{Declared, Profile, Row, Sample, Summary, Tally};
 use sensorctl_fusion::kind::Kind;
 use sensorctl_fusion::units::Conversion;

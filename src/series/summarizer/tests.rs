@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
-use crate::rows::{Span, coarser_by, rows_by};
+use crate::{Span, coarser_by, rows_by};
 use sensorctl_values::reading::Quality;
 
 const HOUR: u64 = 3600;

@@ -11,10 +11,10 @@
 
 use smol_str::SmolStr;
 
-use super::bits::{Reader, Writer};
-use super::directory::{Contents, Label};
-use super::payload::{self, Labels, Record};
-use super::{Dated, Declared, Profile, Row, SeriesError, Summary, Table, Tally, column, numbers};
+use crate::bits::{Reader, Writer};
+use crate::directory::{Contents, Label};
+use crate::payload::{self, Labels, Record};
+use crate::{Dated, Declared, Profile, Row, SeriesError, Summary, Table, Tally, column, numbers};
 use sensorctl_values::reading::Quality;
 use sensorctl_values::time::Wall;
 
@@ -105,7 +105,7 @@ impl Detail {
     }
 
     /// The first value and the sum of resets. If they were not stored, the guess is right for a counter that has only risen.
-    pub(super) fn counter_state(&self, values: &Summary) -> (f64, f64) {
+    pub(crate) fn counter_state(&self, values: &Summary) -> (f64, f64) {
         match (self.counts, values.last < values.max) {
             (true, _) => (self.first, self.resets),
             (false, true) => (values.max, values.max),
@@ -126,13 +126,13 @@ pub fn has_tallies(payload: &[u8]) -> bool {
 }
 
 /// The payloads of rows and of details, if there are both.
-pub(super) fn split(payload: &[u8]) -> Option<(&[u8], &[u8])> {
+pub(crate) fn split(payload: &[u8]) -> Option<(&[u8], &[u8])> {
     let (both, length) = payload.strip_suffix(MARK)?.split_last_chunk()?;
     both.split_at_checked(u32::from_le_bytes(*length) as usize)
 }
 
 /// Appends the details to the payload of these rows, if all have some.
-pub(super) fn append(table: &Table, rows: &mut Vec<u8>) {
+pub(crate) fn append(table: &Table, rows: &mut Vec<u8>) {
     if table.values().flatten().any(|row| row.detail.is_none()) {
         return;
     }
