@@ -32,8 +32,8 @@ use sensorctl_core::time::{Mono, Now, Wall};
 use sensorctl_core::view::Activity;
 use sensorctl_core::work::Done;
 
-pub use hub::{HUB, Sites};
-pub use places::{Crossings, Places};
+pub use hub::Sites;
+pub use places::{Crossings, HUB, Places};
 
 /// How links behave.
 #[derive(Clone, Copy, Debug, PartialEq)]

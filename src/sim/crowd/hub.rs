@@ -3,13 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{Places, Plan, ScaleSim, name};
+use super::{HUB, Places, Plan, ScaleSim, name};
 use sensorctl_core::event::{Command, Reply};
 use sensorctl_core::id::{Hash, RequestId};
 use sensorctl_core::roster::{Assignment, Grant, Line, Roster, Setting};
 
-/// The number of the hub's region, of its place, and of its first gateway.
-pub const HUB: usize = 0;
 /// Time between two attempts at a command, in µs.
 const RETRY_US: u64 = 250_000;
 /// A command is given up after this many attempts.

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use super::hub::HUB;
 use super::{Links, Plan};
 use sensorctl_core::message::{GossipMessage, Message};
 use sensorctl_core::rng::Rng;
 
+/// The number of the hub's region, of its place, and of its first gateway.
+pub const HUB: usize = 0;
 /// Mean delay between two places that are in the same city, in µs.
 const SAME_CITY_US: u64 = 3_000;
 
