@@ -4,12 +4,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 /// Modules, lowest layer first.
 type Layers = &'static [&'static [&'static str]];
 
 /// For each module of a folder, the other modules of that folder that it imports.
 type Imports = BTreeMap<String, BTreeSet<String>>;
+
+/// The names in a path, such as that of a module within its crate.
+type Names = Vec<String>;
+
+/// The crates, by their folders in `src`.
+static CRATES: LazyLock<BTreeMap<String, Crate>> = LazyLock::new(|| {
+    let entries = fs::read_dir(src()).expect("the folder is there").map(|entry| entry.expect("an entry"));
+    let folders = entries.filter(|entry| !sources(&entry.path()).is_empty());
+    folders.map(|entry| (entry.file_name().into_string().expect("a name"), Crate::read(&entry.path()))).collect()
+});
 
 const CORE: Layers = &[&["data"], &["interface"], &["cluster", "alerting", "history"], &["node"], &["services"]];
 
@@ -30,6 +41,9 @@ const CLUSTER_EXCEPTIONS: &[(&str, &str)] = &[
     ("gossip", "session"),
     ("liveness", "session"),
 ];
+
+/// The modules of the cluster that may import alarms or fusion. An uplink sends alarms and their receipts first.
+const CLUSTER_APPLICATION_EXCEPTIONS: &[&str] = &["cluster/gossip/uplink"];
 
 /// The node's components. The rest of its modules are above them.
 const NODE_COMPONENTS: Layers =
@@ -105,9 +119,10 @@ fn imports_of_the_core_point_down_only() {
 fn the_core_imports_its_modules_by_their_real_paths() {
     let grouped = ["core/data", "core/interface", "core/cluster"].into_iter().flat_map(|it| imports(it).into_keys());
     let grouped: Vec<String> = grouped.collect();
-    for path in sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/core")) {
-        let mut flattened = named(&code(&path), "crate::");
-        flattened.retain(|name| grouped.contains(name));
+    for path in sources(&src().join("core")) {
+        let mut flattened = written_paths(&code(&path));
+        flattened
+            .retain(|(path, _)| matches!(&path[..], [root, name, ..] if root == "crate" && grouped.contains(name)));
         assert!(flattened.is_empty(), "{}: {flattened:?}", path.display());
     }
 }
@@ -120,23 +135,57 @@ fn imports_of_runtime_gateway_and_command_line_point_down_only() {
 }
 
 #[test]
+fn the_cluster_knows_neither_alarms_nor_fusion() {
+    let mut importers = Vec::new();
+    for (module, paths) in CRATES["core"].within(&["cluster".to_owned()]) {
+        // The library's root has the same modules under shorter paths.
+        let mut names = paths.iter().filter_map(|path| path.iter().find(|name| *name != "data"));
+        if names.any(|name| name == "alarm" || name == "fusion") {
+            importers.push(module.join("/"));
+        }
+    }
+    assert_eq!(importers, CLUSTER_APPLICATION_EXCEPTIONS);
+}
+
+/// A module and its children may import each other.
+#[test]
 fn modules_never_import_each_other_in_a_cycle() {
-    let others =
-        ["values", "fusion", "fusion/params", "core/data", "core/interface", "core/node", "sim", "sim/cluster", "lab"];
-    let others = others.into_iter().chain(["formats", "cli/client", "cli/local", "cli/print", "cli/verbs"]);
-    let others = others.chain(["runtime/storage", "runtime/history", "lab/bench", "lab/bench/convergence"]);
-    let gateway = ["api", "config", "connect", "http/auth", "http/routes", "outputs", "sensors", "status"];
-    for folder in gateway.map(|folder| format!("gateway/{folder}")).iter().map(String::as_str).chain(others) {
-        let cycles = in_cycles(imports(folder));
-        assert!(cycles.is_empty(), "{folder}: {cycles:#?}");
+    let mut cycles = BTreeMap::new();
+    for (name, code) in &*CRATES {
+        for parent in code.paths.keys() {
+            cycles.insert(format!("{name}/{}", parent.join("/")), in_cycles(code.imports(parent)));
+        }
+    }
+    assert!(cycles.contains_key("core/data/alarm/state"), "nested folders are checked");
+    cycles.retain(|_, modules| !modules.is_empty());
+    assert!(cycles.is_empty(), "{cycles:#?}");
+}
+
+#[test]
+fn an_import_is_found_however_it_is_written() {
+    let imports_b = |text: &str| {
+        let files = [("", "mod http;"), ("http", "pub use b::{C, D as E};"), ("http/a/inner", text), ("http/b", "")];
+        let code = Crate::parse(files.map(|(module, text)| (split(module, "/"), text.to_owned())).into());
+        code.imports(&["http".to_owned()])["a"].contains("b")
+    };
+    for text in [
+        "use crate::http::{a, b::{C, d}};",
+        "use crate::{e, http::b};",
+        "let x = crate::http::b::i();",
+        "use super::super::b::C;",
+        "use crate::http::C;",
+        "use super::super::{E as F};",
+    ] {
+        assert!(imports_b(text), "{text}");
+    }
+    for text in ["// crate::http::b", "use super::b;", "use crate::b::C;", "use other::http::b;", "use crate::http::D;"]
+    {
+        assert!(!imports_b(text), "{text}");
     }
 }
 
 #[test]
-fn a_cycle_is_found_through_grouped_imports() {
-    let text =
-        "use crate::http::{a, b::{C, d}};\nuse crate::{e, http::f};\n// crate::http::g\nlet x = crate::http::h::i();";
-    assert_eq!(named(text, "crate::http::"), BTreeSet::from(["a", "b", "f", "h"].map(str::to_owned)));
+fn only_modules_that_lead_to_a_cycle_are_reported() {
     let graph = [("a", "b"), ("b", "c"), ("c", "b"), ("d", "none")];
     let graph = graph.map(|(own, other)| (own.to_owned(), BTreeSet::from([other.to_owned()])));
     assert_eq!(in_cycles(graph.into()).into_keys().collect::<Vec<_>>(), ["a", "b", "c"]);
@@ -144,9 +193,8 @@ fn a_cycle_is_found_through_grouped_imports() {
 
 #[test]
 fn the_core_and_the_simulator_use_no_io_and_no_hash_order() {
-    let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     for folder in ["values", "fusion", "series", "core", "sim"] {
-        for path in sources(&src.join(folder)) {
+        for path in sources(&src().join(folder)) {
             let text = code(&path);
             // Hash maps have no deterministic order. They are confined to one file, which must offer no way to iterate
             // them.
@@ -198,52 +246,147 @@ fn in_cycles(mut imports: Imports) -> Imports {
 
 /// The imports between the modules of a folder below `src`.
 fn imports(folder: &str) -> Imports {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(folder);
-    let prefix: String =
-        ["crate"].into_iter().chain(folder.split('/').skip(1)).map(|name| format!("{name}::")).collect();
-    let mut imports = Imports::new();
-    for path in sources(&root) {
-        let inside = path.strip_prefix(&root).expect("it is inside");
-        let names: Vec<&str> =
-            inside.iter().map(|name| name.to_str().expect("a name").trim_end_matches(".rs")).collect();
-        if ["lib", "mod"].contains(&names[0]) || names.iter().any(|name| name.ends_with("tests")) {
-            continue;
-        }
-        let text = code(&path);
-        let imported = imports.entry(names[0].to_owned()).or_default();
-        imported.extend(named(&text, &prefix));
-    }
-    let modules: BTreeSet<String> = imports.keys().cloned().collect();
-    for (own, others) in &mut imports {
-        others.retain(|other| other != own && modules.contains(other));
-    }
+    let names = split(folder, "/");
+    let imports = CRATES[&names[0]].imports(&names[1..]);
     assert!(imports.values().any(|others| !others.is_empty()), "{folder}: no imports were found");
     imports
 }
 
-/// The names that follow `prefix` in paths, also within the braces of a `use`. Links in comments may point anywhere.
-fn named(text: &str, prefix: &str) -> BTreeSet<String> {
-    let text: String = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join(" ");
+/// What the modules of a crate name, without their tests. All paths begin at the crate's root.
+struct Crate {
+    /// By module. A path through a re-export is listed with its target too.
+    paths: BTreeMap<Names, BTreeSet<Names>>,
+}
+
+impl Crate {
+    /// Reads a folder of `src`. `root` is the only module of the top crate.
+    fn read(root: &Path) -> Self {
+        let base = if root.join("lib.rs").exists() { root.to_owned() } else { src() };
+        let mut files = BTreeMap::new();
+        for path in sources(root) {
+            let inside = path.strip_prefix(&base).expect("it is inside").with_extension("");
+            let mut module: Names = inside.iter().map(|name| name.to_str().expect("a name").to_owned()).collect();
+            module.pop_if(|name| name == "lib" || name == "mod");
+            if !module.iter().any(|name| name.ends_with("tests")) {
+                files.insert(module, code(&path));
+            }
+        }
+        Self::parse(files)
+    }
+
+    fn parse(files: BTreeMap<Names, String>) -> Self {
+        let (mut paths, mut aliases) = (BTreeMap::new(), BTreeMap::new());
+        for (module, text) in &files {
+            let mut named = Vec::new();
+            for (written, alias) in written_paths(text) {
+                let child = [module, &written[..1]].concat();
+                if !["crate", "self", "super"].contains(&written[0].as_str()) && !files.contains_key(&child) {
+                    continue;
+                }
+
+                let mut path = module.clone();
+                for name in written {
+                    match name.as_str() {
+                        "crate" => path.clear(),
+                        "super" => drop(path.pop()),
+                        "self" => {}
+                        _ => path.push(name),
+                    }
+                }
+                // A function may have the name of the child that defines it.
+                let alias = alias.map(|alias| [module, &[alias][..]].concat()).filter(|it| !files.contains_key(it));
+                aliases.extend(alias.map(|alias| (alias, path.clone())));
+                named.push(path);
+            }
+            paths.insert(module.clone(), named);
+        }
+        Self { paths: paths.into_iter().map(|(module, named)| (module, with_targets(named, &aliases))).collect() }
+    }
+
+    /// `parent` and the modules in it, each with what it names.
+    fn within(&self, parent: &[String]) -> impl Iterator<Item = (&Names, &BTreeSet<Names>)> {
+        self.paths.range(parent.to_vec()..).take_while(move |(module, _)| module.starts_with(parent))
+    }
+
+    /// The imports between the children of `parent`.
+    fn imports(&self, parent: &[String]) -> Imports {
+        let mut imports = Imports::new();
+        for (module, paths) in self.within(parent) {
+            let Some(own) = module.get(parent.len()) else { continue };
+            let others = paths.iter().filter_map(|path| path.strip_prefix(parent)?.first());
+            imports.entry(own.clone()).or_default().extend(others.filter(|other| *other != own).cloned());
+        }
+        let children: BTreeSet<String> = imports.keys().cloned().collect();
+        for others in imports.values_mut() {
+            others.retain(|other| children.contains(other));
+        }
+        imports
+    }
+}
+
+/// Adds what the paths stand for. `aliases` has the target of each path that a `use` creates.
+fn with_targets(mut paths: Vec<Names>, aliases: &BTreeMap<Names, Names>) -> BTreeSet<Names> {
     let mut found = BTreeSet::new();
-    for (at, _) in text.match_indices("crate::") {
-        let (mut path, mut groups) = (String::new(), Vec::new());
-        for c in text[at..].chars() {
-            if c.is_alphanumeric() || c == '_' || c == ':' {
-                path.push(c);
-                continue;
-            }
-            found.extend(path.strip_prefix(prefix).and_then(|rest| rest.split(':').next()).map(str::to_owned));
-            match c {
-                '{' if path.ends_with("::") => groups.push(path.len()),
-                '}' => drop(groups.pop()),
-                _ => {}
-            }
-            let Some(&group) = groups.last() else { break };
-            path.truncate(group);
+    while let Some(path) = paths.pop() {
+        if !found.contains(&path) {
+            paths.extend((1..=path.len()).find_map(|end| Some([aliases.get(&path[..end])?, &path[end..]].concat())));
+            found.insert(path);
         }
     }
-    found.remove("");
     found
+}
+
+/// The paths in a text, also within the braces of a `use`, each with the name that its `use` gives it. Links in comments
+/// may point anywhere.
+fn written_paths(text: &str) -> Vec<(Names, Option<String>)> {
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with("//"));
+    let mut found: Vec<(Names, Option<String>)> = Vec::new();
+    let (mut path, mut groups) = (String::new(), Vec::new());
+    let (mut is_in_use, mut is_after_as) = (false, false);
+
+    for c in lines.flat_map(|line| line.chars().chain([' '])) {
+        if c.is_alphanumeric() || c == '_' || c == ':' {
+            path.push(c);
+            continue;
+        }
+        if c == '{' && path.ends_with("::") {
+            groups.push(path.len());
+            continue;
+        }
+
+        let start = groups.last().copied().unwrap_or(0);
+        match &path[start..] {
+            "" => {}
+            "use" => is_in_use = true,
+            "as" => is_after_as = is_in_use,
+            alias if is_after_as => {
+                is_after_as = false;
+                if let Some(last) = found.last_mut() {
+                    last.1 = Some(alias.to_owned());
+                }
+            }
+            _ if path.contains("::") && !path.starts_with(':') => {
+                let names = split(&path, "::");
+                let alias = names.iter().rfind(|name| is_in_use && *name != "self").cloned();
+                found.push((names, alias));
+            }
+            _ => {}
+        }
+        if c == '}' {
+            groups.pop();
+        }
+        is_in_use &= c != ';' && c != '"';
+        path.truncate(groups.last().copied().unwrap_or(0));
+    }
+    found
+}
+
+fn split(path: &str, separator: &str) -> Names {
+    path.split(separator).filter(|name| !name.is_empty()).map(str::to_owned).collect()
+}
+
+fn src() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("src")
 }
 
 fn sources(root: &Path) -> Vec<PathBuf> {
