@@ -150,7 +150,7 @@ impl<W: Write> HistoryWriter<W> {
     /// # Errors
     /// If the file cannot be written.
     pub(crate) fn tail(&mut self, tail: HistoryReturn) -> io::Result<()> {
-        self.write(&Line::Tail { chain: tail.chain, segments: tail.pieces, until: None, former: false })
+        self.write(&Line::Tail { chain: tail.chain, segments: tail.segments, until: None, former: false })
     }
 
     pub(crate) fn time(&mut self, time: &BackupTime) -> io::Result<()> {
@@ -299,8 +299,7 @@ pub(crate) fn read_with_offsets(
                 contents.times.push((contents.regions.last().cloned(), time));
             }
             Line::Tail { chain, segments, .. } => {
-                keep(contents.regions.last(), Keep::Copy { chain, pieces: segments }, offset)
-                    .map_err(BackupError::Restore)?
+                keep(contents.regions.last(), Keep::Copy { chain, segments }, offset).map_err(BackupError::Restore)?
             }
             Line::Roster(roster) => contents.roster = Some(roster),
             Line::Region { name } => contents.regions.push(name),
@@ -319,7 +318,7 @@ pub(crate) fn read_at(file: &mut BufReader<File>, offset: u64) -> io::Result<Kee
     file.take(LINE_BYTES_MAX).read_line(&mut line)?;
     match serde_json::from_str(&line)? {
         Line::Block { header, payload, .. } => decode_block(header, payload).map_err(io::Error::other),
-        Line::Tail { chain, segments, .. } => Ok(Keep::Copy { chain, pieces: segments }),
+        Line::Tail { chain, segments, .. } => Ok(Keep::Copy { chain, segments }),
         _ => Err(io::Error::other("the file has changed")),
     }
 }
@@ -347,7 +346,7 @@ mod tests {
         let segments = vec![Segment { place: TailPosition::default(), samples: vec![1, 2, 3] }.into()];
         let mut bytes = b"{}\n".to_vec();
         let mut writer = HistoryWriter::new(&mut bytes);
-        writer.tail(HistoryReturn { chain: chain.clone(), pieces: segments.clone() }).unwrap();
+        writer.tail(HistoryReturn { chain: chain.clone(), segments: segments.clone() }).unwrap();
         writer.finish().unwrap();
 
         let (text, dir) = (String::from_utf8(bytes).unwrap(), tempfile::tempdir().unwrap());
@@ -361,7 +360,7 @@ mod tests {
             read_file(&path, keep).map(|contents| (contents.checkpoint, items)).map_err(|error| error.to_string())
         };
 
-        assert_eq!(read(&text), Ok(("{}\n".to_owned(), vec![Keep::Copy { chain, pieces: segments }])));
+        assert_eq!(read(&text), Ok(("{}\n".to_owned(), vec![Keep::Copy { chain, segments }])));
         assert!(read(&text.replace("AQID", "AQIE")).unwrap_err().contains("changed"));
         assert!(read(&text[..text.rfind(HISTORY).unwrap()]).unwrap_err().contains("cut short"));
     }

@@ -127,7 +127,7 @@ pub(crate) enum LineError {
     Reading(#[from] PushError),
 }
 
-/// Reads a body piece by piece, so that a long one takes little memory.
+/// Reads a body in parts, so that a long one takes little memory.
 pub struct Lines<'a> {
     rest: &'a str,
     database: &'a str,

@@ -145,7 +145,7 @@ mod tests {
         let line = |number, text: &'static str| (number, Some(Bytes::from(text)));
         let expected = [line(1, "{\"a\":1}"), line(4, "{\"b\":2}"), line(5, "{\"c\":3}")];
         for size in 1..=text.len() {
-            assert_eq!(lines(text, size), expected, "in pieces of {size}");
+            assert_eq!(lines(text, size), expected, "in parts of {size}");
         }
         assert_eq!(lines(b"a\n", 1), [line(1, "a")]);
         for size in 1..8 {

@@ -124,22 +124,22 @@ pub(crate) fn nth_weighted(sorted: &[(f64, u64)], at: u64) -> Option<f64> {
 /// Contains the true value while at most `f` are wrong. Source: Marzullo, Tolerating failures of continuous-valued
 /// sensors, ACM TOCS 8 (1990).
 pub(crate) fn marzullo(intervals: &[(Interval, u64)], f: u64) -> Option<Interval> {
-    let pieces = covered(intervals, f);
-    Some(Interval { lo: pieces.first()?.0.lo, hi: pieces.last()?.0.hi })
+    let parts = covered(intervals, f);
+    Some(Interval { lo: parts.first()?.0.lo, hi: parts.last()?.0.hi })
 }
 
-/// Marzullo's interval and, within it, the mean of the covered pieces' middles weighted by how many cover each.
+/// Marzullo's interval and, within it, the mean of the covered parts' middles weighted by how many cover each.
 ///
 /// Source: Brooks and Iyengar, Robust distributed computing and sensing algorithm, IEEE Computer 29 (1996).
 pub(crate) fn brooks_iyengar(intervals: &[(Interval, u64)], f: u64) -> Option<(f64, Interval)> {
-    let pieces = covered(intervals, f);
+    let parts = covered(intervals, f);
     let mut weight = 0.0;
     let mut sum = 0.0;
-    for (piece, count) in &pieces {
+    for (part, count) in &parts {
         weight += *count as f64;
-        sum += *count as f64 * (piece.lo + (piece.hi - piece.lo) / 2.0);
+        sum += *count as f64 * (part.lo + (part.hi - part.lo) / 2.0);
     }
-    let interval = Interval { lo: pieces.first()?.0.lo, hi: pieces.last()?.0.hi };
+    let interval = Interval { lo: parts.first()?.0.lo, hi: parts.last()?.0.hi };
     Some((sum / weight, interval))
 }
 
@@ -148,7 +148,7 @@ pub(crate) fn is_consistent(intervals: &[(Interval, u64)], f: u64) -> bool {
     !covered(intervals, f).is_empty()
 }
 
-/// The pieces of the line covered by at least `n - f` intervals, in order, each with how many cover it.
+/// The parts of the line covered by at least `n - f` intervals, in order, each with how many cover it.
 fn covered(intervals: &[(Interval, u64)], f: u64) -> Vec<(Interval, u64)> {
     let n: u64 = intervals.iter().map(|(_, count)| count).sum();
     let Some(needed) = n.checked_sub(f).filter(|needed| *needed > 0) else { return Vec::new() };
@@ -158,8 +158,8 @@ fn covered(intervals: &[(Interval, u64)], f: u64) -> Vec<(Interval, u64)> {
     starts.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
     ends.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
 
-    // Sweep the line from left to right, counting the intervals that cover each piece.
-    let mut pieces = Vec::new();
+    // Sweep the line from left to right, counting the intervals that cover each part.
+    let mut parts = Vec::new();
     let mut s = 0;
     let mut e = 0;
     let mut cover = 0;
@@ -169,7 +169,7 @@ fn covered(intervals: &[(Interval, u64)], f: u64) -> Vec<(Interval, u64)> {
         let starting = s < starts.len() && starts[s].0 <= ends[e].0;
         let at = if starting { starts[s].0 } else { ends[e].0 };
         if cover >= needed {
-            pieces.push((Interval { lo: from, hi: at }, cover));
+            parts.push((Interval { lo: from, hi: at }, cover));
         }
         if starting {
             cover += starts[s].1;
@@ -180,7 +180,7 @@ fn covered(intervals: &[(Interval, u64)], f: u64) -> Vec<(Interval, u64)> {
         }
         from = at;
     }
-    pieces
+    parts
 }
 
 #[cfg(test)]

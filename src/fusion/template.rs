@@ -7,7 +7,7 @@ const REPEATED_STEPS_MAX: usize = 20_000;
 /// The search for all ways in which a name fits gives up after this many steps.
 const ALL_FITS_STEPS_MAX: usize = 1000;
 
-/// A glob in which `{name}` stands for one part of a path, or for a piece of it.
+/// A glob in which `{name}` stands for one part of a path, or for some characters of it.
 ///
 /// `*` stands for anything within one part, `?` for one letter, and `**` for any number of parts.
 #[derive(Clone, Debug, PartialEq)]
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_stands_for_a_part_of_a_path_or_a_piece_of_it() {
+    fn a_name_stands_for_a_part_of_a_path_or_some_characters_of_it() {
         assert_eq!(fit("{room}/**/temp", "lobby/temp"), Some(vec!["lobby"]));
         assert_eq!(fit("{room}/**/temp", "lobby/north/rack/temp"), Some(vec!["lobby"]));
         assert_eq!(fit("{room}/**/temp", "temp"), None);

@@ -124,7 +124,7 @@ impl Trace {
                 self.numbers(&[8, observations.at.as_millis(), observations.rules.len() as u64]);
                 self.entries(&observations.entries);
             }
-            Work::Seal { pieces: segments } | Work::SealRetained { pieces: segments, .. } => {
+            Work::Seal { segments } | Work::SealRetained { segments, .. } => {
                 self.number(6);
                 for segment in segments {
                     self.bytes(&segment.samples);

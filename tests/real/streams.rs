@@ -59,7 +59,7 @@ fn a_line_is_accepted_once_complete_and_only_bad_lines_are_refused() {
     stream.send(b"\n{\"channel\":\"lines/b\",\"val");
     stream.send(b"ue\":2}\r\nno JSON\n{\"channel\":\"lines/c\",\"value\":3}");
     assert_eq!(stream.receive()["line"], 5);
-    assert_eq!(c.until("the line that came in pieces", || stored("lines/b")), 2.0);
+    assert_eq!(c.until("the line that came in parts", || stored("lines/b")), 2.0);
     assert_eq!(stored("lines/c"), None, "a line without its end");
     stream.send(b"");
     let last = stream.receive();

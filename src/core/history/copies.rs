@@ -189,7 +189,7 @@ impl History {
     pub fn tails(&self) -> Vec<HistoryReturn> {
         let mut chains = self.held();
         chains.extend(self.returns.segments().map(|(chain, _)| chain));
-        chains.into_iter().map(|chain| self.tail_of(chain)).filter(|tail| !tail.pieces.is_empty()).collect()
+        chains.into_iter().map(|chain| self.tail_of(chain)).filter(|tail| !tail.segments.is_empty()).collect()
     }
 
     fn tail_of(&self, chain: &ChainId) -> HistoryReturn {
@@ -202,7 +202,7 @@ impl History {
             let position = TailPosition { life: self.last.life.next(), number: 0 };
             segments.push(Arc::new(Segment { place: position, samples: series::pack(&self.fresh) }));
         }
-        HistoryReturn { chain: chain.clone(), pieces: segments }
+        HistoryReturn { chain: chain.clone(), segments }
     }
 
     /// The contiguous segments of a chain's tail after `after`.
@@ -266,7 +266,7 @@ impl History {
 
     /// Stores segments that a gateway sends of its own tail, asks for missing ones, and confirms them if it wants that.
     pub(super) fn on_tail(&mut self, cx: &mut Cx<'_>, from: &NodeId, tail: HistoryTail) {
-        let HistoryTail { chain, before, pieces: segments, confirm, last: is_last } = tail;
+        let HistoryTail { chain, before, segments, confirm, last: is_last } = tail;
         if chain.node != *from || chain == self.me {
             return;
         }

@@ -421,7 +421,7 @@ impl History {
     fn send_tail(&mut self, to: NodeId, chain: ChainId, segments: Vec<Arc<Segment>>) {
         let before = if chain == self.me { self.before } else { TailPosition::default() };
         let has_newest = chain == self.me && segments.last().is_some_and(|segment| segment.place == self.newest());
-        let tail = HistoryTail { chain, before, pieces: segments, confirm: None, last: self.is_leaving && has_newest };
+        let tail = HistoryTail { chain, before, segments, confirm: None, last: self.is_leaving && has_newest };
         self.facts.push(Fact::Send { to, message: HistoryMessage::HistoryTail(tail) });
     }
 
@@ -506,7 +506,7 @@ impl History {
     pub fn on_message(&mut self, cx: &mut Cx<'_>, from: &NodeId, message: HistoryMessage) {
         match message {
             HistoryMessage::HistoryTail(tail) if tail.chain.node != *from => {
-                self.on_copy(cx, from, &tail.chain, tail.pieces)
+                self.on_copy(cx, from, &tail.chain, tail.segments)
             }
             HistoryMessage::HistoryTail(tail) => self.on_tail(cx, from, tail),
             HistoryMessage::HistoryFetch(HistoryFetch { chain, part: Part::After(after) }) if chain == self.me => {

@@ -99,7 +99,7 @@ impl History {
                 fits
             });
             let segments = fitting.cloned().collect();
-            let message = HistoryMessage::HistoryReturn(HistoryReturn { chain: chain.clone(), pieces: segments });
+            let message = HistoryMessage::HistoryReturn(HistoryReturn { chain: chain.clone(), segments });
             self.facts.push(Fact::Send { to: chain.node.clone(), message });
         }
     }
@@ -214,7 +214,7 @@ impl History {
 
     /// A replica gives back what this gateway has lost.
     pub(super) fn on_returned(&mut self, cx: &mut Cx<'_>, from: &NodeId, returned: HistoryReturn) {
-        let HistoryReturn { chain, pieces: segments } = returned;
+        let HistoryReturn { chain, segments } = returned;
         if chain.node != self.me.node || !self.has_begun {
             return;
         }

@@ -70,8 +70,8 @@ impl History {
         if let Some(last) = segments.last() {
             self.sealing = Some(last.place);
             let work = match self.retention.clone() {
-                Some((rules, region)) => Work::SealRetained { pieces: segments, rules, region },
-                None => Work::Seal { pieces: segments },
+                Some((rules, region)) => Work::SealRetained { segments, rules, region },
+                None => Work::Seal { segments },
             };
             cx.fx.push(Effect::Compute { work });
         }

@@ -101,7 +101,7 @@ impl History {
     /// Writes segments that leave a copy in order to be returned or adopted. No later write of the copies has them.
     pub(super) fn store_returning(&mut self, cx: &mut Cx<'_>, chain: &ChainId, segments: Vec<Arc<Segment>>) {
         if !segments.is_empty() {
-            self.write(cx, vec![Keep::Copy { chain: chain.clone(), pieces: segments }], None);
+            self.write(cx, vec![Keep::Copy { chain: chain.clone(), segments }], None);
         }
     }
 
@@ -145,7 +145,7 @@ impl History {
         let unwritten = self.copies.iter_mut().map(|(chain, copy)| (chain.clone(), copy.take_unwritten()));
         unwritten
             .filter(|(_, segments)| !segments.is_empty())
-            .map(|(chain, segments)| Keep::Copy { chain, pieces: segments })
+            .map(|(chain, segments)| Keep::Copy { chain, segments })
             .collect()
     }
 

@@ -137,8 +137,7 @@ impl History {
 
             let segments = writer.segments.clone();
             let confirm = Some(writer.safety.medium);
-            let tail =
-                HistoryTail { chain: self.me.clone(), before: self.before, pieces: segments, confirm, last: false };
+            let tail = HistoryTail { chain: self.me.clone(), before: self.before, segments, confirm, last: false };
             self.facts.push(Fact::Send { to: to.clone(), message: HistoryMessage::HistoryTail(tail) });
         }
     }

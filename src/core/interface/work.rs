@@ -41,9 +41,9 @@ pub enum Work {
     /// Find the entries of one node in a body.
     Find { body: Body, origin: NodeId },
     /// Make the payloads of new blocks from these segments of a tail.
-    Seal { pieces: Vec<Arc<Segment>> },
+    Seal { segments: Vec<Arc<Segment>> },
     /// Like `Seal`, with separate blocks for the channels that these rules retain in this region.
-    SealRetained { pieces: Vec<Arc<Segment>>, rules: Arc<Rules>, region: RegionId },
+    SealRetained { segments: Vec<Arc<Segment>>, rules: Arc<Rules>, region: RegionId },
     /// Evaluate the alarm rules.
     Look(Box<Sights>),
 }
@@ -176,8 +176,8 @@ impl Work {
                 });
                 Done::Found { held: stored }
             }
-            Self::Seal { pieces: segments } => seal(&segments, |_| None),
-            Self::SealRetained { pieces: segments, rules, region } => {
+            Self::Seal { segments } => seal(&segments, |_| None),
+            Self::SealRetained { segments, rules, region } => {
                 seal(&segments, |(node, channel)| rules.keep_ms(&region, node, channel))
             }
             Self::Look(observations) => Done::Looked(observations.evaluate()),
@@ -195,7 +195,7 @@ impl Work {
             Self::Compare { base, body } => base.text_len() + body.text_len(),
             Self::Find { body, .. } => body.text_len() * 3,
             // By `cargo bench --bench series`: a sample is read and written in 100 ns, and has a byte or more.
-            Self::Seal { pieces: segments } | Self::SealRetained { pieces: segments, .. } => {
+            Self::Seal { segments } | Self::SealRetained { segments, .. } => {
                 segments.iter().map(|segment| segment.samples.len()).sum::<usize>() * 100
             }
             // At worst, each reading is assigned to its group, and included in the group's estimate.

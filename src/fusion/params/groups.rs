@@ -173,8 +173,8 @@ fn with_values(pattern: &str, names: &[String], values: &[&str]) -> String {
         (!value.contains(['*', '?', '[', '%'])).then_some(*value)
     };
 
-    let pieces = pattern.split(['{', '}']).enumerate();
-    pieces.map(|(index, piece)| if index % 2 == 0 { piece } else { value_of(piece).unwrap_or("*") }).collect()
+    let parts = pattern.split(['{', '}']).enumerate();
+    parts.map(|(index, part)| if index % 2 == 0 { part } else { value_of(part).unwrap_or("*") }).collect()
 }
 
 fn sorted_names(template: &Template) -> Vec<String> {

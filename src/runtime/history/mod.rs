@@ -168,7 +168,7 @@ impl History {
                         own.retain(|((), segment)| segment.place > block.covers);
                     }
                 }
-                Keep::Copy { chain, pieces: segments } => {
+                Keep::Copy { chain, segments } => {
                     copies.extend(segments.iter().map(|segment| (chain.clone(), Arc::clone(segment))))
                 }
                 Keep::Inventory(inventory) => {

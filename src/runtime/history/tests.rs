@@ -329,7 +329,7 @@ fn copies_are_found_again_until_they_are_released() {
     let open = || History::open(Some(dir.path()), &me, SIZE_MAX, crate::storage::Depth::System);
     let (history, _) = open();
     for numbers in [1..=3, 4..=5] {
-        history.keep(&[Keep::Copy { chain: other(), pieces: numbers.map(segment).collect() }]).unwrap();
+        history.keep(&[Keep::Copy { chain: other(), segments: numbers.map(segment).collect() }]).unwrap();
     }
     assert_eq!(open().1.copies[&other()], (1..=5).map(segment).collect::<Vec<_>>());
     history.keep(&[Keep::Release { chain: other(), places: (1..=4).map(|it| segment(it).place).collect() }]).unwrap();

@@ -31,7 +31,7 @@ impl Unsealed {
         let mut picker = Picker::new(wanted);
         let mut count = 0;
         let mut parts = Vec::new();
-        for HistoryReturn { chain, pieces: segments } in tails {
+        for HistoryReturn { chain, segments } in tails {
             for segment in segments {
                 let samples = picker.unpack(&segment.samples).unwrap_or_default();
                 let ends = samples.values().flat_map(|all| all.first().into_iter().chain(all.last()));

@@ -131,8 +131,8 @@ mod tests {
     #[tokio::test]
     async fn fragmented_frames_are_reassembled_and_leave_no_large_buffer() {
         let sizes = [0, 1, ROOM_MIN - 13, 7, ROOM_MIN, 300, 300, 300, 300, 2 * ROOM_MAX, 5, 5000];
-        for piece in [3, 100, ROOM_MIN, 1 << 20] {
-            let (mut write, read) = tokio::io::duplex(piece);
+        for part_len in [3, 100, ROOM_MIN, 1 << 20] {
+            let (mut write, read) = tokio::io::duplex(part_len);
             task::spawn(async move {
                 for size in sizes {
                     write.write_u32(size as u32).await.unwrap();

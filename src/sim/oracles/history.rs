@@ -191,7 +191,7 @@ impl History {
         let mut previous = None;
         for item in items {
             match item {
-                Keep::Tail(segments) | Keep::Copy { pieces: segments, .. } => {
+                Keep::Tail(segments) | Keep::Copy { segments, .. } => {
                     segments.iter().try_for_each(|segment| self.invented(&segment.samples))?;
                 }
                 Keep::Release { .. }
@@ -237,7 +237,7 @@ impl History {
     /// The replica whose own chain is `replica` has persisted these items.
     pub(crate) fn copied(&mut self, replica: &ChainId, items: &[Keep]) {
         for item in items {
-            if let Keep::Copy { chain, pieces: segments } = item {
+            if let Keep::Copy { chain, segments } = item {
                 self.copied.extend(segments.iter().map(|segment| (replica.clone(), chain.clone(), segment.place)));
             }
         }

@@ -22,7 +22,7 @@ enum Repr {
 
 /// The bytes of a text, then zeros, and in the last byte one more than its length.
 ///
-/// They are held as words, since a processor stalls when it reads a word that was just copied in smaller pieces.
+/// They are held as words, since a processor stalls when it reads a word that was just copied in smaller parts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[repr(C)]
 struct Short(u64, u64, NonZeroU64);

@@ -166,8 +166,8 @@ impl Previous {
         let mut tails = Vec::new();
         for Backup { file, regions, .. } in &mut self.files {
             for offset in regions.get(region).into_iter().flat_map(|section| &section.tail_offsets) {
-                if let Keep::Copy { chain, pieces: segments } = read_at(file, *offset)? {
-                    tails.push(HistoryReturn { chain, pieces: segments });
+                if let Keep::Copy { chain, segments } = read_at(file, *offset)? {
+                    tails.push(HistoryReturn { chain, segments });
                 }
             }
         }

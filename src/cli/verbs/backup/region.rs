@@ -103,7 +103,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
             self.copy_chain(&chain, numbers)?;
         }
 
-        for segment in self.tails.iter().flat_map(|tail| &tail.pieces) {
+        for segment in self.tails.iter().flat_map(|tail| &tail.segments) {
             self.unsealed.on_samples(&segment.samples);
         }
         let needed = self.unsealed.into_needed();

@@ -50,7 +50,7 @@ fn a_region_that_is_not_fetched_is_copied_with_its_own_time() {
     let collect = |_: Option<&RegionId>, item| {
         match item {
             Keep::Block(block) => parts.extend(block.payload.clone()),
-            Keep::Copy { pieces: segments, .. } => parts.extend(segments.iter().map(|segment| segment.samples.clone())),
+            Keep::Copy { segments, .. } => parts.extend(segments.iter().map(|segment| segment.samples.clone())),
             other => panic!("{other:?}"),
         }
         Ok(())
@@ -71,7 +71,7 @@ fn only_segments_with_readings_that_are_neither_stored_nor_pruned_are_copied() {
 
     // Only the reading at 31 is missing, which the third and the fourth segment have.
     let needed = unsealed.into_needed();
-    assert_eq!(needed[0].pieces.iter().map(|segment| segment.place.number).collect::<Vec<_>>(), [3, 4]);
+    assert_eq!(needed[0].segments.iter().map(|segment| segment.place.number).collect::<Vec<_>>(), [3, 4]);
 }
 
 #[test]
@@ -180,5 +180,5 @@ fn tail(segments: &[&[u64]]) -> HistoryReturn {
     let segment = |(number, times): (u64, &&[u64])| {
         Arc::new(Segment { place: TailPosition { number, ..TailPosition::default() }, samples: samples(times) })
     };
-    HistoryReturn { chain: chain(), pieces: (1..).zip(segments).map(segment).collect() }
+    HistoryReturn { chain: chain(), segments: (1..).zip(segments).map(segment).collect() }
 }

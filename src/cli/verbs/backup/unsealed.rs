@@ -19,7 +19,7 @@ pub(super) struct Unsealed {
 impl Unsealed {
     pub(super) fn new(tails: Vec<HistoryReturn>) -> Self {
         let mut unfound = BTreeMap::<Source, BTreeSet<Wall>>::new();
-        for segment in tails.iter().flat_map(|tail| &tail.pieces) {
+        for segment in tails.iter().flat_map(|tail| &tail.segments) {
             for (source, samples) in series::unpack(&segment.samples, |_, _| true).unwrap_or_default() {
                 unfound.entry(source).or_default().extend(samples.iter().map(|sample| sample.time));
             }
@@ -58,12 +58,12 @@ impl Unsealed {
         let mut tails = std::mem::take(&mut self.tails);
         for tail in &mut tails {
             // Later segments of the same tail may replace or strike a reading, so each is compared with the same set.
-            tail.pieces.retain(|segment| self.has_unfound(&segment.samples));
-            for segment in &tail.pieces {
+            tail.segments.retain(|segment| self.has_unfound(&segment.samples));
+            for segment in &tail.segments {
                 self.on_samples(&segment.samples);
             }
         }
-        tails.retain(|tail| !tail.pieces.is_empty());
+        tails.retain(|tail| !tail.segments.is_empty());
         tails
     }
 

@@ -31,7 +31,7 @@ pub(crate) async fn tails(client: &Client, status: &Status) -> Result<(Vec<Histo
     while let Some((node, answer)) = answers.next().await {
         match answer {
             Some(found) => {
-                for HistoryReturn { chain, pieces: segments } in found.tails {
+                for HistoryReturn { chain, segments } in found.tails {
                     all.entry(chain).or_default().extend(segments.into_iter().map(|segment| (segment.place, segment)));
                 }
             }
@@ -46,7 +46,7 @@ pub(crate) async fn tails(client: &Client, status: &Status) -> Result<(Vec<Histo
     }
     Ok((
         all.into_iter()
-            .map(|(chain, segments)| HistoryReturn { chain, pieces: segments.into_values().collect() })
+            .map(|(chain, segments)| HistoryReturn { chain, segments: segments.into_values().collect() })
             .collect(),
         silent,
     ))

@@ -288,7 +288,7 @@ async fn verify_region(
     let tails = tails(client, &client.get(&endpoints::STATUS, TIMEOUT).await?).await?.0;
     verified
         .corrections
-        .extend(tails.iter().flat_map(|tail| &tail.pieces).flat_map(|segment| corrections(&segment.samples)));
+        .extend(tails.iter().flat_map(|tail| &tail.segments).flat_map(|segment| corrections(&segment.samples)));
 
     // The newest corrections of unresponsive gateways may be missing.
     let silent = incomplete(client, &wanted.home).await?;
@@ -344,7 +344,7 @@ async fn verify_region(
 
     for tail in &tails {
         let segments = tail
-            .pieces
+            .segments
             .iter()
             .filter_map(|segment| Payload::segment(&segment.samples, |node, channel| wanted.names(node, channel)));
         payloads.entry(&tail.chain.node).or_default().extend(segments);

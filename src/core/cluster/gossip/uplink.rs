@@ -114,9 +114,9 @@ fn merge_into(waiting: &mut Message, message: &mut Message) -> bool {
             true
         }
         (Message::History(HistoryMessage::HistoryTail(old)), Message::History(HistoryMessage::HistoryTail(new))) => {
-            old.pieces.append(&mut new.pieces);
-            old.pieces.sort_by_key(|segment| segment.place);
-            old.pieces.dedup_by_key(|segment| segment.place);
+            old.segments.append(&mut new.segments);
+            old.segments.sort_by_key(|segment| segment.place);
+            old.segments.dedup_by_key(|segment| segment.place);
             true
         }
         _ => false,
@@ -296,7 +296,7 @@ impl Uplinks {
     pub(super) fn queue(&mut self, link: LinkId, mut message: Message) {
         let Some(uplink) = self.0.get_mut(&link) else { return };
         if let Message::History(HistoryMessage::HistoryTail(tail)) = &message {
-            uplink.bytes += tail.pieces.iter().map(|segment| segment.samples.len()).sum::<usize>();
+            uplink.bytes += tail.segments.iter().map(|segment| segment.samples.len()).sum::<usize>();
         }
 
         let is_merged = uplink.messages.iter_mut().any(|waiting| merge_into(waiting, &mut message));

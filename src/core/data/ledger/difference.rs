@@ -3,7 +3,7 @@
 //! Consecutive checkpoints differ little, so their deltas are small. A delta is untrusted: the receiver rebuilds the
 //! text and verifies its hash.
 //!
-//! Format: any number of pieces, each the length of what is inserted as a varint, those bytes, and, unless the text
+//! Format: any number of parts, each the length of what is inserted as a varint, those bytes, and, unless the text
 //! ends there, the length of what is copied as a varint, and its start, relative to the offset aligned with the
 //! previous copy, as a zigzag varint.
 //!
@@ -92,8 +92,8 @@ pub fn apply(base: &[u8], mut difference: &[u8], max: usize) -> Result<Vec<u8>, 
         let moved = unzigzag(take_varint(&mut difference)?);
         let from = step.checked_add_unsigned(length as u64).and_then(|step| step.checked_add(moved));
         let from = from.and_then(|from| usize::try_from(from).ok()).ok_or(DifferenceError::Beyond)?;
-        let piece = from.checked_add(copied).and_then(|end| base.get(from..end)).ok_or(DifferenceError::Beyond)?;
-        append_within(&mut text, piece, max)?;
+        let part = from.checked_add(copied).and_then(|end| base.get(from..end)).ok_or(DifferenceError::Beyond)?;
+        append_within(&mut text, part, max)?;
         step = (from + copied) as i64;
     }
     Ok(text)

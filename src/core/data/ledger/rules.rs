@@ -90,13 +90,13 @@ pub struct Change {
     /// The previous tables, as a delta against the new ones. Absent if no table changed, or the change was undone or is
     /// an undo.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub before: Option<Vec<Piece>>,
+    pub before: Option<Vec<Part>>,
 }
 
 /// A part of an earlier list of tables.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Piece {
+pub enum Part {
     /// A range of tables in the later list.
     Kept(usize, usize),
     /// A table that the later list lacks.
@@ -156,7 +156,7 @@ impl RuleSet {
     #[must_use]
     pub fn next(&self, tables: Vec<Table>, at: Wall, by: String, what: String) -> Self {
         let number = self.number + 1;
-        let before = (tables != self.tables).then(|| pieces(&self.tables, &tables));
+        let before = (tables != self.tables).then(|| parts(&self.tables, &tables));
         let mut history = self.history.clone();
         history.push(Change { number, at, by, what, before });
 
@@ -175,10 +175,10 @@ impl RuleSet {
         let change = base.history.iter_mut().rev().find(|change| change.before.is_some())?;
         let what = format!("undid change {}", change.number);
         let mut tables = Vec::new();
-        for piece in change.before.take()? {
-            match piece {
-                Piece::Kept(from, to) => tables.extend_from_slice(self.tables.get(from..to)?),
-                Piece::Table(table) => tables.push(table),
+        for part in change.before.take()? {
+            match part {
+                Part::Kept(from, to) => tables.extend_from_slice(self.tables.get(from..to)?),
+                Part::Table(table) => tables.push(table),
             }
         }
         base.tables.clone_from(&tables);
@@ -300,17 +300,17 @@ fn narrowed_sensors(rule: SensorRule, regions: &BTreeSet<RegionId>) -> Vec<Senso
 }
 
 /// Encodes `before` as a delta against `after`.
-fn pieces(before: &[Table], after: &[Table]) -> Vec<Piece> {
-    let mut pieces = Vec::new();
+fn parts(before: &[Table], after: &[Table]) -> Vec<Part> {
+    let mut parts = Vec::new();
     let after = ByName::new(after);
     for table in before {
-        match (after.find(table, |later| later == table).map(|(at, _)| at), pieces.last_mut()) {
-            (Some(at), Some(Piece::Kept(_, end))) if *end == at => *end += 1,
-            (Some(at), _) => pieces.push(Piece::Kept(at, at + 1)),
-            (None, _) => pieces.push(Piece::Table(table.clone())),
+        match (after.find(table, |later| later == table).map(|(at, _)| at), parts.last_mut()) {
+            (Some(at), Some(Part::Kept(_, end))) if *end == at => *end += 1,
+            (Some(at), _) => parts.push(Part::Kept(at, at + 1)),
+            (None, _) => parts.push(Part::Table(table.clone())),
         }
     }
-    pieces
+    parts
 }
 
 #[cfg(test)]

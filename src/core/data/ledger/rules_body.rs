@@ -15,7 +15,7 @@ use crate::data::fusion::document::Fused;
 use crate::data::fusion::params::Rules;
 use crate::data::ledger::body::Body;
 use crate::data::ledger::document::Document;
-use crate::data::ledger::rules::{Change, Piece, RuleSet, RuleSetError, SENSOR, Table};
+use crate::data::ledger::rules::{Change, Part, RuleSet, RuleSetError, SENSOR, Table};
 use crate::data::shared::Shared;
 use crate::id::{GroupId, Hash, NodeId, RegionId};
 use crate::pattern::Pattern;
@@ -103,7 +103,7 @@ impl RuleSet {
             return Some(known);
         }
 
-        let mut contents: Contents<Vec<Table>, Vec<Piece>> = serde_json::from_slice(&body.text().ok()?).ok()?;
+        let mut contents: Contents<Vec<Table>, Vec<Part>> = serde_json::from_slice(&body.text().ok()?).ok()?;
         let mut set = Self { tables: contents.tables, body: Some(body.clone()), ..self.clone() };
         for change in &mut set.history {
             change.before = contents.before.remove(&change.number);

@@ -98,7 +98,8 @@ pub struct ChainProgress {
     pub block: u64,
     /// The position that holds for all times: the incarnation of the gateway, and the number of a segment.
     pub life: Hlc,
-    pub piece: u64,
+    #[serde(rename = "piece")]
+    pub segment: u64,
     /// Positions by time, ascending by time. Empty if all are equal.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<ProgressStep>,
@@ -128,7 +129,7 @@ impl ChainProgress {
             store: chain.store,
             block: 0,
             life: incarnation,
-            piece: segment,
+            segment,
             steps: Vec::new(),
             newest: None,
         }
@@ -149,7 +150,7 @@ impl ChainProgress {
     /// The position for readings of this time.
     pub(crate) fn position_at(&self, time: Wall) -> Position {
         let step = self.steps.iter().rev().find(|step| step.from <= time);
-        step.map(|step| step.position).unwrap_or_default().max((self.life, self.piece))
+        step.map(|step| step.position).unwrap_or_default().max((self.life, self.segment))
     }
 
     /// The lowest position for any of these times.
@@ -160,7 +161,7 @@ impl ChainProgress {
 
     /// Whether the position for some time is within this range.
     pub(crate) fn has_position_in(&self, range: Range<Position>) -> bool {
-        range.contains(&(self.life, self.piece)) || self.steps.iter().any(|step| range.contains(&step.position))
+        range.contains(&(self.life, self.segment)) || self.steps.iter().any(|step| range.contains(&step.position))
     }
 
     /// Records that the target has the readings in `times` up to `position`.
@@ -185,7 +186,7 @@ impl ChainProgress {
             times.into_iter().map(|from| ProgressStep { from, position: position(from, self.position_at(from)) });
         let mut steps: Vec<ProgressStep> = steps.collect();
         steps.dedup_by_key(|step| step.position);
-        (self.life, self.piece) = steps.iter().map(|step| step.position).min().expect("there is a step from time 0");
+        (self.life, self.segment) = steps.iter().map(|step| step.position).min().expect("there is a step from time 0");
         self.steps = if steps.len() > 1 { steps } else { Vec::new() };
     }
 }
@@ -224,9 +225,9 @@ mod tests {
 
     #[test]
     fn gateways_that_ignore_steps_read_the_position_of_the_backlog() {
-        assert_eq!(progress(&[(10, u64::MAX, 9), (0, 10, 2)]).piece, 2);
+        assert_eq!(progress(&[(10, u64::MAX, 9), (0, 10, 2)]).segment, 2);
         let caught_up = progress(&[(10, u64::MAX, 9), (0, 10, 9)]);
-        assert_eq!((caught_up.piece, caught_up.steps.len()), (9, 0));
+        assert_eq!((caught_up.segment, caught_up.steps.len()), (9, 0));
     }
 
     #[test]

@@ -16,7 +16,7 @@ fn replica(alive: &[&str]) -> Gateway {
     let mut gateway = Gateway::start(RecoveredHistory::default());
     gateway.meet(alive, &[]);
     let segments = [at(1, 1), at(1, 2), at(2, 1), at(2, 2)].map(segment).to_vec();
-    let tail = HistoryTail { chain: chain("gw-2"), before: at(1, 2), pieces: segments, confirm: None, last: false };
+    let tail = HistoryTail { chain: chain("gw-2"), before: at(1, 2), segments, confirm: None, last: false };
     gateway.receive("gw-2", HistoryMessage::HistoryTail(tail));
     gateway
 }

@@ -35,7 +35,7 @@ impl MemoryHistory {
                     }
                     self.blocks.insert((block.chain(), block.header.number), block);
                 }
-                Keep::Copy { chain, pieces: segments } => {
+                Keep::Copy { chain, segments } => {
                     self.copies.extend(segments.into_iter().map(|segment| ((chain.clone(), segment.place), segment)));
                 }
                 Keep::Inventory(inventory) => self.inventory = inventory,

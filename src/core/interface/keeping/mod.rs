@@ -93,7 +93,7 @@ pub enum Keep {
     /// These blocks of the same write lack their payload because of damage, and not because it was pruned.
     Damaged { chain: ChainId, numbers: Vec<u64> },
     /// New segments of another store's tail.
-    Copy { chain: ChainId, pieces: Vec<Arc<Segment>> },
+    Copy { chain: ChainId, segments: Vec<Arc<Segment>> },
     /// These segments of another store's tail may be deleted.
     Release { chain: ChainId, places: Vec<TailPosition> },
     /// The segments in the own blocks so far. Replaces the one before.

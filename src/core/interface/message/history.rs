@@ -19,7 +19,8 @@ pub struct HistoryTail {
     #[serde(default)]
     pub before: TailPosition,
     /// The segments, in their order.
-    pub pieces: Vec<Arc<Segment>>,
+    #[serde(rename = "pieces")]
+    pub segments: Vec<Arc<Segment>>,
     /// If set, a writer waits for the receiver to confirm that it has the segments on this medium.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirm: Option<Medium>,
@@ -50,7 +51,8 @@ pub struct HistoryConfirm {
 pub struct HistoryReturn {
     /// The store in whose tail they were.
     pub chain: ChainId,
-    pub pieces: Vec<Arc<Segment>>,
+    #[serde(rename = "pieces")]
+    pub segments: Vec<Arc<Segment>>,
 }
 
 /// Asks for a part of a chain.

@@ -74,7 +74,8 @@ fn the_hub_adopts_the_tail_of_a_removed_guest_at_once_and_waits_for_one_that_is_
     world.ask("a1", Command::Put { readings, ack: Ack::Disk });
     let owners = |w: &World| {
         let tails = w.nodes["hub1"].history().unwrap().tails().into_iter();
-        let filled = tails.filter(|tail| tail.pieces.iter().any(|segment| crate::series::count(&segment.samples) > 0));
+        let filled =
+            tails.filter(|tail| tail.segments.iter().any(|segment| crate::series::count(&segment.samples) > 0));
         filled.map(|tail| tail.chain.node.to_string()).collect::<Vec<_>>()
     };
     world.run_until(SECONDS(60), |w| owners(w) == ["a1"]);

@@ -71,7 +71,7 @@ impl ChainTask {
     fn after(history: &History, progress: ChainProgress) -> Self {
         let chain = progress.chain();
         let (head, covers) = history.heads().get(&chain).map(|head| (head.number, head.covers)).unwrap_or_default();
-        let sent = TailPosition { life: progress.life, number: progress.piece };
+        let sent = TailPosition { life: progress.life, number: progress.segment };
         let segments = history.segments_following(&chain, covers.max(sent));
         Self { progress, sensors: None, head, segments, sealed: Vec::new(), originals: Vec::new() }
     }
@@ -79,7 +79,7 @@ impl ChainTask {
     /// The task of sending a chain again, from its beginning or from `progress` on. A gap in a copy does not block it.
     pub fn again(history: &History, chain: &ChainId, progress: Option<ChainProgress>) -> Self {
         let progress = progress.unwrap_or_else(|| ChainProgress::at(chain, Position::default()));
-        let segments = history.segments_after(chain, TailPosition { life: progress.life, number: progress.piece });
+        let segments = history.segments_after(chain, TailPosition { life: progress.life, number: progress.segment });
         Self { segments, ..Self::after(history, progress) }
     }
 
@@ -179,7 +179,7 @@ impl ChainState {
 
         let recent = self.seals.iter().rev().take(RECENT_SEALS).map(|(end, _)| *end).min().unwrap_or_default();
         self.seals.retain(|(end, segments)| {
-            let is_recent_and_unsent = *end >= recent && (progress.life, progress.piece) < *end;
+            let is_recent_and_unsent = *end >= recent && (progress.life, progress.segment) < *end;
             is_recent_and_unsent || progress.has_position_in(position(segments[0].place)..*end)
         });
     }

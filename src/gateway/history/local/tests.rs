@@ -80,7 +80,7 @@ impl Past {
     }
 
     pub(in crate::history) fn page(&self, request: &HistoryRequest) -> (Rows, Option<Wall>) {
-        let tails = vec![HistoryReturn { chain: self.chain.clone(), pieces: self.tail.clone() }];
+        let tails = vec![HistoryReturn { chain: self.chain.clone(), segments: self.tail.clone() }];
         let (mut rows, next) = read(request, &|_| "main".to_owned(), &self.store, tails, 0);
         rows.sort_by(|a, b| a.key().cmp(&b.key()));
         (rows, next)

@@ -139,7 +139,7 @@ impl Positions {
     }
 
     /// Records a chunk read from the file with this id.
-    pub(crate) fn add_piece(&self, path: &str, id: (u64, u64), chunk: Chunk) {
+    pub(crate) fn add_chunk(&self, path: &str, id: (u64, u64), chunk: Chunk) {
         self.add(path, Update::Chunk(id, chunk));
     }
 
@@ -238,9 +238,9 @@ mod tests {
         let reopened = open();
         assert!(reopened.of("a").is_empty());
         reopened.set("a", vec![saved_position(7, 10), saved_position(8, 0)]);
-        reopened.add_piece("a", (1, 7), chunk(20));
+        reopened.add_chunk("a", (1, 7), chunk(20));
         reopened.set("b", vec![saved_position(9, 5)]);
-        reopened.add_piece("a", (1, 8), chunk(30));
+        reopened.add_chunk("a", (1, 8), chunk(30));
         let wanted = [
             FilePosition { chunks: vec![chunk(20)], ..saved_position(7, 10) },
             FilePosition { chunks: vec![chunk(30)], ..saved_position(8, 0) },

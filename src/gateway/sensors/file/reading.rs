@@ -165,7 +165,7 @@ impl Reading {
             let positions = positions.clone();
             let name = name.to_owned();
             let id = self.found.id;
-            let _ = task::spawn_blocking(move || positions.add_piece(&name, id, chunk)).await;
+            let _ = task::spawn_blocking(move || positions.add_chunk(&name, id, chunk)).await;
         }
 
         if is_past {

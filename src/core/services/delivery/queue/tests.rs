@@ -191,7 +191,7 @@ impl Sender {
     fn finish(&mut self) {
         for _ in 0..500 {
             self.round();
-            if self.progress.piece == self.last.number {
+            if self.progress.segment == self.last.number {
                 return;
             }
         }
