@@ -48,7 +48,7 @@ fn voter(now: Now) -> Node {
         store: StoreId(1),
         region,
         start: Hlc::new(now.wall, 0),
-        life: 1,
+        incarnation: 1,
         addr: "gw-1:1".into(),
         software: String::new(),
         wall: now.wall,

@@ -32,7 +32,7 @@ pub(crate) struct End {
     /// Number of the gateway at this end.
     pub member: usize,
     /// Incarnation of the process that opened the connection.
-    pub life: u32,
+    pub incarnation: u32,
     /// Number of the connection at this gateway.
     pub link: LinkId,
     /// True while the gateway considers the connection open.
@@ -262,9 +262,9 @@ impl Network {
         other: (usize, u32, LinkId),
     ) -> usize {
         let conn = self.conns.len();
-        let ends = [(dialer, true), (other, false)].map(|((member, life, link), up)| End {
+        let ends = [(dialer, true), (other, false)].map(|((member, incarnation, link), up)| End {
             member,
-            life,
+            incarnation,
             link,
             up,
             closing: false,

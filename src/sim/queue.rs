@@ -14,8 +14,9 @@ use sensorctl_core::system::Addr;
 use sensorctl_core::time::Wall;
 use sensorctl_core::work::Done;
 
-/// An event of the simulation. Members (the simulated gateways) and connections are given by their numbers. `life` is
-/// the number of the process that the event is for: if another process runs by then, the event is dropped.
+/// An event of the simulation. Members (the simulated gateways) and connections are given by their numbers.
+/// `incarnation` is the number of the process that the event is for: if another process runs by then, the event is
+/// dropped.
 #[derive(Debug)]
 pub(crate) enum SimEvent {
     /// The processor has reached a queued event.
@@ -31,7 +32,7 @@ pub(crate) enum SimEvent {
     /// A gateway has reached the time at which it asked to be woken.
     Wake {
         member: usize,
-        life: u32,
+        incarnation: u32,
         at: u64,
     },
     /// The first message in flight in one direction of a connection arrives.
@@ -53,13 +54,13 @@ pub(crate) enum SimEvent {
     /// A connection is open for the side that dialed.
     Connect {
         from: usize,
-        life: u32,
+        incarnation: u32,
         to: usize,
     },
     /// A connection could not be opened.
     DialFailed {
         member: usize,
-        life: u32,
+        incarnation: u32,
         addr: Addr,
         refused: bool,
     },
@@ -86,66 +87,66 @@ pub(crate) enum SimEvent {
     /// A disk has finished a write.
     Disk {
         member: usize,
-        life: u32,
+        incarnation: u32,
     },
     /// A gateway that was paused learns that a write is durable.
     Persisted {
         member: usize,
-        life: u32,
+        incarnation: u32,
         seq: PersistSeq,
     },
     /// A disk has finished a read.
     Loaded {
         member: usize,
-        life: u32,
+        incarnation: u32,
         content: Content,
         hash: Hash,
     },
     /// A history write is durable.
     Kept {
         member: usize,
-        life: u32,
+        incarnation: u32,
         seq: u64,
     },
     /// A gateway sends its pending output.
     Output {
         member: usize,
-        life: u32,
+        incarnation: u32,
     },
     /// A disk has read a block.
     BlockRead {
         member: usize,
-        life: u32,
+        incarnation: u32,
         chain: ChainId,
         number: u64,
     },
     SumUp {
         member: usize,
-        life: u32,
+        incarnation: u32,
         now: Wall,
     },
     /// Work that a gateway has asked for is done.
     Computed {
         member: usize,
-        life: u32,
+        incarnation: u32,
         done: Box<Done>,
     },
     /// A gateway sends an alarm notification.
     Tell {
         member: usize,
-        life: u32,
+        incarnation: u32,
         letter: Box<Notification>,
     },
     /// The gateway learns that the notification was sent.
     Told {
         member: usize,
-        life: u32,
+        incarnation: u32,
         letter: Box<Notification>,
     },
     /// A gateway leaves to restart.
     Leave {
         member: usize,
-        life: u32,
+        incarnation: u32,
     },
     /// The sensors of a gateway report readings.
     Sense {

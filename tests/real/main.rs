@@ -34,7 +34,7 @@ mod history;
 mod hung;
 mod imports;
 mod library;
-mod life;
+mod healthy_cluster;
 mod local_clusters;
 mod lost_stores;
 mod long_answers;

@@ -83,7 +83,7 @@ impl TailCopy {
     /// have lost: segments of earlier incarnations whose recovery it has not reported yet.
     fn drop_covered(&mut self, up_to: TailPosition) -> (Vec<TailPosition>, Vec<Arc<Segment>>) {
         self.covered = self.covered.max(up_to);
-        let possibly_lost = self.take_possibly_lost(up_to.life, up_to);
+        let possibly_lost = self.take_possibly_lost(up_to.incarnation, up_to);
         let covered: Vec<_> = self.segments.extract_if(..=up_to, |_, _| true).collect();
         self.bytes -= covered.iter().map(|(_, segment)| segment.samples.len()).sum::<usize>();
         (covered.into_iter().map(|(position, _)| position).collect(), possibly_lost)
@@ -95,7 +95,8 @@ impl TailCopy {
 
     /// True if this segment is stored, directly or in a block.
     fn has(&self, position: TailPosition) -> bool {
-        (self.covered.life == position.life && position <= self.covered) || self.segments.contains_key(&position)
+        (self.covered.incarnation == position.incarnation && position <= self.covered)
+            || self.segments.contains_key(&position)
     }
 
     /// Stores the segments that are new, as far as there is room.
@@ -112,15 +113,17 @@ impl TailCopy {
     /// The last segment before the first gap in this incarnation. `before` is the last one of earlier incarnations.
     fn find_gap(&mut self, incarnation: Hlc, before: TailPosition) -> Option<TailPosition> {
         // Earlier incarnations are checked once: `contiguous` reaches this one only if they are whole.
-        let is_unchecked = before.life < incarnation && self.contiguous.life != incarnation;
+        let is_unchecked = before.incarnation < incarnation && self.contiguous.incarnation != incarnation;
         if is_unchecked && !self.has_all_up_to(before) {
             return Some(self.covered);
         }
 
-        let known = [self.covered, self.contiguous].into_iter().filter(|position| position.life == incarnation);
-        self.contiguous = known.max().unwrap_or(TailPosition { life: incarnation, number: 0 });
-        for (position, _) in
-            self.segments.range(self.contiguous.next()..).take_while(|(position, _)| position.life == incarnation)
+        let known = [self.covered, self.contiguous].into_iter().filter(|position| position.incarnation == incarnation);
+        self.contiguous = known.max().unwrap_or(TailPosition { incarnation, number: 0 });
+        for (position, _) in self
+            .segments
+            .range(self.contiguous.next()..)
+            .take_while(|(position, _)| position.incarnation == incarnation)
         {
             if *position != self.contiguous.next() {
                 return Some(self.contiguous);
@@ -133,7 +136,7 @@ impl TailCopy {
     /// Whether this segment and all before it are stored, directly or in a block.
     fn has_all_up_to(&self, mut end: TailPosition) -> bool {
         while end > self.covered {
-            let is_partly_covered = self.covered.life == end.life;
+            let is_partly_covered = self.covered.incarnation == end.incarnation;
             let first = if is_partly_covered { self.covered.next() } else { TailPosition { number: 1, ..end } };
             if !(first.number..=end.number).all(|number| self.contains(TailPosition { number, ..end })) {
                 return false;
@@ -141,7 +144,7 @@ impl TailCopy {
 
             // The first segment of each incarnation references the last one recovered from the previous incarnation.
             let previous = self.segments.get(&first).and_then(|segment| segment.previous());
-            let Some(previous) = previous.filter(|previous| previous.life < end.life) else { break };
+            let Some(previous) = previous.filter(|previous| previous.incarnation < end.incarnation) else { break };
             end = previous;
         }
         true
@@ -158,16 +161,17 @@ impl TailCopy {
 
         // Each incarnation was recovered up to the segment that the first one of the next names.
         let ends = std::iter::successors(Some(last_recovered), |end| {
-            let first = self.segments.get(&TailPosition { life: end.life, number: 1 })?;
-            first.previous().filter(|previous| previous.life < end.life)
+            let first = self.segments.get(&TailPosition { incarnation: end.incarnation, number: 1 })?;
+            first.previous().filter(|previous| previous.incarnation < end.incarnation)
         });
         let ends: Vec<TailPosition> = ends.collect();
 
         // A damaged disk may lose segments that an earlier start had recovered.
-        let first = reported_before.min(last_recovered.life);
-        let earlier = self.segments().filter(|segment| (first..incarnation).contains(&segment.place.life));
-        let lost =
-            earlier.filter(|segment| !ends.iter().any(|end| end.life == segment.place.life && segment.place <= *end));
+        let first = reported_before.min(last_recovered.incarnation);
+        let earlier = self.segments().filter(|segment| (first..incarnation).contains(&segment.place.incarnation));
+        let lost = earlier.filter(|segment| {
+            !ends.iter().any(|end| end.incarnation == segment.place.incarnation && segment.place <= *end)
+        });
         lost.cloned().collect()
     }
 }
@@ -199,7 +203,7 @@ impl History {
         segments.dedup_by_key(|segment| segment.place);
 
         if *chain == self.me && !self.fresh.is_empty() {
-            let position = TailPosition { life: self.last.life.next(), number: 0 };
+            let position = TailPosition { incarnation: self.last.incarnation.next(), number: 0 };
             segments.push(Arc::new(Segment { place: position, samples: series::pack(&self.fresh) }));
         }
         HistoryReturn { chain: chain.clone(), segments }
@@ -237,10 +241,10 @@ impl History {
             let covered = self.covered_by_blocks(chain);
             let mut unsealed = copy.segments().filter(|segment| segment.place > covered);
             let (newest, _) = copy.segments.last_key_value()?;
-            unsealed.any(|segment| series::count(&segment.samples) > 0).then_some((chain, newest.life))
+            unsealed.any(|segment| series::count(&segment.samples) > 0).then_some((chain, newest.incarnation))
         });
         let mut returning: Vec<_> =
-            self.returns.segments().map(|(chain, segment)| (chain, segment.place.life)).collect();
+            self.returns.segments().map(|(chain, segment)| (chain, segment.place.incarnation)).collect();
         returning.dedup_by_key(|(chain, _)| *chain);
 
         let of_region = copies.chain(returning).filter(|(chain, _)| !self.is_guest(&chain.node));
@@ -280,12 +284,12 @@ impl History {
         }
 
         let copy = self.copies.entry(chain.clone()).or_insert_with(|| TailCopy { covered, ..TailCopy::default() });
-        let possibly_lost = copy.take_possibly_lost(last.life, before);
+        let possibly_lost = copy.take_possibly_lost(last.incarnation, before);
         let mut positions: Vec<TailPosition> = segments.iter().map(|segment| segment.place).collect();
         copy.extend(segments);
         positions.retain(|position| copy.has(*position));
 
-        let gap = copy.find_gap(last.life, before);
+        let gap = copy.find_gap(last.incarnation, before);
         copy.is_complete = gap.is_none();
         copy.is_from_disk = false;
         self.reconnected.remove(from);
@@ -330,7 +334,7 @@ impl History {
     pub(super) fn extend_copy(&mut self, chain: &ChainId, segments: Vec<Arc<Segment>>) {
         let covered = self.covered_by_blocks(chain);
         let copy = self.copies.entry(chain.clone()).or_insert_with(|| TailCopy { covered, ..TailCopy::default() });
-        copy.is_complete &= segments.iter().all(|segment| segment.place.life == copy.contiguous.life);
+        copy.is_complete &= segments.iter().all(|segment| segment.place.incarnation == copy.contiguous.incarnation);
         copy.extend(segments);
     }
 
@@ -380,7 +384,7 @@ impl History {
                 let message = HistoryMessage::HistoryFetch(HistoryFetch { chain: chain.clone(), part });
                 self.facts.push(Fact::Send { to: chain.node.clone(), message });
             };
-            if last.life >= copy.reported_before && copy.request_due <= now {
+            if last.incarnation >= copy.reported_before && copy.request_due <= now {
                 copy.request_due = now + self.params.keep_interval;
                 ask(Part::after_restart(*last));
             }
@@ -421,13 +425,14 @@ mod tests {
     use super::*;
     use crate::id::StoreId;
 
-    fn at(life: u64, number: u64) -> TailPosition {
-        TailPosition { life: Hlc::from_bits(life), number }
+    fn at(incarnation: u64, number: u64) -> TailPosition {
+        TailPosition { incarnation: Hlc::from_bits(incarnation), number }
     }
 
     /// Three segments of each of the incarnations 1 to 3, and the first of incarnation 4.
     fn tail() -> Vec<Arc<Segment>> {
-        let positions = (1..=3).flat_map(|life| (1..=3).map(move |number| at(life, number))).chain([at(4, 1)]);
+        let positions =
+            (1..=3).flat_map(|incarnation| (1..=3).map(move |number| at(incarnation, number))).chain([at(4, 1)]);
         let mut previous = TailPosition::default();
         let segments = positions.map(|place| {
             let before = std::mem::replace(&mut previous, place);
@@ -444,7 +449,7 @@ mod tests {
     fn gap(covered: TailPosition, segments: Vec<Arc<Segment>>) -> Option<TailPosition> {
         let mut copy = TailCopy { covered, ..TailCopy::default() };
         copy.extend(segments);
-        copy.find_gap(at(4, 1).life, at(3, 3))
+        copy.find_gap(at(4, 1).incarnation, at(3, 3))
     }
 
     #[test]

@@ -263,7 +263,7 @@ impl History {
     /// This node has started, and this is its first stamp.
     pub fn begin(&mut self, start: Hlc) {
         // If our clock was ahead in an earlier incarnation, this one's first stamp may be lower.
-        self.last = TailPosition { life: start.max(self.last.life.next()), number: 0 };
+        self.last = TailPosition { incarnation: start.max(self.last.incarnation.next()), number: 0 };
         self.has_begun = true;
         // The first segment is sent immediately, even if empty: it shows the replicas what we have lost.
         self.segment_due = Mono::ZERO;

@@ -119,8 +119,8 @@ fn chain(node: &str) -> ChainId {
     ChainId { node: name(node), store: StoreId(1) }
 }
 
-fn at(life: u64, number: u64) -> TailPosition {
-    TailPosition { life: Hlc::from_bits(life), number }
+fn at(incarnation: u64, number: u64) -> TailPosition {
+    TailPosition { incarnation: Hlc::from_bits(incarnation), number }
 }
 
 /// The first blocks of a gateway's chain, with payloads of this length. Each covers one segment.

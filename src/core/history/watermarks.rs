@@ -48,7 +48,7 @@ impl History {
             }
         }
 
-        let stopped_start = is_last.then(|| position.life.wall());
+        let stopped_start = is_last.then(|| position.incarnation.wall());
         let watermark = Watermark { time: cx.now.wall, stopped_start };
         let stored = StoredWatermark { watermark, store: chain.store, position, is_adopted: false };
         self.watermarks.insert(chain.node.clone(), stored);

@@ -281,7 +281,7 @@ fn hello_is_always_the_first_message_on_a_link() {
         store: StoreId(1),
         region: main,
         start: Hlc::new(world.now.wall, 0),
-        life: 1,
+        incarnation: 1,
         addr: "gw-1".into(),
         software: "test".into(),
         wall: world.now.wall,
@@ -316,7 +316,7 @@ fn a_copy_that_started_at_the_same_clock_mark_is_refused_and_never_takes_over_a_
         )
         .next_back();
     let live = last.expect("gw-2 has greeted");
-    let copy = Hello { life: live.life ^ 1, addr: "elsewhere".into(), ..live };
+    let copy = Hello { incarnation: live.incarnation ^ 1, addr: "elsewhere".into(), ..live };
     let link = LinkId(999_999);
     world.queue.push_back(("gw-1".into(), Event::LinkUp { link, dialed: None, key: None }));
     world

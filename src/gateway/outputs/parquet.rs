@@ -104,7 +104,7 @@ fn estimate_row(point: &Point) -> EstimateRow<'_> {
 /// Orders the rows of one sensor and time as the history does: the sensor's own gateway counts before a replica, then a later
 /// start, then a later block.
 fn revision(block: &Block, (gateway, _): &Source) -> i64 {
-    let start_ms = if *gateway == block.header.node { block.covers.life.wall().as_millis() } else { 0 };
+    let start_ms = if *gateway == block.header.node { block.covers.incarnation.wall().as_millis() } else { 0 };
     i64::try_from(start_ms.saturating_add(block.header.number)).unwrap_or(i64::MAX)
 }
 
@@ -176,7 +176,7 @@ mod tests {
         let source = (NodeId::new("gw-1").unwrap(), Channel::new("temp").unwrap());
         let of = |(node, start, number): (&str, u64, u64)| {
             let (mut block, _) = block(node, number);
-            block.covers.life = sensorctl_core::hlc::Hlc::from_bits(start << 40);
+            block.covers.incarnation = sensorctl_core::hlc::Hlc::from_bits(start << 40);
             revision(&block, &source)
         };
         let revisions = [("gw-2", 9, 900), ("gw-1", 1, 7), ("gw-1", 1, 8), ("gw-1", 2, 1)].map(of);

@@ -161,7 +161,7 @@ impl Transfer {
         let now = self.node.clock().now().wall;
         let is_resend = self.is_resend();
         let chain = self.chains.entry(task.progress.chain()).or_default();
-        let recorded = task.progress.newest.unwrap_or(task.progress.life.wall());
+        let recorded = task.progress.newest.unwrap_or(task.progress.incarnation.wall());
         let from = if is_resend { now } else { earlier(recorded, REPEAT_SPAN) };
         let maybe_sent = chain.maybe_sent.get_or_insert(from..now).clone();
         if task.is_done() || self.stop.is_cancelled() {

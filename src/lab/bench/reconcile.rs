@@ -223,7 +223,7 @@ impl Pair {
             store: StoreId(2),
             region: self.nodes[0].params().region.clone(),
             start: Hlc::new(wall, 0),
-            life: 1,
+            incarnation: 1,
             addr: "gw-2:1".into(),
             software: String::new(),
             wall,

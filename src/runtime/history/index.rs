@@ -153,7 +153,7 @@ impl Index {
         if line.is_guest {
             self.guest_headers += u64::from(extent.length);
         }
-        entry.key.0 = self.register_chain(&line.block.header, line.block.covers.life);
+        entry.key.0 = self.register_chain(&line.block.header, line.block.covers.incarnation);
 
         self.damage.remove(&entry.key);
         if let Some(old) = self.blocks.insert(entry.key, entry) {

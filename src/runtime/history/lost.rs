@@ -72,9 +72,9 @@ impl History {
         let own = chains.into_iter().filter(|chain| chain.node == self.0.me.node);
         let starts = own.filter_map(|chain| {
             let covered = (1..).map_while(|number| self.covers(chain, number));
-            covered.map(|(_, covers)| covers.life.wall()).find(|start| *start > Wall::default())
+            covered.map(|(_, covers)| covers.incarnation.wall()).find(|start| *start > Wall::default())
         });
-        starts.chain(tail.map(|first| first.life.wall())).min()
+        starts.chain(tail.map(|first| first.incarnation.wall())).min()
     }
 }
 

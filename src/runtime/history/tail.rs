@@ -196,7 +196,7 @@ fn pack<'a, O: Owner + 'a>(segments: impl Iterator<Item = (&'a O, &'a Arc<Segmen
     let mut bytes = Vec::new();
     for (owner, Segment { place, samples }) in segments.map(|(owner, segment)| (owner, &**segment)) {
         owner.put(&mut bytes);
-        bytes.extend(place.life.bits().to_le_bytes());
+        bytes.extend(place.incarnation.bits().to_le_bytes());
         bytes.extend(place.number.to_le_bytes());
         bytes.extend((samples.len() as u32).to_le_bytes());
         bytes.extend(samples);
@@ -220,7 +220,7 @@ fn take_segment<O: Owner>(rest: &mut &[u8]) -> Option<(O, Arc<Segment>)> {
     *rest = after;
 
     let incarnation = Hlc::from_bits(u64::from_le_bytes(*incarnation));
-    let position = TailPosition { life: incarnation, number: u64::from_le_bytes(*number) };
+    let position = TailPosition { incarnation, number: u64::from_le_bytes(*number) };
     Some((owner, Arc::new(Segment { place: position, samples: samples.to_vec() })))
 }
 

@@ -59,7 +59,11 @@ fn block(chain: &ChainId, number: u64, hour: u64, samples: &Series) -> Block {
         len: payload.len() as u64,
         payload: Hash::of(&payload),
     };
-    Block { header, covers: TailPosition { life: Hlc::from_bits(1), number: number * 10 }, payload: Some(payload) }
+    Block {
+        header,
+        covers: TailPosition { incarnation: Hlc::from_bits(1), number: number * 10 },
+        payload: Some(payload),
+    }
 }
 
 fn keep_block(history: &History, block: &Block) {
@@ -67,7 +71,10 @@ fn keep_block(history: &History, block: &Block) {
 }
 
 fn segment(number: u64) -> Arc<Segment> {
-    Arc::new(Segment { place: TailPosition { life: Hlc::from_bits(1), number }, samples: vec![number as u8; 50] })
+    Arc::new(Segment {
+        place: TailPosition { incarnation: Hlc::from_bits(1), number },
+        samples: vec![number as u8; 50],
+    })
 }
 
 fn keep_tail(history: &History, numbers: std::ops::RangeInclusive<u64>) {

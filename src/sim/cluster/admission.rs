@@ -279,7 +279,7 @@ impl Cluster {
             store: claimed.voter.store,
             region: claimed.params.region.clone(),
             start: sensorctl_core::hlc::Hlc::new(now.wall, 0),
-            life: 7,
+            incarnation: 7,
             addr: claimed.addr.clone(),
             software: "stranger".to_owned(),
             wall: now.wall,

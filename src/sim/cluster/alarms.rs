@@ -69,11 +69,11 @@ impl Cluster {
         let member = &self.members[m];
         let sensor = format!("{}:{WATCHED}", member.id);
         // The rule applies from when this process first lists it. A leader that steps down may not list it for a while.
-        let was_watched = self.oracles.alarms.truth.last_process(&sensor) == Some(member.life);
+        let was_watched = self.oracles.alarms.truth.last_process(&sensor) == Some(member.incarnation);
         let is_watched = member.node.as_ref().is_some_and(|node| was_watched || !node.alarm_rules().is_empty());
         let time = member.clock.now(now).wall;
         let measurement =
-            Measurement { time, value, is_beyond_limit: is_warm, process: is_watched.then_some(member.life) };
+            Measurement { time, value, is_beyond_limit: is_warm, process: is_watched.then_some(member.incarnation) };
         self.oracles.alarms.truth.on_measured(sensor, measurement);
         Some(value)
     }
@@ -81,12 +81,13 @@ impl Cluster {
     /// Starts sending a gateway's notification.
     pub(super) fn send_notification(&mut self, m: usize, notification: Box<Notification>) {
         let wait = exponential(&mut self.rng, SENDING_US);
-        self.queue.after(wait, SimEvent::Tell { member: m, life: self.members[m].life, letter: notification });
+        self.queue
+            .after(wait, SimEvent::Tell { member: m, incarnation: self.members[m].incarnation, letter: notification });
     }
 
     /// Delivers the notification. Its gateway gets the result a little later.
     pub(super) fn on_notify(&mut self, m: usize, incarnation: u32, notification: Box<Notification>) {
-        if self.members[m].life != incarnation || self.members[m].node.is_none() {
+        if self.members[m].incarnation != incarnation || self.members[m].node.is_none() {
             return;
         }
         if self.plan.scenario.week {
@@ -115,7 +116,7 @@ impl Cluster {
         }
 
         let wait = exponential(&mut self.rng, SENDING_US);
-        self.queue.after(wait, SimEvent::Told { member: m, life: incarnation, letter: notification });
+        self.queue.after(wait, SimEvent::Told { member: m, incarnation, letter: notification });
     }
 
     /// Checks that a notification agrees with what has really happened (W2).
@@ -148,8 +149,8 @@ impl Cluster {
         let had_other_faults = Fault::ALL.iter().any(|fault| !crashes.contains(fault) && self.injected[*fault] > 0);
 
         let region = notification.region.as_ref().unwrap_or(&self.members[m].params.region);
-        let answer = self.oracles.alarms.sent(notification, region, (m, incarnation), |(first, life)| {
-            let has_died = self.members[first].life != life || self.members[first].node.is_none();
+        let answer = self.oracles.alarms.sent(notification, region, (m, incarnation), |(first, of_first)| {
+            let has_died = self.members[first].incarnation != of_first || self.members[first].node.is_none();
             let was_cut_off = had_other_faults || self.cut_from_quorum.contains(&first);
             has_died || (was_cut_off && first != m)
         });
@@ -184,7 +185,7 @@ impl Cluster {
     }
 
     pub(super) fn on_notified(&mut self, m: usize, incarnation: u32, notification: Box<Notification>) {
-        if self.members[m].life == incarnation {
+        if self.members[m].incarnation == incarnation {
             self.step(m, Event::Told { letter: notification, outcome: Ok(()) });
         }
     }
@@ -208,9 +209,9 @@ impl Cluster {
     /// An excursion of which the receiver on duty was not notified.
     fn missed(&self) -> Option<String> {
         let oracle = &self.oracles.alarms.truth;
-        self.members
-            .iter()
-            .find_map(|member| oracle.missed(&format!("{}:{WATCHED}", member.id), "duty", NOTIFIED_FROM, member.life))
+        self.members.iter().find_map(|member| {
+            oracle.missed(&format!("{}:{WATCHED}", member.id), "duty", NOTIFIED_FROM, member.incarnation)
+        })
     }
 
     /// Describes a gateway that does not use the newest rules, if there is one.

@@ -365,7 +365,7 @@ impl Cluster {
     fn move_one(&mut self, m: usize) -> bool {
         let may = m > 0 && self.crash_for_a_while(m, true);
         if may {
-            let addr: Addr = format!("{}:{}", self.members[m].id, 7401 + self.members[m].life).into();
+            let addr: Addr = format!("{}:{}", self.members[m].id, 7401 + self.members[m].incarnation).into();
             self.by_addr.remove(&self.members[m].addr);
             self.by_addr.insert(addr.clone(), m);
             self.members[m].params.addr = addr.clone();

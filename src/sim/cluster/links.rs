@@ -11,26 +11,22 @@ use sensorctl_core::system::Addr;
 
 impl Cluster {
     pub(super) fn dial(&mut self, m: usize, addr: Addr) {
-        let incarnation = self.members[m].life;
+        let incarnation = self.members[m].incarnation;
         let now = self.queue.now();
         let Some(to) = self.by_addr.get(&addr).copied() else {
-            return self.queue.after(300, SimEvent::DialFailed { member: m, life: incarnation, addr, refused: true });
+            return self.queue.after(300, SimEvent::DialFailed { member: m, incarnation, addr, refused: true });
         };
 
         if self.net.is_blocked(m, to) || self.net.is_blocked(to, m) || self.members[to].dials_fail_until > now {
             let timeout = 1_000_000 + self.rng.below(2_000_000) as u64;
-            return self
-                .queue
-                .after(timeout, SimEvent::DialFailed { member: m, life: incarnation, addr, refused: false });
+            return self.queue.after(timeout, SimEvent::DialFailed { member: m, incarnation, addr, refused: false });
         }
 
         let round_trip = self.net.latency(m, to) + self.net.latency(to, m);
         if self.is_refusing(to) {
-            return self
-                .queue
-                .after(round_trip, SimEvent::DialFailed { member: m, life: incarnation, addr, refused: true });
+            return self.queue.after(round_trip, SimEvent::DialFailed { member: m, incarnation, addr, refused: true });
         }
-        self.queue.after(round_trip, SimEvent::Connect { from: m, life: incarnation, to });
+        self.queue.after(round_trip, SimEvent::Connect { from: m, incarnation, to });
     }
 
     /// True if no process listens on the port of this gateway.
@@ -39,7 +35,7 @@ impl Cluster {
     }
 
     pub(super) fn on_connect(&mut self, from: usize, incarnation: u32, to: usize) {
-        if self.members[from].life != incarnation || self.members[from].node.is_none() {
+        if self.members[from].incarnation != incarnation || self.members[from].node.is_none() {
             return;
         }
         let addr = self.members[to].addr.clone();
@@ -48,7 +44,7 @@ impl Cluster {
             return self.step(from, Event::DialFailed { addr, refused });
         }
 
-        let [dialer, other] = [from, to].map(|m| (m, self.members[m].life, self.next_link(m)));
+        let [dialer, other] = [from, to].map(|m| (m, self.members[m].incarnation, self.next_link(m)));
         let conn = self.net.connect(&mut self.queue, dialer, other);
         let member = &self.members[from];
         let proves_key = member.node.as_ref().is_some_and(|node| node.roster().dials_with_key(&member.key));
@@ -61,8 +57,8 @@ impl Cluster {
 
     pub(super) fn on_accept(&mut self, conn: usize) {
         let member = self.net.end(conn, 1).member;
-        let incarnation = self.net.end(conn, 1).life;
-        if self.members[member].node.is_none() || self.members[member].life != incarnation {
+        let incarnation = self.net.end(conn, 1).incarnation;
+        if self.members[member].node.is_none() || self.members[member].incarnation != incarnation {
             return self.queue.after(100, SimEvent::Down { conn, side: 0 });
         }
         let link = self.net.accept(conn);

@@ -163,7 +163,7 @@ impl Cluster {
             disk: Disk::new(store),
             disk_us: 150 + self.rng.below(3_000) as u64,
             flush_us: None,
-            life: 0,
+            incarnation: 0,
             node: None,
             paused_until: 0,
             wake_at: u64::MAX,
@@ -281,10 +281,10 @@ impl Cluster {
 
         let member = &mut self.members[m];
         member.clock.reboot(at, origin);
-        member.life += 1;
+        member.incarnation += 1;
         self.oracles.turns.back(m);
         member.born = at;
-        if self.plan.scenario.upgrade && member.life > 1 {
+        if self.plan.scenario.upgrade && member.incarnation > 1 {
             member.params.versions.1 = PROTOCOL_VERSION + 1;
         }
         if [Fault::Skew, Fault::ClockJump, Fault::ClockMad].iter().any(|fault| self.plan.rates[*fault] > 0.0) {

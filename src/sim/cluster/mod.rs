@@ -224,7 +224,7 @@ impl Cluster {
             SimEvent::Served(event) => self.handle_event(*event),
             SimEvent::Start { member } => self.start(member),
             SimEvent::SetUp { member } => self.set_up(member),
-            SimEvent::Wake { member, life, at } => self.on_wake(member, life, at),
+            SimEvent::Wake { member, incarnation, at } => self.on_wake(member, incarnation, at),
             SimEvent::Deliver { conn, side } => self.on_deliver(conn, side),
             SimEvent::Progress { conn, side } => {
                 if let Some((member, link)) = self.net.receiving(self.queue.now(), conn, side) {
@@ -236,9 +236,9 @@ impl Cluster {
                     self.step(member, Event::Received { link, message });
                 }
             }
-            SimEvent::Connect { from, life, to } => self.on_connect(from, life, to),
-            SimEvent::DialFailed { member, life, addr, refused } => {
-                if self.members[member].life == life {
+            SimEvent::Connect { from, incarnation, to } => self.on_connect(from, incarnation, to),
+            SimEvent::DialFailed { member, incarnation, addr, refused } => {
+                if self.members[member].incarnation == incarnation {
                     self.step(member, Event::DialFailed { addr, refused });
                 }
             }
@@ -259,45 +259,45 @@ impl Cluster {
                     self.queue.after(0, SimEvent::Down { conn, side });
                 }
             }
-            SimEvent::Disk { member, life } => self.on_disk(member, life),
-            SimEvent::Persisted { member, life, seq } => {
-                if self.members[member].life == life {
+            SimEvent::Disk { member, incarnation } => self.on_disk(member, incarnation),
+            SimEvent::Persisted { member, incarnation, seq } => {
+                if self.members[member].incarnation == incarnation {
                     self.step(member, Event::Persisted { seq });
                 }
             }
-            SimEvent::Loaded { member, life, content, hash } => {
-                if self.members[member].life == life {
+            SimEvent::Loaded { member, incarnation, content, hash } => {
+                if self.members[member].incarnation == incarnation {
                     let bytes = self.members[member].disk.load(content, &hash);
                     self.step(member, Event::Loaded { content, hash, bytes });
                 }
             }
-            SimEvent::Kept { member, life, seq } => {
-                if self.members[member].life == life {
+            SimEvent::Kept { member, incarnation, seq } => {
+                if self.members[member].incarnation == incarnation {
                     self.on_kept(member, seq);
                 }
             }
-            SimEvent::BlockRead { member, life, chain, number } => {
-                if self.members[member].life == life {
+            SimEvent::BlockRead { member, incarnation, chain, number } => {
+                if self.members[member].incarnation == incarnation {
                     let block = self.members[member].store.history.block(&chain, number).map(Into::into);
                     self.report_damage(member);
                     self.step(member, Event::BlockRead { chain, number, block });
                 }
             }
-            SimEvent::SumUp { member, life, now } => {
-                if self.members[member].life == life {
+            SimEvent::SumUp { member, incarnation, now } => {
+                if self.members[member].incarnation == incarnation {
                     self.on_sum_up(member, now);
                 }
             }
-            SimEvent::Computed { member, life, done } => {
-                if self.members[member].life == life {
+            SimEvent::Computed { member, incarnation, done } => {
+                if self.members[member].incarnation == incarnation {
                     self.step(member, Event::Computed { done });
                 }
             }
-            SimEvent::Tell { member, life, letter } => self.on_notify(member, life, letter),
-            SimEvent::Told { member, life, letter } => self.on_notified(member, life, letter),
-            SimEvent::Leave { member, life } => self.on_leave(member, life),
+            SimEvent::Tell { member, incarnation, letter } => self.on_notify(member, incarnation, letter),
+            SimEvent::Told { member, incarnation, letter } => self.on_notified(member, incarnation, letter),
+            SimEvent::Leave { member, incarnation } => self.on_leave(member, incarnation),
             SimEvent::Query { member, message } => self.send_query(member, message),
-            SimEvent::Output { member, life } => self.on_output(member, life),
+            SimEvent::Output { member, incarnation } => self.on_output(member, incarnation),
             SimEvent::Sense { member } => self.on_sense(member),
             SimEvent::Put => self.on_put(),
             SimEvent::Read { at } => self.on_read(at),
@@ -379,37 +379,37 @@ impl Cluster {
                 let latency = self.disk_latency(m);
                 let member = &mut self.members[m];
                 let due = member.disk.write(seq, records, at, latency);
-                self.queue.at(due, SimEvent::Disk { member: m, life: member.life });
+                self.queue.at(due, SimEvent::Disk { member: m, incarnation: member.incarnation });
             }
             Effect::Load { content, hash } => {
                 let latency = self.disk_latency(m);
                 let member = &mut self.members[m];
                 let due = member.disk.read_at(at, latency);
-                self.queue.at(due, SimEvent::Loaded { member: m, life: member.life, content, hash });
+                self.queue.at(due, SimEvent::Loaded { member: m, incarnation: member.incarnation, content, hash });
             }
             Effect::Keep { seq, items } => {
                 let latency = self.disk_latency(m);
                 let member = &mut self.members[m];
                 let due = member.disk.keep(seq, items, at, latency);
-                self.queue.at(due, SimEvent::Kept { member: m, life: member.life, seq });
+                self.queue.at(due, SimEvent::Kept { member: m, incarnation: member.incarnation, seq });
             }
             Effect::ReadBlock { chain, number } => {
                 let latency = self.disk_latency(m);
                 let member = &mut self.members[m];
                 let due = member.disk.read_at(at, latency);
-                self.queue.at(due, SimEvent::BlockRead { member: m, life: member.life, chain, number });
+                self.queue.at(due, SimEvent::BlockRead { member: m, incarnation: member.incarnation, chain, number });
             }
             Effect::SumUp { now } => {
                 let latency = self.disk_latency(m);
                 let member = &mut self.members[m];
                 let due = member.disk.read_at(at, latency);
-                self.queue.at(due, SimEvent::SumUp { member: m, life: member.life, now });
+                self.queue.at(due, SimEvent::SumUp { member: m, incarnation: member.incarnation, now });
             }
             Effect::Compute { work } => {
                 let duration_us = self.computing_us(&work);
-                let incarnation = self.members[m].life;
+                let incarnation = self.members[m].incarnation;
                 let done = Box::new(work.run());
-                self.queue.after(duration_us, SimEvent::Computed { member: m, life: incarnation, done });
+                self.queue.after(duration_us, SimEvent::Computed { member: m, incarnation, done });
             }
             Effect::Query { message } => self.on_query(m, *message),
             Effect::Tell { letter } => self.send_notification(m, letter),
@@ -444,7 +444,7 @@ impl Cluster {
     fn on_wake(&mut self, m: usize, incarnation: u32, at: u64) {
         let now = self.queue.now();
         let member = &mut self.members[m];
-        if member.life != incarnation || member.wake_at != at {
+        if member.incarnation != incarnation || member.wake_at != at {
             return;
         }
         member.wake_at = u64::MAX;
@@ -473,13 +473,13 @@ impl Cluster {
         let member = &mut self.members[m];
         if due < member.wake_at {
             member.wake_at = due;
-            self.queue.at(due, SimEvent::Wake { member: m, life: member.life, at: due });
+            self.queue.at(due, SimEvent::Wake { member: m, incarnation: member.incarnation, at: due });
         }
     }
 
     fn on_disk(&mut self, m: usize, incarnation: u32) {
         let at = self.queue.now();
-        if self.members[m].life != incarnation {
+        if self.members[m].incarnation != incarnation {
             return;
         }
 
@@ -492,14 +492,14 @@ impl Cluster {
             }
         });
         if let Some(due) = disk.next_due() {
-            self.queue.at(due, SimEvent::Disk { member: m, life: incarnation });
+            self.queue.at(due, SimEvent::Disk { member: m, incarnation });
         }
         self.end_on(answer);
 
         let Some(seq) = synced else { return };
         if self.members[m].paused_until > at {
             let until = self.members[m].paused_until;
-            return self.queue.at(until, SimEvent::Persisted { member: m, life: incarnation, seq });
+            return self.queue.at(until, SimEvent::Persisted { member: m, incarnation, seq });
         }
         self.step(m, Event::Persisted { seq });
     }

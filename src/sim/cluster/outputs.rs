@@ -34,7 +34,7 @@ impl Cluster {
         let channel = channel(&member.params.region, "database");
         let settings = OutputSettings { name: "database".into(), sensors: "**".into(), address: None };
         self.target.deliveries.insert(m, Delivery::new(channel, settings, member.clock.now(self.queue.now()).mono));
-        self.queue.after(0, SimEvent::Output { member: m, life: member.life });
+        self.queue.after(0, SimEvent::Output { member: m, incarnation: member.incarnation });
     }
 
     /// A gateway stops gracefully and publishes its final progress.
@@ -49,12 +49,12 @@ impl Cluster {
 
     pub(super) fn on_output(&mut self, m: usize, incarnation: u32) {
         let Some(node) = &self.members[m].node else { return };
-        if self.members[m].life != incarnation {
+        if self.members[m].incarnation != incarnation {
             return;
         }
         // A gateway accepts readings as soon as it has its first stamp.
         let pause = if node.start().is_some() { PLAN_INTERVAL.as_micros() as u64 } else { 1_000 };
-        self.queue.at(self.next_plan(self.queue.now() + pause), SimEvent::Output { member: m, life: incarnation });
+        self.queue.at(self.next_plan(self.queue.now() + pause), SimEvent::Output { member: m, incarnation });
         self.deliver(m);
     }
 

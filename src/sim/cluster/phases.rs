@@ -178,7 +178,7 @@ impl Cluster {
             self.members[m].clock.correct(at);
             self.members[m].disk.hurry(at);
             if let Some(due) = self.members[m].disk.next_due() {
-                self.queue.at(due, SimEvent::Disk { member: m, life: self.members[m].life });
+                self.queue.at(due, SimEvent::Disk { member: m, incarnation: self.members[m].incarnation });
             }
             if healthy.contains(&m) {
                 self.start(m);

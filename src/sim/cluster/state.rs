@@ -124,7 +124,7 @@ pub(super) struct Gateway {
     pub flush_us: Option<u64>,
     /// The incarnation: the number of processes started so far. Events carry it, so that a new process gets none that
     /// were meant for its predecessor.
-    pub life: u32,
+    pub incarnation: u32,
     /// The running process; `None` while the gateway is down.
     pub node: Option<Node>,
     /// Until then the process does nothing.

@@ -27,12 +27,12 @@ impl Cluster {
             self.check("U1 turns", answer);
         }
         let wait = exponential(&mut self.rng, LEAVES_AFTER_US);
-        self.queue.after(wait, SimEvent::Leave { member: m, life: self.members[m].life });
+        self.queue.after(wait, SimEvent::Leave { member: m, incarnation: self.members[m].incarnation });
     }
 
     /// The gateway leaves, and returns soon.
     pub(super) fn on_leave(&mut self, m: usize, incarnation: u32) {
-        if self.members[m].life == incarnation {
+        if self.members[m].incarnation == incarnation {
             self.week.leaving.insert(m);
             self.stop_delivery(m);
             self.step(m, Event::Leave);

@@ -351,7 +351,7 @@ mod tests {
 
         spread.began(&origin);
         spread.updated(&origin);
-        assert_eq!((spread.updates, spread.learning.0), (2, 4), "a new life is learned anew");
+        assert_eq!((spread.updates, spread.learning.0), (2, 4), "a new incarnation is learned anew");
         spread.held(&origin, Hlc::ZERO, Wall::from_millis(LATE_MS as u64));
         assert_eq!(spread.late, 1, "nor is any late before");
     }

@@ -36,7 +36,7 @@ use crate::interface::cx::Cx;
 use crate::interface::message::GossipMessage;
 use crate::interface::message::gossip::{Confirm, Graft, Prune, SensorUpdate, StateDigest, StateUpdate};
 use crate::interface::params::Params;
-use crate::interface::view::{AntiEntropy, Footprint, Liveness as Life};
+use crate::interface::view::{AntiEntropy, Footprint, Liveness};
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 
@@ -189,7 +189,7 @@ impl Gossip {
     }
 
     /// A member published its `@node` entry. `liveness` says whether it is thought to be alive.
-    pub(crate) fn on_member(&mut self, node: &NodeId, info: &NodeInfo, liveness: Option<Life>) {
+    pub(crate) fn on_member(&mut self, node: &NodeId, info: &NodeInfo, liveness: Option<Liveness>) {
         if *node != self.params.node {
             let foreign = info.region != self.params.region;
             let metered = info.metered == Some(Metering::On);
@@ -199,9 +199,9 @@ impl Gossip {
     }
 
     /// A member's liveness has changed.
-    pub(crate) fn on_life(&mut self, now: Mono, node: &NodeId, liveness: Life) {
-        self.overlay.on_life(node, liveness);
-        self.push.on_life(now, node, liveness == Life::Dead);
+    pub(crate) fn on_liveness(&mut self, now: Mono, node: &NodeId, liveness: Liveness) {
+        self.overlay.on_liveness(node, liveness);
+        self.push.on_liveness(now, node, liveness == Liveness::Dead);
     }
 
     /// A node's entries were forgotten, or are too old to be kept.

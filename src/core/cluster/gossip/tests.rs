@@ -294,19 +294,23 @@ fn the_peer_that_is_to_confirm_is_asked() {
 #[test]
 fn departed_members_are_not_dialed_and_forgotten_ones_leave_no_state() {
     let z = NodeId::new("z").unwrap();
-    let dials = |region: &str, votes: bool, life: Life| {
+    let dials = |region: &str, votes: bool, liveness: Liveness| {
         let fx = linked(&[], |gossip, cx, replica| {
-            gossip.on_member(&z, &info(region), Some(Life::Alive));
+            gossip.on_member(&z, &info(region), Some(Liveness::Alive));
             gossip.set_votes(votes);
-            gossip.on_life(Mono::ZERO, &z, life);
+            gossip.on_liveness(Mono::ZERO, &z, liveness);
             gossip.on_deadline(cx, replica);
         });
         fx.iter().filter(|effect| matches!(effect, Effect::Dial { .. })).count()
     };
-    assert_eq!((dials("eu", false, Life::Alive), dials("eu", false, Life::Left)), (1, 0));
-    assert_eq!((dials("us", false, Life::Alive), dials("us", true, Life::Alive)), (0, 1), "a voter's cross link");
+    assert_eq!((dials("eu", false, Liveness::Alive), dials("eu", false, Liveness::Left)), (1, 0));
+    assert_eq!(
+        (dials("us", false, Liveness::Alive), dials("us", true, Liveness::Alive)),
+        (0, 1),
+        "a voter's cross link"
+    );
     linked(&["eu"], |gossip, cx, replica| {
-        gossip.on_member(&z, &info("eu"), Some(Life::Alive));
+        gossip.on_member(&z, &info("eu"), Some(Liveness::Alive));
         gossip.on_sensor_update(cx, replica, LINK, SensorUpdate { entries: of_z("a", 0) });
         assert_eq!(held(gossip), (2, 1));
         gossip.on_forgotten(&z);

@@ -28,7 +28,7 @@ use crate::interface::message::session::Keepalive;
 use crate::interface::message::uplink::BATCH_INTERVAL;
 use crate::interface::notice::SuspicionCause;
 use crate::interface::params::Params;
-use crate::interface::view::{Footprint, Liveness as Life};
+use crate::interface::view::{Footprint, Liveness};
 use crate::lookup::Lookup;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
@@ -37,7 +37,7 @@ use crate::vec_map::VecMap;
 #[derive(Clone, Debug, PartialEq)]
 pub enum Fact {
     /// A node's state changed. `why` is the reason of the suspicion, if there is one.
-    Changed { node: NodeId, state: Life, why: SuspicionCause },
+    Changed { node: NodeId, state: Liveness, why: SuspicionCause },
     /// Write this entry under our own name.
     Publish { channel: Channel, value: Value },
     /// This node is suspected: publish a newer `@node` entry.
@@ -55,7 +55,7 @@ const FAST_KEEPALIVES_FOR: Duration = Duration::from_secs(3);
 
 /// The state of all members, as this node sees it.
 #[derive(Debug)]
-pub struct Liveness {
+pub struct FailureDetector {
     params: Params,
     members: Lookup<NodeId, MemberState>,
     links: VecMap<LinkId, Watched>,
@@ -68,7 +68,7 @@ pub struct Liveness {
 
 #[derive(Debug)]
 struct MemberState {
-    state: Life,
+    state: Liveness,
     since: Mono,
     /// Stamp of its newest `@node` entry, and when that came.
     known: Hlc,
@@ -102,7 +102,7 @@ struct FailureEvidence {
     is_probed: bool,
     /// When another node last suspected it while we had a link to it (L5).
     suspected_while_linked: Option<Mono>,
-    /// Its deadline, as it stands in [`Liveness::due`].
+    /// Its deadline, as it stands in [`FailureDetector::due`].
     due: Mono,
 }
 
@@ -158,7 +158,7 @@ impl Watched {
     }
 }
 
-impl Liveness {
+impl FailureDetector {
     /// No members yet.
     pub fn new(params: &Params) -> Self {
         Self {
@@ -183,15 +183,15 @@ impl Liveness {
     }
 
     /// A node's state; `None` if it is not known.
-    pub(crate) fn state_of(&self, node: &NodeId) -> Option<Life> {
+    pub(crate) fn state_of(&self, node: &NodeId) -> Option<Liveness> {
         self.members.get(node).map(|member| member.state)
     }
 
     /// Like [`Self::state_of`], except that a node whose `@node` entry has not arrived is alive only while it is linked.
     /// No suspicion of ours can name it (L2).
-    pub(crate) fn evident_state_of(&self, node: &NodeId) -> Option<Life> {
+    pub(crate) fn evident_state_of(&self, node: &NodeId) -> Option<Liveness> {
         let member = self.members.get(node)?;
-        let is_unfounded = member.state == Life::Alive && member.known == Hlc::ZERO && !self.is_linked(node);
+        let is_unfounded = member.state == Liveness::Alive && member.known == Hlc::ZERO && !self.is_linked(node);
         (!is_unfounded).then_some(member.state)
     }
 
@@ -209,7 +209,7 @@ impl Liveness {
     fn member(&mut self, now: Mono, node: &NodeId) -> &mut MemberState {
         if self.members.get(node).is_none() {
             let unknown = MemberState {
-                state: Life::Left,
+                state: Liveness::Left,
                 since: now,
                 known: Hlc::ZERO,
                 announced_at: now,
@@ -227,7 +227,7 @@ impl Liveness {
         self.member(now, node).evidence.get_or_insert_default()
     }
 
-    fn set(&mut self, now: Mono, node: &NodeId, state: Life, why: SuspicionCause) {
+    fn set(&mut self, now: Mono, node: &NodeId, state: Liveness, why: SuspicionCause) {
         let member = self.member(now, node);
         if member.state != state {
             member.state = state;
@@ -236,7 +236,7 @@ impl Liveness {
                 evidence.is_probed = false;
             }
             for watched in self.links.values_mut().filter(|watched| watched.node == *node) {
-                watched.is_suspected = state != Life::Alive;
+                watched.is_suspected = state != Liveness::Alive;
             }
             self.facts.push(Fact::Changed { node: node.clone(), state, why });
         }
@@ -290,7 +290,7 @@ impl Liveness {
 
         // A gateway that is shutting down may still complete a link. Its death would then be reported (L9).
         let member = self.member(now, &peer.node);
-        let is_leaving = member.state == Life::Left && member.known != Hlc::ZERO && peer.start <= member.known;
+        let is_leaving = member.state == Liveness::Left && member.known != Hlc::ZERO && peer.start <= member.known;
         if is_leaving {
             return;
         }
@@ -341,7 +341,7 @@ impl Liveness {
             let withdrawn = Suspicion { of: Hlc::ZERO, refused: false };
             self.facts.push(Fact::Publish { channel: system::suspect_channel(node), value: Value::of(&withdrawn) });
         }
-        self.set(now, node, Life::Alive, SuspicionCause::Broken);
+        self.set(now, node, Liveness::Alive, SuspicionCause::Broken);
     }
 
     /// Something was sent on a link.
@@ -379,8 +379,8 @@ impl Liveness {
         }
 
         let member = self.member(now, &watched.node);
-        if member.has_suspicions() && member.state == Life::Alive {
-            self.set(now, &watched.node, Life::Suspect, SuspicionCause::Broken)
+        if member.has_suspicions() && member.state == Liveness::Alive {
+            self.set(now, &watched.node, Liveness::Suspect, SuspicionCause::Broken)
         } else {
             self.schedule(&watched.node)
         }
@@ -415,7 +415,7 @@ impl Liveness {
     /// Publishes a suspicion, unless we have already, or were wrong a short time ago.
     fn raise_suspicion(&mut self, now: Mono, own: &NodeId, node: &NodeId, why: SuspicionCause) {
         let member = self.member(now, node);
-        if member.known == Hlc::ZERO || matches!(member.state, Life::Dead | Life::Left) {
+        if member.known == Hlc::ZERO || matches!(member.state, Liveness::Dead | Liveness::Left) {
             return;
         }
 
@@ -451,11 +451,11 @@ impl Liveness {
         let evidence = self.evidence(now, node);
         evidence.suspicions.insert(accuser.clone(), suspicion);
         let agreed = evidence.suspicions.len() > 1 && evidence.suspicions.values().any(|suspicion| suspicion.refused);
-        if self.state_of(node) == Some(Life::Alive) {
-            self.set(now, node, Life::Suspect, why);
+        if self.state_of(node) == Some(Liveness::Alive) {
+            self.set(now, node, Liveness::Suspect, why);
         }
-        if agreed && at_once && self.state_of(node) == Some(Life::Suspect) {
-            self.set(now, node, Life::Dead, why);
+        if agreed && at_once && self.state_of(node) == Some(Liveness::Suspect) {
+            self.set(now, node, Liveness::Dead, why);
         }
     }
 
@@ -483,7 +483,7 @@ impl Liveness {
         }
 
         let member = self.member(cx.now.mono, node);
-        if suspicion.of < member.known || matches!(member.state, Life::Dead | Life::Left) {
+        if suspicion.of < member.known || matches!(member.state, Liveness::Dead | Liveness::Left) {
             return;
         }
 
@@ -504,8 +504,8 @@ impl Liveness {
     fn on_withdrawn(&mut self, now: Mono, accuser: &NodeId, node: &NodeId) {
         let Some(evidence) = self.members.get_mut(node).and_then(|member| member.evidence.as_mut()) else { return };
         let was_last = evidence.suspicions.remove(accuser).is_some() && evidence.suspicions.is_empty();
-        if was_last && self.state_of(node) != Some(Life::Left) {
-            self.set(now, node, Life::Alive, SuspicionCause::Broken);
+        if was_last && self.state_of(node) != Some(Liveness::Left) {
+            self.set(now, node, Liveness::Alive, SuspicionCause::Broken);
         } else {
             self.schedule(node);
         }
@@ -519,7 +519,7 @@ impl Liveness {
         let suspected = watched.is_suspected.then(|| watched.node.clone());
         self.on_moved(link);
         if let Some(node) = suspected
-            && self.state_of(&node) != Some(Life::Left)
+            && self.state_of(&node) != Some(Liveness::Left)
         {
             self.mark_alive(now, &node);
         }
@@ -564,9 +564,9 @@ impl Liveness {
         }
 
         if info.left {
-            self.set(now, node, Life::Left, SuspicionCause::Broken);
+            self.set(now, node, Liveness::Left, SuspicionCause::Broken);
         } else if !suspected {
-            self.set(now, node, Life::Alive, SuspicionCause::Broken);
+            self.set(now, node, Liveness::Alive, SuspicionCause::Broken);
         } else {
             self.schedule(node);
         }
@@ -582,7 +582,7 @@ impl Liveness {
     fn overdue(&self, member: &MemberState) -> Mono {
         let Some(evidence) = &member.evidence else { return Mono::NEVER };
         match member.state {
-            Life::Suspect => {
+            Liveness::Suspect => {
                 let timeout = self.params.liveness.suspicion_timeout;
                 // A site may be switching hubs just when the refutation arrives, and has no link to another site (M7).
                 let is_indirect = member.is_metered || !evidence.suspicions.contains_key(&self.params.node);
@@ -590,8 +590,8 @@ impl Liveness {
                 let longer = if waits { BATCH_INTERVAL } else { Duration::ZERO };
                 member.since + if evidence.is_probed { timeout + longer } else { timeout / 2 }
             }
-            Life::Alive => evidence.broken_at().min(evidence.overruled_at(self.params.liveness.suspicion_timeout)),
-            Life::Dead | Life::Left => Mono::NEVER,
+            Liveness::Alive => evidence.broken_at().min(evidence.overruled_at(self.params.liveness.suspicion_timeout)),
+            Liveness::Dead | Liveness::Left => Mono::NEVER,
         }
     }
 
@@ -630,14 +630,14 @@ impl Liveness {
         self.watch_links(cx, own);
         let now = cx.now.mono;
         while let Some((due, node)) = self.due.first().cloned().filter(|(due, _)| *due <= now) {
-            if self.state_of(&node) == Some(Life::Suspect) {
+            if self.state_of(&node) == Some(Liveness::Suspect) {
                 self.probe_or_declare_dead(now, &node);
             } else {
                 self.drop_overruled(now, &node);
                 if self.is_overdue(now, &node) {
                     self.raise_suspicion(now, own, &node, SuspicionCause::Broken);
                     // If the member is not suspected, the next failed dial starts this anew.
-                    let alive = self.members.get_mut(&node).filter(|member| member.state == Life::Alive);
+                    let alive = self.members.get_mut(&node).filter(|member| member.state == Liveness::Alive);
                     if let Some(evidence) = alive.and_then(|member| member.evidence.as_mut()) {
                         evidence.broken = None;
                     }
@@ -658,7 +658,7 @@ impl Liveness {
                 self.facts.push(Fact::Seek { node: node.clone() });
                 self.schedule(node);
             }
-            None => self.set(now, node, Life::Dead, SuspicionCause::Silent),
+            None => self.set(now, node, Liveness::Dead, SuspicionCause::Silent),
         }
     }
 

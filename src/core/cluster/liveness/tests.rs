@@ -4,7 +4,7 @@ use crate::interface::cx::with_test_cx;
 use crate::time::{Now, Wall};
 
 struct World {
-    live: Liveness,
+    live: FailureDetector,
     now: Mono,
     fx: Vec<Effect>,
     is_news: bool,
@@ -21,10 +21,10 @@ fn stamp(n: u64) -> Hlc {
 impl World {
     fn new() -> Self {
         let params = Params::new("lab", name("me"), RegionId::new("main").unwrap(), "me".into());
-        Self { live: Liveness::new(&params), now: Mono::from_micros(1), fx: Vec::new(), is_news: true }
+        Self { live: FailureDetector::new(&params), now: Mono::from_micros(1), fx: Vec::new(), is_news: true }
     }
 
-    fn with<T>(&mut self, act: impl FnOnce(&mut Liveness, &mut Cx<'_>) -> T) -> T {
+    fn with<T>(&mut self, act: impl FnOnce(&mut FailureDetector, &mut Cx<'_>) -> T) -> T {
         let now = Now { mono: self.now, wall: Wall::from_millis(1) };
         with_test_cx(now, &mut self.fx, |cx| act(&mut self.live, cx))
     }
@@ -83,7 +83,7 @@ impl World {
         self.now = end;
     }
 
-    fn state(&self, node: &str) -> Option<Life> {
+    fn state(&self, node: &str) -> Option<Liveness> {
         self.live.state_of(&name(node))
     }
 
@@ -104,20 +104,20 @@ fn a_broken_link_makes_a_suspicion_then_a_death_and_a_newer_entry_refutes_both()
     world.known("a", 5);
     world.linked("a", 1);
     world.cut(1);
-    assert_eq!(world.state("a"), Some(Life::Alive), "it may come back at once");
+    assert_eq!(world.state("a"), Some(Liveness::Alive), "it may come back at once");
     world.pass(SECONDS(2));
-    assert_eq!(world.state("a"), Some(Life::Suspect));
+    assert_eq!(world.state("a"), Some(Liveness::Suspect));
     let facts = |world: &mut World| world.live.take_facts().into_iter().any(|f| matches!(f, Fact::Publish { .. }));
     assert!(facts(&mut world), "in public");
     world.known("a", 6);
-    assert_eq!(world.state("a"), Some(Life::Alive));
+    assert_eq!(world.state("a"), Some(Liveness::Alive));
     world.with(|live, cx| live.on_dial_failed(cx, &name("me"), &name("a"), cx.now.mono, false));
     world.pass(SECONDS(1));
-    assert_eq!(world.state("a"), Some(Life::Alive), "who was wrong waits longer");
+    assert_eq!(world.state("a"), Some(Liveness::Alive), "who was wrong waits longer");
     world.pass(SECONDS(20));
-    assert_eq!(world.state("a"), Some(Life::Dead));
+    assert_eq!(world.state("a"), Some(Liveness::Dead));
     world.linked("a", 2);
-    assert_eq!(world.state("a"), Some(Life::Alive));
+    assert_eq!(world.state("a"), Some(Liveness::Alive));
 }
 
 #[test]
@@ -127,9 +127,9 @@ fn two_accusers_and_a_refusal_make_a_death_at_once() {
     world.linked("a", 1);
     world.cut(1);
     world.with(|live, cx| live.on_dial_failed(cx, &name("me"), &name("a"), cx.now.mono, true));
-    assert_eq!(world.state("a"), Some(Life::Suspect));
+    assert_eq!(world.state("a"), Some(Liveness::Suspect));
     world.doubts("b", "a", 5, true);
-    assert_eq!(world.state("a"), Some(Life::Dead));
+    assert_eq!(world.state("a"), Some(Liveness::Dead));
 }
 
 #[test]
@@ -138,18 +138,18 @@ fn a_suspicion_that_comes_before_our_own_link_breaks_counts_from_then_on() {
     world.known("a", 5);
     world.linked("a", 1);
     world.doubts("b", "a", 5, true);
-    assert_eq!(world.state("a"), Some(Life::Alive), "our link stands");
+    assert_eq!(world.state("a"), Some(Liveness::Alive), "our link stands");
     world.cut(1);
-    assert_eq!(world.state("a"), Some(Life::Suspect), "what others say is all we know now");
+    assert_eq!(world.state("a"), Some(Liveness::Suspect), "what others say is all we know now");
     world.with(|live, cx| live.on_dial_failed(cx, &name("me"), &name("a"), cx.now.mono, true));
-    assert_eq!(world.state("a"), Some(Life::Dead), "two doubt, and one was refused");
+    assert_eq!(world.state("a"), Some(Liveness::Dead), "two doubt, and one was refused");
     let mut world = World::new();
     world.known("a", 5);
     world.linked("a", 1);
     world.doubts("b", "a", 5, true);
     world.known("a", 6);
     world.with(|live, cx| live.on_link_down(cx, LinkId(1), true));
-    assert_eq!(world.state("a"), Some(Life::Alive), "it has refuted that");
+    assert_eq!(world.state("a"), Some(Liveness::Alive), "it has refuted that");
 }
 
 #[test]
@@ -165,18 +165,18 @@ fn a_doubt_that_a_link_outlives_is_dropped() {
     }
     let mut footprint = Footprint::default();
     world.live.count(&mut footprint);
-    assert_eq!((world.state("a"), footprint.doubted), (Some(Life::Alive), 0));
+    assert_eq!((world.state("a"), footprint.doubted), (Some(Liveness::Alive), 0));
     world.with(|live, cx| live.on_link_down(cx, LinkId(1), true));
-    assert_eq!(world.state("a"), Some(Life::Alive));
+    assert_eq!(world.state("a"), Some(Liveness::Alive));
     world.live.take_facts();
     world.linked("a", 2);
     world.doubts("b", "a", 7, true);
     world.with(|live, cx| live.on_link_down(cx, LinkId(2), true));
-    assert_eq!(world.state("a"), Some(Life::Suspect));
+    assert_eq!(world.state("a"), Some(Liveness::Suspect));
     world.known("a", 8);
     world.pass(SECONDS(10));
     let said = world.live.take_facts().into_iter().any(|fact| matches!(fact, Fact::Publish { .. }));
-    assert!(!said && world.state("a") == Some(Life::Alive), "we have no doubt of our own");
+    assert!(!said && world.state("a") == Some(Liveness::Alive), "we have no doubt of our own");
 }
 
 #[test]
@@ -186,13 +186,13 @@ fn an_initial_sync_declares_no_member_dead_at_once() {
     world.is_news = false;
     world.doubts("b", "a", 5, true);
     world.doubts("c", "a", 5, true);
-    assert_eq!(world.state("a"), Some(Life::Suspect), "its newer word may be on its way");
+    assert_eq!(world.state("a"), Some(Liveness::Suspect), "its newer word may be on its way");
     world.known("a", 6);
-    assert_eq!(world.state("a"), Some(Life::Alive));
+    assert_eq!(world.state("a"), Some(Liveness::Alive));
     world.is_news = true;
     world.doubts("b", "a", 6, true);
     world.doubts("c", "a", 6, true);
-    assert_eq!(world.state("a"), Some(Life::Dead));
+    assert_eq!(world.state("a"), Some(Liveness::Dead));
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn a_silent_link_is_closed_and_its_peer_doubted() {
     world.known("a", 5);
     world.linked("a", 1);
     world.pass(SECONDS(3));
-    assert_eq!(world.state("a"), Some(Life::Suspect));
+    assert_eq!(world.state("a"), Some(Liveness::Suspect));
     assert!(world.fx.iter().any(|effect| matches!(effect, Effect::Hangup { link: LinkId(1) })));
 }
 
@@ -221,7 +221,7 @@ fn a_link_given_up_on_purpose_is_no_reason_for_suspicion() {
     world.linked("a", 1);
     world.with(|live, cx| live.on_link_down(cx, LinkId(1), true));
     world.pass(SECONDS(60));
-    assert_eq!(world.state("a"), Some(Life::Alive));
+    assert_eq!(world.state("a"), Some(Liveness::Alive));
 }
 
 #[test]
@@ -273,7 +273,7 @@ fn a_void_suspicion_is_ignored() {
     let mut world = World::new();
     world.known("a", 5);
     world.doubts("b", "a", 4, true);
-    assert_eq!(world.state("a"), Some(Life::Alive));
+    assert_eq!(world.state("a"), Some(Liveness::Alive));
 }
 
 #[test]
@@ -284,9 +284,9 @@ fn a_refusal_says_nothing_of_a_process_that_has_started_since() {
     world.pass(Duration::from_millis(100));
     world.known("a", 9);
     world.with(|live, cx| live.on_dial_failed(cx, &name("me"), &name("a"), since, true));
-    assert_eq!(world.state("a"), Some(Life::Alive));
+    assert_eq!(world.state("a"), Some(Liveness::Alive));
     world.with(|live, cx| live.on_dial_failed(cx, &name("me"), &name("a"), cx.now.mono, true));
-    assert_eq!(world.state("a"), Some(Life::Suspect));
+    assert_eq!(world.state("a"), Some(Liveness::Suspect));
 }
 
 #[test]
@@ -315,10 +315,10 @@ fn a_suspect_is_probed_once_before_it_is_declared_dead() {
     let timeout = world.live.params.liveness.suspicion_timeout;
     world.now = world.now + timeout / 2;
     world.with(|live, cx| live.on_deadline(cx, &name("me")));
-    assert_eq!((is_probed(&world.live.take_facts()), world.state("a")), (1, Some(Life::Suspect)));
+    assert_eq!((is_probed(&world.live.take_facts()), world.state("a")), (1, Some(Liveness::Suspect)));
     world.now = world.now + timeout / 2;
     world.with(|live, cx| live.on_deadline(cx, &name("me")));
-    assert_eq!((is_probed(&world.live.take_facts()), world.state("a")), (0, Some(Life::Dead)));
+    assert_eq!((is_probed(&world.live.take_facts()), world.state("a")), (0, Some(Liveness::Dead)));
 }
 
 #[test]
@@ -327,11 +327,11 @@ fn a_node_that_was_declared_dead_lives_again_once_its_last_accuser_has_reached_i
     world.known("a", 5);
     world.doubts("b", "a", 5, true);
     world.doubts("c", "a", 5, true);
-    assert_eq!(world.state("a"), Some(Life::Dead));
+    assert_eq!(world.state("a"), Some(Liveness::Dead));
     world.doubts("b", "a", 0, false);
-    assert_eq!(world.state("a"), Some(Life::Dead), "one of two doubts still");
+    assert_eq!(world.state("a"), Some(Liveness::Dead), "one of two doubts still");
     world.doubts("c", "a", 0, false);
-    assert_eq!(world.state("a"), Some(Life::Alive));
+    assert_eq!(world.state("a"), Some(Liveness::Alive));
 }
 
 #[test]
@@ -344,12 +344,12 @@ fn late_messages_do_not_revive_a_departed_member() {
     world.with(|live, cx| live.on_frame(cx, LinkId(1)));
     world.cut(1);
     world.pass(SECONDS(10));
-    assert_eq!(world.state("a"), Some(Life::Left));
+    assert_eq!(world.state("a"), Some(Liveness::Left));
 }
 
 #[test]
 fn a_new_link_revives_a_departed_member_only_if_it_has_started_again() {
-    for (start, linked, after_cut) in [(1, Life::Left, Life::Left), (7, Life::Alive, Life::Dead)] {
+    for (start, linked, after_cut) in [(1, Liveness::Left, Liveness::Left), (7, Liveness::Alive, Liveness::Dead)] {
         let mut world = World::new();
         let info = NodeInfo { left: true, ..world.info("a") };
         world.with(|live, cx| live.on_member(cx, &name("me"), &name("a"), &info, stamp(6)));
@@ -369,7 +369,7 @@ fn an_unannounced_peer_is_not_suspected_when_its_link_breaks() {
     world.linked("a", 1);
     world.cut(1);
     world.pass(SECONDS(5));
-    assert_eq!(world.state("a"), Some(Life::Alive));
+    assert_eq!(world.state("a"), Some(Liveness::Alive));
 }
 
 #[test]
@@ -386,7 +386,7 @@ fn a_state_counts_from_when_it_changed() {
 
 #[test]
 fn a_refuted_suspicion_delays_the_next_unless_the_host_refuses() {
-    for (refused, state) in [(false, Life::Alive), (true, Life::Suspect)] {
+    for (refused, state) in [(false, Liveness::Alive), (true, Liveness::Suspect)] {
         let mut world = World::new();
         world.known("a", 5);
         world.with(|live, cx| live.on_dial_failed(cx, &name("me"), &name("a"), cx.now.mono, false));
@@ -412,7 +412,9 @@ fn monitored_and_suspected_members_are_counted() {
 
 #[test]
 fn a_link_that_has_stood_for_the_longest_delay_ends_it_and_a_shorter_one_does_not() {
-    for (stood, state) in [(SUSPICION_DELAY_MAX, Life::Suspect), (SUSPICION_DELAY_MAX - SECONDS(1), Life::Alive)] {
+    for (stood, state) in
+        [(SUSPICION_DELAY_MAX, Liveness::Suspect), (SUSPICION_DELAY_MAX - SECONDS(1), Liveness::Alive)]
+    {
         let mut world = World::new();
         world.known("a", 5);
         world.with(|live, cx| live.on_dial_failed(cx, &name("me"), &name("a"), cx.now.mono, false));
@@ -434,9 +436,9 @@ fn a_node_without_its_entry_is_alive_only_while_it_is_linked() {
     world.known("known", 1);
     world.linked("known", 1);
     world.linked("new", 2);
-    assert_eq!(states(&world), [Some(Life::Alive); 2]);
+    assert_eq!(states(&world), [Some(Liveness::Alive); 2]);
 
     world.cut(1);
     world.cut(2);
-    assert_eq!(states(&world), [Some(Life::Alive), None]);
+    assert_eq!(states(&world), [Some(Liveness::Alive), None]);
 }

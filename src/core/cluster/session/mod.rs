@@ -350,7 +350,7 @@ impl Sessions {
             store: self.store,
             region: self.params.region.clone(),
             start,
-            life: self.incarnation,
+            incarnation: self.incarnation,
             addr: self.params.addr.clone(),
             software: self.params.software.clone(),
             wall: cx.raw_wall,
@@ -549,14 +549,19 @@ impl Sessions {
     /// A peer has our own name: it is ourselves, or another node with the same name, or a copy of our data directory.
     fn on_same_name(&mut self, cx: &mut Cx<'_>, link: LinkId, dialed: Option<Addr>, hello: &Hello) {
         let Some(start) = self.start else { return };
-        let ours =
-            Hello { start, life: self.incarnation, store: self.store, addr: self.params.addr.clone(), ..hello.clone() };
+        let ours = Hello {
+            start,
+            incarnation: self.incarnation,
+            store: self.store,
+            addr: self.params.addr.clone(),
+            ..hello.clone()
+        };
         if incarnation(hello) == incarnation(&ours) {
             self.facts.extend(dialed.map(Fact::SelfDialed));
             return self.close(cx, link);
         }
         // The one that started later is refused. After equal starts the random number of each start decides.
-        if (hello.start, hello.life) > (start, self.incarnation) {
+        if (hello.start, hello.incarnation) > (start, self.incarnation) {
             return self.refuse(cx, link, ErrorCode::Duplicate, duplicate_message(&ours, hello));
         }
         cx.fx.push(Effect::Stop { why: StopReason::Clone(duplicate_message(hello, &ours)) });
@@ -797,7 +802,7 @@ fn due(link: &Link) -> Mono {
 
 /// Identifies one run of a node: it differs after a restart, and for a copy of the data directory (T9).
 fn incarnation(hello: &Hello) -> (StoreId, Hlc, u32) {
-    (hello.store, hello.start, hello.life)
+    (hello.store, hello.start, hello.incarnation)
 }
 
 fn peer(link: LinkId, state: &Link) -> Option<Peer> {

@@ -47,7 +47,7 @@ impl World {
             store: StoreId(2),
             region: RegionId::new("main").unwrap(),
             start: Hlc::from_bits(20),
-            life: 7,
+            incarnation: 7,
             addr: node.into(),
             software: "test".to_owned(),
             wall: Wall::from_millis(1),
@@ -107,16 +107,16 @@ fn of_two_links_to_one_peer_both_ends_keep_that_of_the_smaller_name_or_the_newer
 
 #[test]
 fn the_later_incarnation_of_a_name_is_refused_and_self_dials_are_detected() {
-    let met = |store: u128, start: u64, life: u32| {
+    let met = |store: u128, start: u64, incarnation: u32| {
         let mut world = World::new("a", &[], ours());
         let start = Hlc::from_bits(start);
-        let hello = Hello { store: StoreId(store), start, life, ..world.hello("a", ours()) };
+        let hello = Hello { store: StoreId(store), start, incarnation, ..world.hello("a", ours()) };
         let fx = world.meet(1, true, &hello);
         (stops(&fx), errors(&fx), hangups(&fx).len(), world.sessions.take_facts())
     };
     assert_eq!(met(1, 10, 5), (false, vec![], 1, vec![Fact::SelfDialed("there".into())]));
-    for (store, start, life) in [(1, 11, 0), (2, 11, 0), (1, 10, 6)] {
-        assert_eq!(met(store, start, life), (false, vec![ErrorCode::Duplicate], 1, vec![]));
+    for (store, start, incarnation) in [(1, 11, 0), (2, 11, 0), (1, 10, 6)] {
+        assert_eq!(met(store, start, incarnation), (false, vec![ErrorCode::Duplicate], 1, vec![]));
     }
     assert!(met(1, 9, 9).0 && met(2, 9, 9).0 && met(1, 10, 4).0, "the other was first");
 }
@@ -127,7 +127,7 @@ fn late_frames_do_not_prove_an_incarnation_alive() {
         let mut world = World::new("a", &[], ours());
         let hello = world.hello("b", ours());
         world.meet(1, true, &hello);
-        world.meet(2, false, &Hello { start: Hlc::from_bits(30), life: 8, addr: "elsewhere".into(), ..hello });
+        world.meet(2, false, &Hello { start: Hlc::from_bits(30), incarnation: 8, addr: "elsewhere".into(), ..hello });
         for ms in frames {
             world.with_at(*ms, |sessions, cx| assert!(sessions.on_frame(cx, LinkId(1)), "it is in use"));
         }
@@ -151,7 +151,7 @@ fn a_peer_with_the_same_address_is_refused_only_when_the_older_link_has_lived_fo
         let hello = world.hello("b", ours());
         world.meet(1, true, &hello);
         for (link, ms, expected) in [(2, 1_000, vec![]), (3, 10_000, vec![]), (4, 17_000, vec![ErrorCode::Duplicate])] {
-            world.meet(link, false, &Hello { start: Hlc::from_bits(30), life: 8, store, ..hello.clone() });
+            world.meet(link, false, &Hello { start: Hlc::from_bits(30), incarnation: 8, store, ..hello.clone() });
             world.fx.clear();
             for ms in [ms, ms + 500] {
                 world.with_at(ms, |sessions, cx| assert!(sessions.on_frame(cx, LinkId(1))));
@@ -173,7 +173,7 @@ fn a_link_does_not_change_its_owner_who_may_say_hello_again() {
     };
     assert_eq!(met(|_| ()), (vec![], 0));
     assert_eq!(met(|hello| hello.node = name("d")), (vec![ErrorCode::Protocol], 1));
-    assert_eq!(met(|hello| hello.life = 8), (vec![ErrorCode::Protocol], 1));
+    assert_eq!(met(|hello| hello.incarnation = 8), (vec![ErrorCode::Protocol], 1));
 }
 
 #[test]

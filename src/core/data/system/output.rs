@@ -97,7 +97,8 @@ pub struct ChainProgress {
     /// The last block that need not be sent any more.
     pub block: u64,
     /// The position that holds for all times: the incarnation of the gateway, and the number of a segment.
-    pub life: Hlc,
+    #[serde(rename = "life")]
+    pub incarnation: Hlc,
     #[serde(rename = "piece")]
     pub segment: u64,
     /// Positions by time, ascending by time. Empty if all are equal.
@@ -128,7 +129,7 @@ impl ChainProgress {
             node: chain.node.clone(),
             store: chain.store,
             block: 0,
-            life: incarnation,
+            incarnation,
             segment,
             steps: Vec::new(),
             newest: None,
@@ -150,7 +151,7 @@ impl ChainProgress {
     /// The position for readings of this time.
     pub(crate) fn position_at(&self, time: Wall) -> Position {
         let step = self.steps.iter().rev().find(|step| step.from <= time);
-        step.map(|step| step.position).unwrap_or_default().max((self.life, self.segment))
+        step.map(|step| step.position).unwrap_or_default().max((self.incarnation, self.segment))
     }
 
     /// The lowest position for any of these times.
@@ -161,7 +162,8 @@ impl ChainProgress {
 
     /// Whether the position for some time is within this range.
     pub(crate) fn has_position_in(&self, range: Range<Position>) -> bool {
-        range.contains(&(self.life, self.segment)) || self.steps.iter().any(|step| range.contains(&step.position))
+        range.contains(&(self.incarnation, self.segment))
+            || self.steps.iter().any(|step| range.contains(&step.position))
     }
 
     /// Records that the target has the readings in `times` up to `position`.
@@ -186,7 +188,8 @@ impl ChainProgress {
             times.into_iter().map(|from| ProgressStep { from, position: position(from, self.position_at(from)) });
         let mut steps: Vec<ProgressStep> = steps.collect();
         steps.dedup_by_key(|step| step.position);
-        (self.life, self.segment) = steps.iter().map(|step| step.position).min().expect("there is a step from time 0");
+        (self.incarnation, self.segment) =
+            steps.iter().map(|step| step.position).min().expect("there is a step from time 0");
         self.steps = if steps.len() > 1 { steps } else { Vec::new() };
     }
 }

@@ -3,8 +3,8 @@
 //! A [`Segment`] may end with a trailer, behind the payload, where released versions do not look:
 //!
 //! ```text
-//! store, life, number    16, 8 and 8 bytes, little-endian
-//! tag                    8 bytes: `copy-of1`, or `follows1` in the first segment after a start
+//! store, incarnation, number    16, 8 and 8 bytes, little-endian
+//! tag                           8 bytes: `copy-of1`, or `follows1` in the first segment after a start
 //! ```
 
 use std::sync::Arc;
@@ -53,7 +53,7 @@ impl Segment {
 
     fn with_trailer(mut self, (store, position): SegmentId, tag: &[u8; 8]) -> Self {
         self.samples.extend(store.0.to_le_bytes());
-        self.samples.extend(position.life.bits().to_le_bytes());
+        self.samples.extend(position.incarnation.bits().to_le_bytes());
         self.samples.extend(position.number.to_le_bytes());
         self.samples.extend(tag);
         self
@@ -64,7 +64,7 @@ impl Segment {
         let (rest, incarnation) = rest.split_last_chunk()?;
         let store = StoreId(u128::from_le_bytes(*rest.last_chunk()?));
         let incarnation = Hlc::from_bits(u64::from_le_bytes(*incarnation));
-        Some((store, TailPosition { life: incarnation, number: u64::from_le_bytes(*number) }))
+        Some((store, TailPosition { incarnation, number: u64::from_le_bytes(*number) }))
     }
 }
 
@@ -81,9 +81,9 @@ pub fn missing_segments<'a>(
             0 | 1 => segment.previous().unwrap_or(found),
             number => TailPosition { number: number - 1, ..segment.place },
         };
-        let TailPosition { life, number: end } = expected.max(found);
-        let start = if life == found.life { found.number } else { 0 };
-        (start..end).map(move |number| TailPosition { life, number: number + 1 })
+        let TailPosition { incarnation, number: end } = expected.max(found);
+        let start = if incarnation == found.incarnation { found.number } else { 0 };
+        (start..end).map(move |number| TailPosition { incarnation, number: number + 1 })
     })
 }
 
@@ -96,31 +96,34 @@ pub struct Inventory(Vec<Range>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Range {
     store: StoreId,
-    life: Hlc,
+    #[serde(rename = "life")]
+    incarnation: Hlc,
     first: u64,
     last: u64,
 }
 
 impl Inventory {
-    pub(crate) fn contains(&self, (store, TailPosition { life, number }): SegmentId) -> bool {
-        self.0.iter().any(|it| it.store == store && it.life == life && (it.first..=it.last).contains(&number))
+    pub(crate) fn contains(&self, (store, TailPosition { incarnation, number }): SegmentId) -> bool {
+        self.0
+            .iter()
+            .any(|it| it.store == store && it.incarnation == incarnation && (it.first..=it.last).contains(&number))
     }
 
-    pub(crate) fn insert(&mut self, (store, TailPosition { life, number }): SegmentId) {
-        self.add(Range { store, life, first: number, last: number });
+    pub(crate) fn insert(&mut self, (store, TailPosition { incarnation, number }): SegmentId) {
+        self.add(Range { store, incarnation, first: number, last: number });
     }
 
     /// Adds a segment and all earlier ones since the same start.
-    pub(crate) fn insert_up_to(&mut self, (store, TailPosition { life, number }): SegmentId) {
+    pub(crate) fn insert_up_to(&mut self, (store, TailPosition { incarnation, number }): SegmentId) {
         if number > 0 {
-            self.add(Range { store, life, first: 1, last: number });
+            self.add(Range { store, incarnation, first: 1, last: number });
         }
     }
 
     fn add(&mut self, mut new: Range) {
         self.0.retain(|old| {
             let touches = old.first <= new.last.saturating_add(1) && new.first <= old.last.saturating_add(1);
-            let is_merged = old.store == new.store && old.life == new.life && touches;
+            let is_merged = old.store == new.store && old.incarnation == new.incarnation && touches;
             if is_merged {
                 new.first = new.first.min(old.first);
                 new.last = new.last.max(old.last);
@@ -139,8 +142,8 @@ mod tests {
     use super::*;
     use crate::series::{Series, pack, unpack};
 
-    fn at(life: u64, number: u64) -> TailPosition {
-        TailPosition { life: Hlc::from_bits(life), number }
+    fn at(incarnation: u64, number: u64) -> TailPosition {
+        TailPosition { incarnation: Hlc::from_bits(incarnation), number }
     }
 
     #[test]
@@ -155,7 +158,8 @@ mod tests {
     #[test]
     fn a_segment_is_missing_only_if_a_later_one_follows_it() {
         let plain = |place| Arc::new(Segment { place, samples: Vec::new() });
-        let first = |life, previous| Arc::new(Segment::first(at(life, 1), Vec::new(), (StoreId(1), previous)));
+        let first =
+            |incarnation, previous| Arc::new(Segment::first(at(incarnation, 1), Vec::new(), (StoreId(1), previous)));
         let tail = [plain(at(1, 5)), first(2, at(1, 5)), plain(at(2, 3)), first(3, at(2, 4)), plain(at(4, 1))];
         assert_eq!(missing_segments(at(1, 3), &tail).collect::<Vec<_>>(), [at(1, 4), at(2, 2), at(2, 4)]);
         assert_eq!(missing_segments(at(2, 4), &tail).next(), None);

@@ -26,7 +26,8 @@ pub use watermark::{StoredWatermark, Watermark, Watermarks};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TailPosition {
     /// The first stamp after the start.
-    pub life: Hlc,
+    #[serde(rename = "life")]
+    pub incarnation: Hlc,
     /// The segment number, starting at 1.
     pub number: u64,
 }
@@ -34,7 +35,7 @@ pub struct TailPosition {
 impl TailPosition {
     /// The next position.
     pub const fn next(self) -> Self {
-        Self { life: self.life, number: self.number + 1 }
+        Self { incarnation: self.incarnation, number: self.number + 1 }
     }
 }
 

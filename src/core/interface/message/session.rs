@@ -30,7 +30,8 @@ pub struct Hello {
     /// Its clock at the start of this incarnation; distinguishes a restart from a clone.
     pub start: Hlc,
     /// Random for each incarnation: two copies of one data directory may start at the same clock watermark.
-    pub life: u32,
+    #[serde(rename = "life")]
+    pub incarnation: u32,
     /// Where it listens for peers.
     pub addr: Addr,
     /// Software version. Parameters may follow it, each behind a `;`.

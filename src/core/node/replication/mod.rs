@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use crate::cluster::consensus::Member;
 use crate::cluster::gossip::Gossip;
-use crate::cluster::liveness::Liveness;
+use crate::cluster::liveness::FailureDetector;
 use crate::cluster::session::Peer;
 use crate::cluster::{gossip, liveness};
 use crate::data::alarm::config::AlarmConfig;
@@ -38,7 +38,7 @@ use crate::interface::cx::Cx;
 use crate::interface::message::GossipMessage;
 use crate::interface::notice::{Notice, SuspicionCause};
 use crate::interface::params::Params;
-use crate::interface::view::{Footprint, Liveness as Life};
+use crate::interface::view::{Footprint, Liveness};
 use crate::node::replication::orphans::Orphans;
 use crate::node::replication::signing::Signing;
 use crate::node::replication::verifying::Unverified;
@@ -63,7 +63,7 @@ pub(crate) struct Replication {
     clock: Timekeeper,
     replica: Replica,
     pub gossip: Gossip,
-    pub liveness: Liveness,
+    pub liveness: FailureDetector,
     own: Own,
     /// True if this node keeps a history.
     pub keeps_history: bool,
@@ -115,7 +115,7 @@ impl Replication {
             clock: Timekeeper::recover(params, mark, now),
             replica: Replica::new(params.clock_skew_max, params.retain, params.gossip.sketch_symbols_max),
             gossip: Gossip::new(params, last_seen),
-            liveness: Liveness::new(params),
+            liveness: FailureDetector::new(params),
             own: Own::default(),
             keeps_history: false,
             is_history_filling: false,
@@ -176,7 +176,7 @@ impl Replication {
     }
 
     /// The state of another node; `None` if it is not known.
-    pub(crate) fn liveness_of(&self, node: &NodeId) -> Option<Life> {
+    pub(crate) fn liveness_of(&self, node: &NodeId) -> Option<Liveness> {
         self.liveness.evident_state_of(node)
     }
 
@@ -210,11 +210,11 @@ impl Replication {
         self.local_members()
             .map(|(node, info)| {
                 let own = *node == self.me.node;
-                let state = self.liveness.state_of(node).unwrap_or(Life::Dead);
+                let state = self.liveness.state_of(node).unwrap_or(Liveness::Dead);
                 let since = self.liveness.since(node).unwrap_or(now);
                 Member {
                     voter: Voter { node: node.clone(), store: info.store },
-                    alive: own || state == Life::Alive || state == Life::Suspect,
+                    alive: own || state == Liveness::Alive || state == Liveness::Suspect,
                     since: now.since(since),
                 }
             })
@@ -427,7 +427,7 @@ impl Replication {
     #[inline(never)]
     pub(crate) fn on_watched(&mut self, cx: &mut Cx<'_>, fact: liveness::Fact, part: Part) {
         match fact {
-            liveness::Fact::Changed { node, state, why } => self.on_life(cx, &node, state, why),
+            liveness::Fact::Changed { node, state, why } => self.on_liveness(cx, &node, state, why),
             liveness::Fact::Publish { channel, value } => {
                 let scope = self.scope_of_suspicion(&channel, part);
                 self.publish_scoped(cx, channel, value, scope);
@@ -465,20 +465,20 @@ impl Replication {
         part.votes || self.info_of(node).is_none_or(|info| info.region == self.params.region)
     }
 
-    fn on_life(&mut self, cx: &mut Cx<'_>, node: &NodeId, state: Life, why: SuspicionCause) {
-        self.gossip.on_life(cx.now.mono, node, state);
+    fn on_liveness(&mut self, cx: &mut Cx<'_>, node: &NodeId, state: Liveness, why: SuspicionCause) {
+        self.gossip.on_liveness(cx.now.mono, node, state);
         let node = node.clone();
         cx.notice(match state {
-            Life::Alive => Notice::Alive { node },
-            Life::Suspect => Notice::Suspected { node, why },
-            Life::Dead => Notice::Died { node },
-            Life::Left => Notice::Left { node },
+            Liveness::Alive => Notice::Alive { node },
+            Liveness::Suspect => Notice::Suspected { node, why },
+            Liveness::Dead => Notice::Died { node },
+            Liveness::Left => Notice::Left { node },
         });
     }
 
     /// A node has published its `@node` entry.
     pub(crate) fn on_member(&mut self, cx: &mut Cx<'_>, node: &NodeId, info: &NodeInfo, stamp: Hlc) {
-        let was_running = matches!(self.liveness.state_of(node), Some(Life::Alive | Life::Suspect));
+        let was_running = matches!(self.liveness.state_of(node), Some(Liveness::Alive | Liveness::Suspect));
         self.liveness.on_member(cx, &self.me.node, node, info, stamp);
         self.gossip.on_member(node, info, self.liveness.state_of(node));
         if !was_running {

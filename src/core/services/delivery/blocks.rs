@@ -114,7 +114,7 @@ impl PendingBlocks {
 
     /// Moves the progress past the seals of which the target has every segment.
     pub(super) fn pass_covered(&mut self, progress: &mut ChainProgress) {
-        while let Some(seal) = self.seals.pop_front_if(|seal| seal.covers <= (progress.life, progress.segment)) {
+        while let Some(seal) = self.seals.pop_front_if(|seal| seal.covers <= (progress.incarnation, progress.segment)) {
             progress.block = progress.block.max(seal.last_block);
         }
     }

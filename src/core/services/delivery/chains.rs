@@ -27,7 +27,7 @@ const RECENT_SEALS: usize = 2;
 pub(super) type Position = (Hlc, u64);
 
 pub(super) fn position(position: TailPosition) -> Position {
-    (position.life, position.number)
+    (position.incarnation, position.number)
 }
 
 /// A chain that this gateway sends.
@@ -55,7 +55,10 @@ impl ChainTask {
             let (store, original) = segment.id(self.progress.store);
             let (incarnation, number) = progress.position_at(time);
             // Progress in a later incarnation says nothing about segments lost at the end of an earlier one.
-            segment.is_copy() && store == progress.store && incarnation == original.life && number >= original.number
+            segment.is_copy()
+                && store == progress.store
+                && incarnation == original.incarnation
+                && number >= original.number
         })
     }
 
@@ -71,7 +74,7 @@ impl ChainTask {
     fn after(history: &History, progress: ChainProgress) -> Self {
         let chain = progress.chain();
         let (head, covers) = history.heads().get(&chain).map(|head| (head.number, head.covers)).unwrap_or_default();
-        let sent = TailPosition { life: progress.life, number: progress.segment };
+        let sent = TailPosition { incarnation: progress.incarnation, number: progress.segment };
         let segments = history.segments_following(&chain, covers.max(sent));
         Self { progress, sensors: None, head, segments, sealed: Vec::new(), originals: Vec::new() }
     }
@@ -79,7 +82,8 @@ impl ChainTask {
     /// The task of sending a chain again, from its beginning or from `progress` on. A gap in a copy does not block it.
     pub fn again(history: &History, chain: &ChainId, progress: Option<ChainProgress>) -> Self {
         let progress = progress.unwrap_or_else(|| ChainProgress::at(chain, Position::default()));
-        let segments = history.segments_after(chain, TailPosition { life: progress.life, number: progress.segment });
+        let segments =
+            history.segments_after(chain, TailPosition { incarnation: progress.incarnation, number: progress.segment });
         Self { segments, ..Self::after(history, progress) }
     }
 
@@ -179,7 +183,7 @@ impl ChainState {
 
         let recent = self.seals.iter().rev().take(RECENT_SEALS).map(|(end, _)| *end).min().unwrap_or_default();
         self.seals.retain(|(end, segments)| {
-            let is_recent_and_unsent = *end >= recent && (progress.life, progress.segment) < *end;
+            let is_recent_and_unsent = *end >= recent && (progress.incarnation, progress.segment) < *end;
             is_recent_and_unsent || progress.has_position_in(position(segments[0].place)..*end)
         });
     }
@@ -199,7 +203,7 @@ fn may_be_restarting(node: &Node, table: &Table, gateway: &NodeId) -> bool {
 fn begin(history: &History, table: &Table, chain: &ChainId) -> ChainProgress {
     let covered = history.heads().get(chain).map(|head| head.covers).unwrap_or_default();
     let newest = history.segments_after(chain, covered).last().map_or(covered, |segment| segment.place);
-    let start = table.since.map_or(newest, |incarnation| newest.min(TailPosition { life: incarnation, number: 0 }));
+    let start = table.since.map_or(newest, |incarnation| newest.min(TailPosition { incarnation, number: 0 }));
     ChainProgress::at(chain, position(start))
 }
 

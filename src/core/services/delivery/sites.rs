@@ -38,7 +38,7 @@ pub(super) struct Incarnations(BTreeMap<StoreId, VecDeque<ChainProgress>>);
 impl Incarnations {
     pub(super) fn note(&mut self, progress: &ChainProgress) {
         let known = self.0.entry(progress.store).or_default();
-        known.retain(|earlier| earlier.life != progress.life);
+        known.retain(|earlier| earlier.incarnation != progress.incarnation);
         if known.len() == INCARNATIONS_MAX {
             known.pop_front();
         }

@@ -32,7 +32,7 @@ impl Gateway {
     fn append(&mut self, mut block: Block) -> Block {
         self.number += 1;
         block.header.number = self.number;
-        block.covers.life = Hlc::from_bits(self.own.store.0 as u64);
+        block.covers.incarnation = Hlc::from_bits(self.own.store.0 as u64);
         keep_block(&self.history, &block);
         block
     }

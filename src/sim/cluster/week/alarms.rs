@@ -131,7 +131,7 @@ impl Cluster {
     /// Whether a sensor has been too warm and not silenced for this long, and for the time that a notification may take.
     fn must_fire_for(&self, m: usize, length: u64) -> bool {
         let length = length + SETTLED_AFTER;
-        self.week.measured.steady_state(m, self.members[m].life, length) == Some(true)
+        self.week.measured.steady_state(m, self.members[m].incarnation, length) == Some(true)
             && self.last_silence(m).is_none_or(|until| until + length < self.queue.now())
     }
 
@@ -264,7 +264,7 @@ impl Cluster {
     }
 
     fn is_warm(&self, m: usize) -> Option<bool> {
-        self.week.measured.steady_state(m, self.members[m].life, SETTLED_AFTER)
+        self.week.measured.steady_state(m, self.members[m].incarnation, SETTLED_AFTER)
     }
 
     fn is_open(&self, receiver: &str, subject: &About) -> bool {

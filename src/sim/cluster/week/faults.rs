@@ -58,7 +58,7 @@ impl Cluster {
                 for other in region.into_iter().filter(|other| *other != m) {
                     self.kill_for(other, false, span);
                 }
-                self.queue.after(span / 2, SimEvent::Leave { member: m, life: self.members[m].life });
+                self.queue.after(span / 2, SimEvent::Leave { member: m, incarnation: self.members[m].incarnation });
             }
             Fault::RegionCut => {
                 return self.block(pairs(count, |a, b| region.contains(&a) != region.contains(&b)), span);

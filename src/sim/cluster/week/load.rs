@@ -67,7 +67,7 @@ impl Cluster {
             if is_silenced {
                 self.week.measured.excuse_last(m);
             }
-            let value = self.week.measured.measure(m, member.life, now, period, is_warm);
+            let value = self.week.measured.measure(m, member.incarnation, now, period, is_warm);
             if is_silenced {
                 self.week.measured.excuse_last(m);
             }
@@ -87,7 +87,7 @@ impl Cluster {
     fn pass_on(&mut self, m: usize, mut reading: Reading, is_warm: bool) {
         let now = self.queue.now();
         if CHANGES_ONLY.contains(&m) {
-            let state = (self.members[m].life, is_warm);
+            let state = (self.members[m].incarnation, is_warm);
             if self.week.reported.get(&m).is_some_and(|(at, last)| *last == state && now < at + REPORT_INTERVAL) {
                 return;
             }
@@ -119,7 +119,8 @@ impl Cluster {
     }
 
     fn note_measured(&mut self, m: usize, channel: &str, at: u64, value: f64, is_beyond_limit: bool) {
-        let measurement = Measurement { time: truth(at), value, is_beyond_limit, process: Some(self.members[m].life) };
+        let measurement =
+            Measurement { time: truth(at), value, is_beyond_limit, process: Some(self.members[m].incarnation) };
         self.oracles.alarms.truth.on_measured(format!("{}:{channel}", self.members[m].id), measurement);
     }
 

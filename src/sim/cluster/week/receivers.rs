@@ -59,7 +59,7 @@ impl Cluster {
     /// Tells a gateway whether the office is closed, as its driver would.
     pub(in crate::cluster) fn report_hours(&mut self, m: usize) {
         let is_closed = office_open_for(self.queue.now()).is_none();
-        let state = (self.members[m].life, is_closed);
+        let state = (self.members[m].incarnation, is_closed);
         if self.members[m].params.alarms.sends.contains(OFFICE) && self.week.off_hours.insert(m, state) != Some(state) {
             let receivers = BTreeSet::from_iter(is_closed.then(|| OFFICE.to_owned()));
             let request = self.request();
@@ -112,7 +112,10 @@ impl Cluster {
             self.check("all-clear", self.check_is_back(alarm));
         }
 
-        self.queue.after(SECOND / 100, SimEvent::Told { member: m, life: self.members[m].life, letter: notification });
+        self.queue.after(
+            SECOND / 100,
+            SimEvent::Told { member: m, incarnation: self.members[m].incarnation, letter: notification },
+        );
     }
 
     /// Fails if a gateway sends an alarm about something that has not happened.

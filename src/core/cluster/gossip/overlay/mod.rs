@@ -43,7 +43,7 @@ use crate::data::system::Addr;
 use crate::id::{LinkId, NodeId, RegionId};
 use crate::interface::cx::Cx;
 use crate::interface::params::Params;
-use crate::interface::view::Liveness as Life;
+use crate::interface::view::Liveness;
 use crate::rng::Rng;
 use crate::time::Mono;
 use crate::vec_map::{VecMap, VecSet};
@@ -325,7 +325,7 @@ impl Overlay {
     }
 
     /// A member published its address. `liveness` says whether it is thought to be alive.
-    pub(super) fn on_member(&mut self, node: &NodeId, addr: &Addr, region: &RegionId, liveness: Option<Life>) {
+    pub(super) fn on_member(&mut self, node: &NodeId, addr: &Addr, region: &RegionId, liveness: Option<Liveness>) {
         if *node == self.params.node {
             return;
         }
@@ -338,7 +338,7 @@ impl Overlay {
             contact.region = Some(region.clone());
         }
         if let Some(liveness) = liveness {
-            self.on_life(node, liveness);
+            self.on_liveness(node, liveness);
         }
     }
 
@@ -354,15 +354,15 @@ impl Overlay {
     }
 
     /// A member's liveness has changed.
-    pub(super) fn on_life(&mut self, node: &NodeId, liveness: Life) {
+    pub(super) fn on_liveness(&mut self, node: &NodeId, liveness: Liveness) {
         let Some(known) = self.members.get(node) else { return };
         let membership = match liveness {
             // A site is never dialed, so it is in no pool from which members are drawn (M3).
             _ if known.foreign && known.metered => Membership::Nowhere,
-            Life::Alive if known.foreign => Membership::Far,
-            Life::Alive => Membership::Near,
-            Life::Dead => Membership::Dead,
-            Life::Suspect | Life::Left => Membership::Nowhere,
+            Liveness::Alive if known.foreign => Membership::Far,
+            Liveness::Alive => Membership::Near,
+            Liveness::Dead => Membership::Dead,
+            Liveness::Suspect | Liveness::Left => Membership::Nowhere,
         };
         if membership != known.membership {
             self.deaths += usize::from(membership == Membership::Dead && !known.foreign);

@@ -30,7 +30,7 @@ impl World {
         overlay.met = true;
         for n in 0..members {
             let node = name(&format!("n{n}"));
-            overlay.on_member(&node, &node.as_str().into(), &main(), Some(Life::Alive));
+            overlay.on_member(&node, &node.as_str().into(), &main(), Some(Liveness::Alive));
         }
         Self { overlay, rng: Rng::new(7), now: Mono::from_micros(1), fx: Vec::new(), next_link: 1 }
     }
@@ -132,7 +132,7 @@ fn members_are_looked_for_where_they_were_last_seen_when_no_bootstrap_peer_is_th
     world.pass(SECONDS(4), false);
     for n in 0..20 {
         let node = name(&format!("n{n}"));
-        world.overlay.on_member(&node, &format!("elsewhere-{n}").as_str().into(), &main(), Some(Life::Dead));
+        world.overlay.on_member(&node, &format!("elsewhere-{n}").as_str().into(), &main(), Some(Liveness::Dead));
     }
     let late = world.pass(SECONDS(60), false);
     assert_eq!(world.overlay.unmentioned.len(), 0, "the first peer has told where they are");
@@ -147,7 +147,7 @@ fn an_unmentioned_member_is_dialed_even_after_a_peer_is_met() {
     }
     world.up("boot", true);
     world.up("n0", true);
-    world.overlay.on_member(&name("n1"), &"moved".into(), &main(), Some(Life::Alive));
+    world.overlay.on_member(&name("n1"), &"moved".into(), &main(), Some(Liveness::Alive));
     world.up("moved", false);
     world.now = world.now + unmentioned::MENTION_TIMEOUT * 2;
     assert_eq!(world.dials(), ["n2".into()] as [Addr; 1]);
@@ -200,7 +200,7 @@ fn a_lost_neighbour_is_dialed_at_once_and_replaced() {
     world.with(|overlay, cx| {
         assert_eq!(overlay.on_dial_failed(cx, &lost.as_str().into()).map(|(node, _)| node), Some(lost.clone()))
     });
-    world.overlay.on_life(&lost, Life::Dead);
+    world.overlay.on_liveness(&lost, Liveness::Dead);
     world.pass(SECONDS(3), true);
     assert_eq!(world.links(), 6);
 }
@@ -234,7 +234,7 @@ fn a_lost_neighbour_that_takes_connections_and_drops_them_is_dialed_again_some_t
 #[test]
 fn ten_thousand_dead_members_cost_few_dials() {
     let mut world = World::new(10_000);
-    (0..10_000).for_each(|n| world.overlay.on_life(&name(&format!("n{n}")), Life::Dead));
+    (0..10_000).for_each(|n| world.overlay.on_liveness(&name(&format!("n{n}")), Liveness::Dead));
     let dialed = world.pass(SECONDS(100), false);
     assert!((10..=40).contains(&dialed), "{dialed} dials in 100 s");
 }
@@ -348,7 +348,7 @@ fn a_temporary_link_is_closed_when_it_expires() {
 fn probe_suspects(world: &mut World, numbers: std::ops::Range<usize>) -> usize {
     let suspects: Vec<NodeId> = numbers.map(|n| name(&format!("n{n}"))).collect();
     for suspect in &suspects {
-        world.overlay.on_life(suspect, Life::Suspect);
+        world.overlay.on_liveness(suspect, Liveness::Suspect);
         world.overlay.probe_suspect(world.now, suspect);
     }
     world.dials().iter().filter(|addr| suspects.contains(&name(addr))).count()
@@ -412,7 +412,7 @@ fn looked_up(members: usize, deaths: usize) -> usize {
     world.pass(SECONDS(30), true);
     let all = (0..members).map(|n| name(&format!("n{n}")));
     let dead: Vec<NodeId> = all.filter(|node| !world.overlay.links.has(node)).take(deaths).collect();
-    dead.iter().for_each(|node| world.overlay.on_life(node, Life::Dead));
+    dead.iter().for_each(|node| world.overlay.on_liveness(node, Liveness::Dead));
     let live = |addr: &&Addr| !dead.iter().any(|node| Addr::from(node.as_str()) == **addr);
     assert_eq!(world.dials().iter().filter(live).count(), 0, "more may be told of");
     world.now = world.now + SETTLE;
@@ -442,10 +442,10 @@ fn the_pinned_are_reached_under_whatever_address_they_come_back() {
     world.overlay.pin(BTreeSet::from([name("n50")]));
     world.pass(SECONDS(5), true);
     let link = world.overlay.links.to(&name("n50")).expect("reached");
-    world.overlay.on_life(&name("n50"), Life::Dead);
+    world.overlay.on_liveness(&name("n50"), Liveness::Dead);
     world.down(link);
     world.pass(SECONDS(60), false);
-    world.overlay.on_member(&name("n50"), &"elsewhere".into(), &main(), Some(Life::Alive));
+    world.overlay.on_member(&name("n50"), &"elsewhere".into(), &main(), Some(Liveness::Alive));
     assert!(world.dials().contains(&"elsewhere".into()));
 }
 
@@ -455,7 +455,7 @@ fn a_peer_that_closes_each_new_link_is_redialed_with_pauses() {
     let mut params = Params::new("lab", name("me"), main(), "me".into());
     params.bootstrap = vec!["n0".into()];
     world.overlay = Overlay::new(&params, BTreeMap::new());
-    world.overlay.on_member(&name("n0"), &"n0".into(), &main(), Some(Life::Alive));
+    world.overlay.on_member(&name("n0"), &"n0".into(), &main(), Some(Liveness::Alive));
     let mut dialed_at_ms = Vec::new();
     for ms in 0..500 {
         for addr in world.dials() {
@@ -480,7 +480,7 @@ fn bootstrap_addresses_are_all_dialed_until_their_owners_are_known_to_be_there()
     world.up("n1", true);
     world.with(|overlay, cx| overlay.on_dial_failed(cx, &"n2".into()));
     assert_eq!(world.pass(SECONDS(1), false), 3, "the other is still wanted");
-    world.overlay.on_member(&name("n2"), &"n2".into(), &main(), Some(Life::Alive));
+    world.overlay.on_member(&name("n2"), &"n2".into(), &main(), Some(Liveness::Alive));
     world.up("n2", false);
     assert_eq!(world.pass(SECONDS(20), false), 0);
 }
@@ -557,7 +557,7 @@ fn temporary_remote_link(votes: bool) -> (bool, bool) {
     world.overlay.set_votes(votes);
     world.pass(SECONDS(1), true);
     let far = name("far");
-    world.overlay.on_member(&far, &"far".into(), &RegionId::new("far").unwrap(), Some(Life::Alive));
+    world.overlay.on_member(&far, &"far".into(), &RegionId::new("far").unwrap(), Some(Liveness::Alive));
     let now = world.now;
     world.overlay.want(now, &far);
     let link = world.up_in("far", true, "far");
@@ -629,8 +629,8 @@ fn kept(world: &mut World) -> BTreeSet<NodeId> {
 fn addresses_are_kept_of_neighbours_and_of_those_there_in_our_own_region() {
     let mut world = World::new(1);
     let far = RegionId::new("far").unwrap();
-    world.overlay.on_member(&name("dead"), &"a:1".into(), &main(), Some(Life::Dead));
-    world.overlay.on_member(&name("stranger"), &"b:1".into(), &far, Some(Life::Alive));
+    world.overlay.on_member(&name("dead"), &"a:1".into(), &main(), Some(Liveness::Dead));
+    world.overlay.on_member(&name("stranger"), &"b:1".into(), &far, Some(Liveness::Alive));
     world.up_in("neighbour", false, "far");
     assert_eq!(kept(&mut world), BTreeSet::from([name("n0"), name("neighbour")]));
 }

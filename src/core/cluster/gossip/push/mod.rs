@@ -329,7 +329,7 @@ impl Push {
     }
 
     /// An origin's liveness has changed.
-    pub(super) fn on_life(&mut self, now: Mono, origin: &NodeId, is_dead: bool) {
+    pub(super) fn on_liveness(&mut self, now: Mono, origin: &NodeId, is_dead: bool) {
         let Some(number) = self.known(origin) else { return };
         let until = &mut self.origins[number as usize].healing_until;
         *until = if is_dead { Mono::NEVER } else { (*until).min(now + HEALING_TIME) };

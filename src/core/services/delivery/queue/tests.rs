@@ -58,9 +58,9 @@ fn adopted_segments_are_sent_only_if_the_target_may_lack_them() {
     for is_sealed in [false, true] {
         let mut sender = Sender::new();
         sender.originals = vec![ChainProgress::at(&lost, (Hlc::from_bits(7), 2))];
-        for (life, number) in [(6, 1), (7, 1), (7, 2), (7, 3)] {
-            let place = TailPosition { life: Hlc::from_bits(life), number };
-            let segment = Segment { place, samples: sender.pack([life * 10 + number]) };
+        for (incarnation, number) in [(6, 1), (7, 1), (7, 2), (7, 3)] {
+            let place = TailPosition { incarnation: Hlc::from_bits(incarnation), number };
+            let segment = Segment { place, samples: sender.pack([incarnation * 10 + number]) };
             sender.last = sender.last.next();
             sender.tail.push(Arc::new(segment.copied_to(sender.last, lost.store)));
         }
@@ -117,7 +117,7 @@ impl Sender {
             tail: Vec::new(),
             sealed: Vec::new(),
             originals: Vec::new(),
-            last: TailPosition { life: Hlc::from_bits(1), number: 0 },
+            last: TailPosition { incarnation: Hlc::from_bits(1), number: 0 },
             covers: TailPosition::default(),
             progress: ChainProgress::at(&chain, Position::default()),
             queue: ChainQueue::default(),

@@ -237,13 +237,13 @@ fn a_tree_counts_as_lost_only_while_its_origin_is_dead_or_has_just_returned() {
     let (now, origin) = (world.now, name("z"));
     world.news(1, "z");
     world.push.on_link_down(now, LinkId(1));
-    world.push.on_life(now, &origin, false);
+    world.push.on_liveness(now, &origin, false);
     assert!(!world.push.has_lost_tree(now, &origin), "its origin lives");
 
-    world.push.on_life(now, &origin, true);
+    world.push.on_liveness(now, &origin, true);
     assert!(world.push.has_lost_tree(now + HEALING_TIME, &origin));
 
-    world.push.on_life(now, &origin, false);
+    world.push.on_liveness(now, &origin, false);
     assert!(world.push.has_lost_tree(now, &origin));
     assert!(!world.push.has_lost_tree(now + HEALING_TIME, &origin));
 }

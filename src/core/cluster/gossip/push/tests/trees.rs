@@ -109,7 +109,7 @@ fn a_newer_start_clears_what_was_learned_of_an_origin() {
     world.push.on_prune(LinkId(3), &Prune { origins: vec![name("z")], all_but: None });
     world.flush();
     world.push.on_start(&name("z"), Hlc::from_bits(1));
-    assert_eq!(world.sent_kinds(), [], "the same life");
+    assert_eq!(world.sent_kinds(), [], "the same incarnation");
     world.push.on_start(&name("z"), Hlc::from_bits(2));
     assert_eq!(world.sent_kinds(), [(2, "GRAFT")]);
     world.ready();
