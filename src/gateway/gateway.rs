@@ -182,7 +182,7 @@ impl Gateway {
             Some(dir) => Storage::open_to(dir, depth)?,
             None => Storage::in_memory(),
         };
-        opened.storage.thin_after(config.params.consensus.documents_kept);
+        opened.storage.prune_after(config.params.consensus.documents_kept);
         if let Some(dir) = &config.data_dir {
             merge_seed(dir, &mut opened)?;
         }

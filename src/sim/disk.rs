@@ -126,7 +126,7 @@ impl Store {
             documents,
             bodies_held: self.kept.values().filter(|stored| self.bodies.contains_key(&stored.hash)).copied().collect(),
             ledger: self.ledger.iter().map(|((g, i), h)| (g.clone(), Position { index: *i, hash: *h })).collect(),
-            thinned: BTreeMap::new(),
+            pruned: BTreeMap::new(),
             own: self.own.values().cloned().collect(),
             last_seen: self.last_seen.clone(),
             roster: self.roster.clone(),

@@ -398,7 +398,7 @@ impl History {
             return self.skip_holder(cx, &chain, from);
         }
 
-        if chunk.thinned {
+        if chunk.pruned {
             in_flight.lacking.holders.insert(from.clone());
             in_flight.lacking.header = Some(block);
             in_flight.lacking.is_pruned |= !chunk.damaged;
@@ -560,7 +560,7 @@ pub(super) fn chunk(
         chain: chain.clone(),
         number,
         block: block.map(|block| Box::new(Block { payload: None, ..block.clone() })),
-        thinned: block.is_some() && payload.is_none(),
+        pruned: block.is_some() && payload.is_none(),
         damaged: is_damaged && payload.is_none(),
         offset,
         data: data[..data.len().min(CHUNK_BYTES)].to_vec(),

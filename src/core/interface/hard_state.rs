@@ -154,7 +154,7 @@ pub struct Recovered {
     /// Committed positions of every group's ledger, ascending by index; documents are loaded on demand.
     pub ledger: Vec<(GroupId, Position)>,
     /// The index up to which each ledger is pruned. Gaps below it are intentional.
-    pub thinned: BTreeMap<GroupId, Index>,
+    pub pruned: BTreeMap<GroupId, Index>,
     /// This node's own entries.
     pub own: Vec<KeyedEntry>,
     /// Where members were last seen.

@@ -196,7 +196,7 @@ impl Node {
                 bodies.clone(),
                 &recovered.bodies_held,
             )
-            .thinned_after(params.consensus.documents_kept),
+            .pruned_after(params.consensus.documents_kept),
             ledgers: Ledgers::default(),
             region: Region::new(&params, &me),
             hierarchy: None,
@@ -252,7 +252,7 @@ impl Node {
 
         node.rule_state.recover_rules(topology!(node), &node.archive);
         node.tick_metering(&mut cx);
-        node.ledgers.recover(&cx, topology!(node), &mut node.archive, &recovered.ledger, &recovered.thinned);
+        node.ledgers.recover(&cx, topology!(node), &mut node.archive, &recovered.ledger, &recovered.pruned);
         node.writes = writes;
         node
     }

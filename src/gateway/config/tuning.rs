@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::config::declare::{Ranges, outside, settings};
 use crate::config::duration::Span;
 use crate::config::findings::Findings;
-use sensorctl_core::archive::THINNED_AFTER;
+use sensorctl_core::archive::PRUNED_AFTER;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::params::{
     ConsensusParams, GossipParams, LivenessParams, Params, TOP_ELECTION_TIMEOUT_MAX, UplinkParams, election_spread,
@@ -78,7 +78,7 @@ parameters! {
     voters_max: u64; within 1..=15,
     voter_replace_after: Span; within Span::secs(1)..=Span::days(365),
     bodies_kept: u64; within 1..=100_000,
-    documents_kept: Span; within Span(THINNED_AFTER)..=Span::days(36_500),
+    documents_kept: Span; within Span(PRUNED_AFTER)..=Span::days(36_500),
 }
 
 settings! {

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::outputs::points::{Point, of_estimates};
-use sensorctl_core::archive::THINNED_AFTER;
+use sensorctl_core::archive::PRUNED_AFTER;
 use sensorctl_core::fusion::document::Fused;
 use sensorctl_core::fusion::estimate::Estimate;
 use sensorctl_core::fusion::groups::Groups;
@@ -97,7 +97,7 @@ impl Batch {
             let Some(document) = storage.document(&position.hash)? else { break };
             let at = document.header().taken_at.time.wall();
             let is_consecutive = position.index == next || position.index == position.index.epoch_start();
-            if !is_consecutive && now < at + THINNED_AFTER && !request.skips_holes {
+            if !is_consecutive && now < at + PRUNED_AFTER && !request.skips_holes {
                 batch.has_hole = true;
                 break;
             }

@@ -178,7 +178,7 @@ impl History {
 
     /// The hours in this range whose samples were pruned.
     #[cfg(test)]
-    pub(super) fn thinned(&self, time: Due) -> Vec<Due> {
+    pub(super) fn pruned(&self, time: Due) -> Vec<Due> {
         let time = Due { kind: Kind::Minute, ..time };
         let nothing = SummaryQuery { wanted: &|_, _| false, recent: &Series::new() };
         let all = stretches(&self.index(), time, None, &nothing).into_iter();

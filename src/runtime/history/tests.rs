@@ -320,7 +320,7 @@ fn rollups_outlast_their_samples() {
             }
         }
         assert_eq!(samples_in(&history.rows(hours(Kind::Hour, from, from + 1), &question(&late))), 720 + 60);
-        let pruned = history.thinned(hours(Kind::Raw, from, first)).into_iter();
+        let pruned = history.pruned(hours(Kind::Raw, from, first)).into_iter();
         assert_eq!(pruned.map(|time| time.to.millis_after(time.from)).sum::<i64>() as u64, (first - from) * HOUR);
     }
 }

@@ -129,7 +129,7 @@ impl Storage {
     }
 
     /// Enables pruning of documents older than this.
-    pub fn thin_after(&self, retention: Duration) {
+    pub fn prune_after(&self, retention: Duration) {
         self.writing.lock().documents_kept = Some(retention);
     }
 

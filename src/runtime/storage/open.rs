@@ -184,7 +184,7 @@ impl Storage {
 
         let pruned = self.pruned_up_to().map_err(|error| OpenFailure::Corrupt(error.to_string()))?;
         let pruned = pruned.into_iter().filter_map(|(group, index)| Some((group.parse().ok()?, Index(index))));
-        recovered.thinned = pruned.collect();
+        recovered.pruned = pruned.collect();
 
         // The documents that the hard states reference are required: without them a hard state cannot be trusted.
         let mut needed: Vec<Hash> = recovered.cluster.into_iter().collect();

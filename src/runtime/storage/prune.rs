@@ -176,7 +176,7 @@ mod tests {
     fn left(ledger: &[Document], kept_hours: u64) -> Vec<u64> {
         let dir = tempfile::tempdir().unwrap();
         let opened = Storage::open(dir.path()).unwrap();
-        opened.storage.thin_after(Duration::from_millis(kept_hours * HOUR_MS));
+        opened.storage.prune_after(Duration::from_millis(kept_hours * HOUR_MS));
         let group: GroupId = "region:main".parse().unwrap();
         for (index, document) in (0..).map(Index).zip(ledger) {
             let position = Position { index, hash: document.hash() };

@@ -10,7 +10,7 @@ use crate::interface::hard_state::{Position, Record};
 use crate::interface::message::content::Content;
 
 /// Minimum age at which a gateway may prune documents.
-pub const THINNED_AFTER: Duration = Duration::from_secs(24 * 3600);
+pub const PRUNED_AFTER: Duration = Duration::from_secs(24 * 3600);
 
 /// A part of a ledger that this node knows to be committed and does not hold.
 #[derive(Debug)]
@@ -105,7 +105,7 @@ impl Archive {
             let age = Duration::from_millis(age_ms as u64);
             let shortcut = if age > self.documents_kept { anchor } else { None };
             let next = shortcut.or(parent);
-            gap.detour = if age > THINNED_AFTER { anchor } else { None };
+            gap.detour = if age > PRUNED_AFTER { anchor } else { None };
 
             records.extend(self.cache.write_document(&gap.next.hash));
             records.push(Record::Committed(gap.group.clone(), gap.next));
@@ -181,7 +181,7 @@ mod tests {
     /// itself keeps documents for `kept` days.
     fn fetched(ledger: &[Document], held: u64, kept: u64, there: impl Fn(&Document) -> bool) -> BTreeSet<u64> {
         let mut archive = Archive::recover(&RegionId::new("eu").unwrap(), 9, Vec::new(), Vec::new(), &[])
-            .thinned_after(Duration::from_secs(kept * DAY));
+            .pruned_after(Duration::from_secs(kept * DAY));
         let (peer, newest) = (NodeId::new("b").unwrap(), ledger.last().unwrap());
         let (mut rng, mut writes, mut written) = (Rng::new(1), Writes::default(), BTreeSet::new());
         let mut now = Now { mono: Mono::from_micros(1), wall: newest.header().taken_at.time.wall() };

@@ -36,7 +36,7 @@ use cache::Cache;
 use differences::Differences;
 use fetch::Fetch;
 use gaps::Gap;
-pub use gaps::THINNED_AFTER;
+pub use gaps::PRUNED_AFTER;
 use proposals::Proposals;
 use retention::Retention;
 use serve::Waiting;
@@ -116,7 +116,7 @@ impl Archive {
 
     /// Sets the age after which the store prunes documents.
     #[must_use]
-    pub(crate) fn thinned_after(self, documents_kept: Duration) -> Self {
+    pub(crate) fn pruned_after(self, documents_kept: Duration) -> Self {
         Self { documents_kept, ..self }
     }
 

@@ -36,7 +36,7 @@ fn a_stand_in_does_not_deliver_past_blocks_that_it_lacks() {
         chain: chain("gw-2"),
         number: 2,
         block: Some(Box::new(block)),
-        thinned: false,
+        pruned: false,
         damaged: false,
         offset: u64::MAX,
         data: Vec::new(),

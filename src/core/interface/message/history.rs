@@ -112,8 +112,8 @@ pub struct HistoryBlock {
     /// The block without its payload; absent if the sender does not hold it.
     pub block: Option<Box<Block>>,
     /// True if its payload is gone.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub thinned: bool,
+    #[serde(rename = "thinned", default, skip_serializing_if = "std::ops::Not::not")]
+    pub pruned: bool,
     /// True if its payload is gone because of damage, and was not deleted to make room.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub damaged: bool,
@@ -146,7 +146,7 @@ impl HistoryBlock {
             chain,
             number: id,
             block: None,
-            thinned: false,
+            pruned: false,
             damaged: false,
             offset: HEADER_ONLY,
             data: Vec::new(),
