@@ -276,7 +276,7 @@ impl Region {
     }
 
     fn groups(&self) -> impl Iterator<Item = (usize, &Group)> {
-        (0..self.nodes).filter_map(|place| Some((place, self.crowd.node(place)?.group()?)))
+        (0..self.nodes).filter_map(|index| Some((index, self.crowd.node(index)?.group()?)))
     }
 
     fn leader(&self) -> Option<(usize, &Group)> {
@@ -286,9 +286,9 @@ impl Region {
     /// Numbers of the gateways that vote, and the index of the newest committed document, which names them.
     fn committed(&self) -> Option<(Vec<usize>, Index)> {
         let document = self.leader()?.1.committed()?;
-        let place =
+        let index =
             |voter: &str| voter.strip_prefix('n').and_then(|n| n.parse().ok()).expect("gateways are named n0, n1, …");
-        Some((document.header().voters.iter().map(|v| place(v.node.as_str())).collect(), document.header().index))
+        Some((document.header().voters.iter().map(|v| index(v.node.as_str())).collect(), document.header().index))
     }
 
     /// Lets virtual time pass until the condition holds. Returns false if it does not within this many seconds.
@@ -305,12 +305,12 @@ impl Region {
 
     /// True if the region has five voters, which is the maximum, and all of them run.
     fn is_replenished(&self) -> bool {
-        self.committed().is_some_and(|(voters, _)| voters.len() == 5 && voters.iter().all(|place| self.alive[*place]))
+        self.committed().is_some_and(|(voters, _)| voters.len() == 5 && voters.iter().all(|index| self.alive[*index]))
     }
 
-    fn kill(&mut self, place: usize) {
-        self.crowd.kill(place);
-        self.alive[place] = false;
+    fn kill(&mut self, index: usize) {
+        self.crowd.kill(index);
+        self.alive[index] = false;
     }
 }
 
@@ -322,7 +322,7 @@ fn kill_voters(nodes: usize) -> usize {
     for killed in 0.. {
         let (voters, before) = region.committed().expect("the region has a leader");
         let leader = region.leader().expect("the region has a leader").0;
-        let others = voters.iter().copied().find(|place| *place != leader && region.alive[*place]);
+        let others = voters.iter().copied().find(|index| *index != leader && region.alive[*index]);
         let living = region.alive.iter().filter(|alive| **alive).count();
         region.kill(if killed % 2 == 0 { leader } else { others.expect("a majority of the voters runs") });
         let commits = region.until(20, |r| r.committed().is_some_and(|(_, index)| index > before));

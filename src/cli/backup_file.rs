@@ -343,7 +343,7 @@ mod tests {
     #[test]
     fn a_history_round_trips_and_damage_is_refused() {
         let chain = ChainId { node: "gw-1".parse().unwrap(), store: StoreId(1) };
-        let segments = vec![Segment { place: TailPosition::default(), samples: vec![1, 2, 3] }.into()];
+        let segments = vec![Segment { position: TailPosition::default(), samples: vec![1, 2, 3] }.into()];
         let mut bytes = b"{}\n".to_vec();
         let mut writer = HistoryWriter::new(&mut bytes);
         writer.tail(HistoryReturn { chain: chain.clone(), segments: segments.clone() }).unwrap();

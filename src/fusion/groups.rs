@@ -14,20 +14,20 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use crate::derived::Derived;
 use crate::estimate::{Contribution, Estimate, OUTLIER, Status, estimate, explain};
+use crate::grouping::{groups_of_reading, held, is_of_machine, member, merges_unitless_failures};
 use crate::members::Members;
 use crate::params::{Edition, Rules};
 use crate::partial::{EXACT_MAX, Member, Partial, Rejected, Sensor, Share, Terms};
-use crate::places::{held, is_of_machine, member, merges_unitless_failures, places};
 use crate::units;
 use sensorctl_values::id::{Channel, NodeId, RegionId};
 use sensorctl_values::reading::Reading;
 use sensorctl_values::time::Wall;
 use sensorctl_values::vec_map::{VecMap, VecSet};
 
+pub use crate::grouping::{GLOBAL, GroupKey, is_meant, quantity};
 pub use crate::groups::left_out::LeftOut;
 pub use crate::groups::pair::contradict;
 pub use crate::groups::steady::{Steady, SteadyCache};
-pub use crate::places::{GLOBAL, GroupKey, is_meant, quantity};
 
 /// All groups, with the newest reading of each of their sensors.
 #[derive(Clone, Debug)]
@@ -125,7 +125,7 @@ impl Groups {
 
         let group_rules = &self.rules.params().groups;
         let mut placed: Vec<(GroupKey, Option<usize>)> = Vec::new();
-        let all = places(&self.rules, region, &sensor.node, &sensor.channel, reading);
+        let all = groups_of_reading(&self.rules, region, &sensor.node, &sensor.channel, reading);
         for (group, rule) in all.filter(|(_, rule)| self.has_automatic || rule.is_some()) {
             placed.push((group.to_key(), rule.and_then(|rule| group_rules.element_offset(rule))));
         }
@@ -759,8 +759,10 @@ mod tests {
         put(&mut groups, "us", "b", "temp", 20.0, "°C");
         let sensor = |name: &str, channel: &str| Sensor { node: node(name), channel: Channel::new(channel).unwrap() };
         let in_groups = |groups: &Groups, sensor: &Sensor| {
-            let places = groups.of(sensor).iter();
-            places.map(|(key, region)| (key.quantity.clone(), key.rule.clone(), region.to_string())).collect::<Vec<_>>()
+            let of_sensor = groups.of(sensor).iter();
+            of_sensor
+                .map(|(key, region)| (key.quantity.clone(), key.rule.clone(), region.to_string()))
+                .collect::<Vec<_>>()
         };
         let group_ref = |quantity: &str, rule: Option<&str>, region: &str| {
             (quantity.to_owned(), rule.map(str::to_owned), region.to_owned())

@@ -7,7 +7,7 @@
 //! Reading order: [`interval`] intervals that tolerate F faults of n, [`robust`] robust location and scale,
 //! [`uncertainty`] each sensor's uncertainty, [`location`] a group's location, [`small`] groups of two and three,
 //! [`circle`] angles, [`partial`] mergeable state, [`majority`] whether most sensors confirm a value, [`estimate`] the
-//! result, [`units`] and [`kind`] what a reading measures, [`params`], [`template`] and [`places`] grouping,
+//! result, [`units`] and [`kind`] what a reading measures, [`params`], [`template`] and [`grouping`] the groups,
 //! [`calibration`] sensor corrections, [`derived`] values computed from estimates, [`groups`] incremental updates,
 //! [`diagnosis`] sensor faults, [`smooth`] smoothing over time. Modules named `first` hold edition 1.
 
@@ -36,7 +36,7 @@ pub mod derived;
 pub mod params;
 mod synonyms;
 mod template;
-pub mod places;
+pub mod grouping;
 pub mod groups;
 pub mod diagnosis;
 pub mod smooth;

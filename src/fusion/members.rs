@@ -4,8 +4,8 @@ use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
+use crate::grouping::MemberWithUnit;
 use crate::partial::Sensor;
-use crate::places::MemberWithUnit;
 
 /// Members in the order of their sensors. They are boxed, since a tree node has room for eleven.
 #[derive(Clone, Debug, Default)]

@@ -19,7 +19,7 @@ pub use set::VecSet;
 #[derive(Clone, PartialEq, Eq)]
 pub struct VecMap<K, V>(Vec<(K, V)>);
 
-/// The entry of a key, or the place for it.
+/// The entry of a key, or the position for it.
 pub struct Entry<'a, K, V> {
     entries: &'a mut Vec<(K, V)>,
     key: K,

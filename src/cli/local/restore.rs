@@ -46,7 +46,7 @@ impl Part<'_> {
         let (history, found) = History::open(dir, &me, history::room(dir, bytes_max), Depth::Disk);
         self.check_space(&history, &me)?;
 
-        let disk_since = history.first_run(found.heads.keys(), found.tail.first().map(|segment| segment.place));
+        let disk_since = history.first_run(found.heads.keys(), found.tail.first().map(|segment| segment.position));
         let mut blocks = BTreeSet::new();
         self.each_new(&history, &me, |item| {
             if let Keep::Block(block) = &item {

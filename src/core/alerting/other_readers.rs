@@ -31,7 +31,7 @@ const KNOWN_WITHIN: Duration = Duration::from_secs(60);
 /// A reader without a reading for longer than this at the end of an outage may have missed some.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// A queue that has overflowed holds at least this many readings, so its sensor reports this often in the outage.
-const QUEUE_PLACES_MIN: u32 = 100;
+const QUEUE_CAPACITY_MIN: u32 = 100;
 
 /// A channel's newest reading, as alarms take it.
 pub(super) fn newest(replica: &Replica, key: &Key) -> Option<Reading> {
@@ -98,7 +98,7 @@ impl<'a> Uninterrupted<'a> {
         let has_run = self.since.get(&key.origin).is_some_and(|since| *since <= outage.from);
 
         let length = Duration::from_millis(outage.until.millis_after(outage.from).unsigned_abs());
-        let is_recent = outage.until <= reading.time + SILENCE_MAX.max(length / QUEUE_PLACES_MIN);
+        let is_recent = outage.until <= reading.time + SILENCE_MAX.max(length / QUEUE_CAPACITY_MIN);
         has_run && outage.from <= reading.time && (is_recent || reading.value == outage.last_value)
     }
 }

@@ -334,7 +334,7 @@ impl Access {
         }
 
         for (key, line) in &merged {
-            let Some(assignment) = line.place() else { continue };
+            let Some(assignment) = line.assignment() else { continue };
             // A new key counts too. This outpost may have been alone to know of the old one's removal (A8), and then has
             // received batches of that key since.
             if self.me.is_some_and(|me| self.roster.is_outpost(&me)) {

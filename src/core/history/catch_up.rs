@@ -25,7 +25,7 @@ impl History {
     /// The position of the newest segment that we have of a chain, in a block or in our copy of its tail.
     fn newest_stored(&self, chain: &ChainId) -> TailPosition {
         let covered = self.covered_by_blocks(chain);
-        self.segments_after(chain, covered).last().map_or(covered, |segment| segment.place)
+        self.segments_after(chain, covered).last().map_or(covered, |segment| segment.position)
     }
 
     /// Asks the other replicas of dead gateways for newer segments.
@@ -76,7 +76,7 @@ impl History {
     /// Another replica sends segments of its copy.
     pub(super) fn on_copy(&mut self, cx: &Cx<'_>, from: &NodeId, chain: &ChainId, mut segments: Vec<Arc<Segment>>) {
         let newest = self.newest_stored(chain);
-        segments.retain(|segment| segment.place > newest);
+        segments.retain(|segment| segment.position > newest);
 
         // The gateway may have come back since we asked. Then it sends its segments itself.
         if !segments.is_empty() && self.ring.has(from) && self.replicates_dead(&chain.node) {

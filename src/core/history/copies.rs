@@ -102,10 +102,10 @@ impl TailCopy {
     /// Stores the segments that are new, as far as there is room.
     fn extend(&mut self, segments: Vec<Arc<Segment>>) {
         for segment in segments {
-            if !self.has(segment.place) && self.bytes + segment.samples.len() <= COPY_BYTES_MAX {
+            if !self.has(segment.position) && self.bytes + segment.samples.len() <= COPY_BYTES_MAX {
                 self.bytes += segment.samples.len();
-                self.unwritten.insert(segment.place);
-                self.segments.insert(segment.place, segment);
+                self.unwritten.insert(segment.position);
+                self.segments.insert(segment.position, segment);
             }
         }
     }
@@ -168,9 +168,9 @@ impl TailCopy {
 
         // A damaged disk may lose segments that an earlier start had recovered.
         let first = reported_before.min(last_recovered.incarnation);
-        let earlier = self.segments().filter(|segment| (first..incarnation).contains(&segment.place.incarnation));
+        let earlier = self.segments().filter(|segment| (first..incarnation).contains(&segment.position.incarnation));
         let lost = earlier.filter(|segment| {
-            !ends.iter().any(|end| end.incarnation == segment.place.incarnation && segment.place <= *end)
+            !ends.iter().any(|end| end.incarnation == segment.position.incarnation && segment.position <= *end)
         });
         lost.cloned().collect()
     }
@@ -186,7 +186,7 @@ impl History {
     pub fn segments_after(&self, chain: &ChainId, after: TailPosition) -> Vec<Arc<Segment>> {
         let copy = self.copies.get(chain).into_iter().flat_map(TailCopy::segments);
         let own = (*chain == self.me).then_some(&self.tail).into_iter().flatten();
-        own.chain(copy).filter(|segment| segment.place > after).cloned().collect()
+        own.chain(copy).filter(|segment| segment.position > after).cloned().collect()
     }
 
     /// All unsealed data, by chain. The newest own samples are a segment that is numbered 0.
@@ -199,12 +199,12 @@ impl History {
     fn tail_of(&self, chain: &ChainId) -> HistoryReturn {
         let mut segments = self.segments_after(chain, TailPosition::default());
         segments.extend(self.returns.segments().filter(|(of, _)| *of == chain).map(|(_, segment)| Arc::clone(segment)));
-        segments.sort_by_key(|segment| segment.place);
-        segments.dedup_by_key(|segment| segment.place);
+        segments.sort_by_key(|segment| segment.position);
+        segments.dedup_by_key(|segment| segment.position);
 
         if *chain == self.me && !self.fresh.is_empty() {
             let position = TailPosition { incarnation: self.last.incarnation.next(), number: 0 };
-            segments.push(Arc::new(Segment { place: position, samples: series::pack(&self.fresh) }));
+            segments.push(Arc::new(Segment { position, samples: series::pack(&self.fresh) }));
         }
         HistoryReturn { chain: chain.clone(), segments }
     }
@@ -218,9 +218,9 @@ impl History {
         // replica. Those segments would be skipped.
         let has_all = copy.is_complete && copy.covered <= after;
         let contiguous = segments.iter().take_while(|segment| {
-            let begins_incarnation = segment.place.number == 1 && has_all;
-            let is_next = after.next() == segment.place;
-            after = segment.place;
+            let begins_incarnation = segment.position.number == 1 && has_all;
+            let is_next = after.next() == segment.position;
+            after = segment.position;
             is_next || begins_incarnation
         });
 
@@ -239,12 +239,12 @@ impl History {
     pub(super) fn unsealed_copies(&self) -> Vec<(ChainId, Hlc)> {
         let copies = self.copies.iter().filter_map(|(chain, copy)| {
             let covered = self.covered_by_blocks(chain);
-            let mut unsealed = copy.segments().filter(|segment| segment.place > covered);
+            let mut unsealed = copy.segments().filter(|segment| segment.position > covered);
             let (newest, _) = copy.segments.last_key_value()?;
             unsealed.any(|segment| series::count(&segment.samples) > 0).then_some((chain, newest.incarnation))
         });
         let mut returning: Vec<_> =
-            self.returns.segments().map(|(chain, segment)| (chain, segment.place.incarnation)).collect();
+            self.returns.segments().map(|(chain, segment)| (chain, segment.position.incarnation)).collect();
         returning.dedup_by_key(|(chain, _)| *chain);
 
         let of_region = copies.chain(returning).filter(|(chain, _)| !self.is_guest(&chain.node));
@@ -274,7 +274,7 @@ impl History {
         if chain.node != *from || chain == self.me {
             return;
         }
-        let Some(last) = segments.last().map(|segment| segment.place) else {
+        let Some(last) = segments.last().map(|segment| segment.position) else {
             return;
         };
 
@@ -285,7 +285,7 @@ impl History {
 
         let copy = self.copies.entry(chain.clone()).or_insert_with(|| TailCopy { covered, ..TailCopy::default() });
         let possibly_lost = copy.take_possibly_lost(last.incarnation, before);
-        let mut positions: Vec<TailPosition> = segments.iter().map(|segment| segment.place).collect();
+        let mut positions: Vec<TailPosition> = segments.iter().map(|segment| segment.position).collect();
         copy.extend(segments);
         positions.retain(|position| copy.has(*position));
 
@@ -323,7 +323,7 @@ impl History {
         }
         let Some(medium) = confirm else { return };
         let to = from.clone();
-        let confirm = HistoryConfirm { chain, places: positions, medium };
+        let confirm = HistoryConfirm { chain, positions, medium };
         match medium {
             Medium::Memory => self.facts.push(Fact::Send { to, message: HistoryMessage::HistoryConfirm(confirm) }),
             Medium::Disk => self.store_copies(cx, (to, confirm)),
@@ -334,7 +334,7 @@ impl History {
     pub(super) fn extend_copy(&mut self, chain: &ChainId, segments: Vec<Arc<Segment>>) {
         let covered = self.covered_by_blocks(chain);
         let copy = self.copies.entry(chain.clone()).or_insert_with(|| TailCopy { covered, ..TailCopy::default() });
-        copy.is_complete &= segments.iter().all(|segment| segment.place.incarnation == copy.contiguous.incarnation);
+        copy.is_complete &= segments.iter().all(|segment| segment.position.incarnation == copy.contiguous.incarnation);
         copy.extend(segments);
     }
 
@@ -342,7 +342,8 @@ impl History {
     pub(super) fn on_covered(&mut self, cx: &mut Cx<'_>, chain: &ChainId, covers: TailPosition) {
         let Some(copy) = self.copies.get_mut(chain) else { return };
         let (positions, possibly_lost) = copy.drop_covered(covers);
-        let unwritten = possibly_lost.iter().filter(|segment| copy.unwritten.remove(&segment.place)).cloned().collect();
+        let unwritten =
+            possibly_lost.iter().filter(|segment| copy.unwritten.remove(&segment.position)).cloned().collect();
 
         if covers > self.covered_by_blocks(chain) {
             self.forget_watermark(cx.now.mono, &chain.node);
@@ -356,7 +357,7 @@ impl History {
     pub(super) fn on_tail_request(&mut self, from: &NodeId, after: TailPosition) {
         let mut segments = Vec::new();
         let mut bytes = 0;
-        for segment in self.tail.iter().filter(|segment| segment.place > after).cloned().collect::<Vec<_>>() {
+        for segment in self.tail.iter().filter(|segment| segment.position > after).cloned().collect::<Vec<_>>() {
             bytes += segment.samples.len();
             segments.push(segment);
             if bytes >= MESSAGE_BYTES {
@@ -415,7 +416,7 @@ impl History {
             self.on_copy_adopted(cx.now.mono, &chain);
             let segments: Vec<_> = copy.segments.into_values().collect();
             self.returns.add(cx.now.mono, &chain, &segments);
-            self.release(cx, &chain, segments.iter().map(|segment| segment.place).collect());
+            self.release(cx, &chain, segments.iter().map(|segment| segment.position).collect());
         }
     }
 }
@@ -434,13 +435,13 @@ mod tests {
         let positions =
             (1..=3).flat_map(|incarnation| (1..=3).map(move |number| at(incarnation, number))).chain([at(4, 1)]);
         let mut previous = TailPosition::default();
-        let segments = positions.map(|place| {
-            let before = std::mem::replace(&mut previous, place);
+        let segments = positions.map(|position| {
+            let before = std::mem::replace(&mut previous, position);
             let samples = Vec::new();
-            if place.number == 1 {
-                Segment::first(place, samples, (StoreId(1), before))
+            if position.number == 1 {
+                Segment::first(position, samples, (StoreId(1), before))
             } else {
-                Segment { place, samples }
+                Segment { position, samples }
             }
         });
         segments.map(Arc::new).collect()
@@ -467,7 +468,7 @@ mod tests {
         for sealed in 0..9 {
             let mut segments = tail();
             let rest = segments.split_off(sealed + 1);
-            assert_eq!(gap(segments[sealed].place, rest), None, "up to segment {sealed}");
+            assert_eq!(gap(segments[sealed].position, rest), None, "up to segment {sealed}");
         }
     }
 }

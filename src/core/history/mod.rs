@@ -187,13 +187,13 @@ impl History {
         let covered = found.heads.get(me).map(|head| head.covers).unwrap_or_default();
         let mut tail = VecDeque::from(found.tail);
         // A tail that was on its way to the disk may have been written after its block.
-        tail.retain(|segment| segment.place > covered);
-        let last = tail.back().map_or(covered, |segment| segment.place);
+        tail.retain(|segment| segment.position > covered);
+        let last = tail.back().map_or(covered, |segment| segment.position);
         let gap = missing_segments(covered, &tail).next();
         let before = tail
             .iter()
-            .map(|segment| segment.place)
-            .rfind(|place| gap.is_none_or(|gap| *place < gap))
+            .map(|segment| segment.position)
+            .rfind(|position| gap.is_none_or(|gap| *position < gap))
             .unwrap_or(covered);
         let bytes = tail.iter().map(|segment| segment.samples.len()).sum();
         let tail_samples = tail.iter().map(|segment| series::count(&segment.samples)).sum();
@@ -375,14 +375,14 @@ impl History {
         if position.number == 1 {
             self.push(cx, Segment::first(position, samples, (self.me.store, self.before)));
         } else {
-            self.push(cx, Segment { place: position, samples });
+            self.push(cx, Segment { position, samples });
         }
         true
     }
 
     /// Appends the next segment to the tail.
     fn push(&mut self, cx: &mut Cx<'_>, segment: Segment) {
-        self.last = segment.place;
+        self.last = segment.position;
         self.tail_bytes += segment.samples.len();
         self.tail_samples += series::count(&segment.samples);
         self.tail.push_back(Arc::new(segment));
@@ -420,7 +420,7 @@ impl History {
 
     fn send_tail(&mut self, to: NodeId, chain: ChainId, segments: Vec<Arc<Segment>>) {
         let before = if chain == self.me { self.before } else { TailPosition::default() };
-        let has_newest = chain == self.me && segments.last().is_some_and(|segment| segment.place == self.newest());
+        let has_newest = chain == self.me && segments.last().is_some_and(|segment| segment.position == self.newest());
         let tail = HistoryTail { chain, before, segments, confirm: None, last: self.is_leaving && has_newest };
         self.facts.push(Fact::Send { to, message: HistoryMessage::HistoryTail(tail) });
     }
@@ -428,7 +428,7 @@ impl History {
     fn drop_covered(&mut self, up_to: TailPosition) {
         let is_covered = self.heads.get(&self.me).is_some_and(|head| up_to <= head.covers);
         debug_assert!(is_covered, "a segment is dropped only once a durable block covers it");
-        while let Some(segment) = self.tail.pop_front_if(|segment| segment.place <= up_to) {
+        while let Some(segment) = self.tail.pop_front_if(|segment| segment.position <= up_to) {
             self.tail_bytes -= segment.samples.len();
             self.tail_samples -= series::count(&segment.samples);
         }

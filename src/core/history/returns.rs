@@ -66,7 +66,7 @@ impl Returns {
                 since: now,
                 sent: None,
             });
-            pending.segments.insert(segment.place, Arc::clone(segment));
+            pending.segments.insert(segment.position, Arc::clone(segment));
             self.due = Mono::ZERO;
         }
     }
@@ -170,7 +170,8 @@ impl History {
         );
 
         let corrections = self.returns.corrections.iter();
-        let sealed = corrections.filter(|segment| self.tail.front().is_none_or(|first| segment.place < first.place));
+        let sealed =
+            corrections.filter(|segment| self.tail.front().is_none_or(|first| segment.position < first.position));
         let segments = sealed.chain(&self.tail);
         let segments = segments.filter(|segment| segment.id(self.me.store).1 > newest);
         let mut later = Series::new();
@@ -204,7 +205,7 @@ impl History {
     pub(crate) fn on_corrected(&mut self, cx: &mut Cx<'_>, before: TailPosition) {
         self.cut(cx);
         let corrections = &mut self.returns.corrections;
-        corrections.extend(self.tail.iter().filter(|segment| segment.place > before).cloned());
+        corrections.extend(self.tail.iter().filter(|segment| segment.position > before).cloned());
         let mut bytes: usize = corrections.iter().map(|segment| segment.samples.len()).sum();
         while let Some(oldest) = corrections.pop_front_if(|_| bytes > CORRECTION_BYTES_MAX) {
             bytes -= oldest.samples.len();
@@ -219,15 +220,15 @@ impl History {
             return;
         }
         self.take_segments(cx, &chain, &segments, Some(from));
-        let positions = segments.iter().map(|segment| segment.place).collect();
-        self.store_own(cx, Some((from.clone(), HistoryConfirm { chain, places: positions, medium: Medium::Disk })));
+        let positions = segments.iter().map(|segment| segment.position).collect();
+        self.store_own(cx, Some((from.clone(), HistoryConfirm { chain, positions, medium: Medium::Disk })));
     }
 
     /// A gateway confirms that the returned segments are on its disk.
     pub(super) fn on_return_confirmed(&mut self, cx: &mut Cx<'_>, confirm: &HistoryConfirm) {
         let Some(Pending { segments, .. }) = self.returns.chains.get_mut(&confirm.chain) else { return };
         let before = segments.len();
-        for position in &confirm.places {
+        for position in &confirm.positions {
             segments.remove(position);
         }
         if segments.len() < before {

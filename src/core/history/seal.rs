@@ -68,7 +68,7 @@ impl History {
         );
 
         if let Some(last) = segments.last() {
-            self.sealing = Some(last.place);
+            self.sealing = Some(last.position);
             let work = match self.retention.clone() {
                 Some((rules, region)) => Work::SealRetained { segments, rules, region },
                 None => Work::Seal { segments },
@@ -124,10 +124,10 @@ impl History {
     /// Adds the tail up to `up_to` to the inventory. Returns the inventory unless the chain's new head implies it.
     fn record_sealed(&mut self, up_to: TailPosition) -> Option<Inventory> {
         let mut exceeds_head = false;
-        for segment in self.tail.iter().take_while(|segment| segment.place <= up_to) {
-            self.inventory.insert((self.me.store, segment.place));
+        for segment in self.tail.iter().take_while(|segment| segment.position <= up_to) {
+            self.inventory.insert((self.me.store, segment.position));
             self.inventory.insert(segment.id(self.me.store));
-            exceeds_head |= segment.place.number == 1 || segment.is_copy();
+            exceeds_head |= segment.position.number == 1 || segment.is_copy();
         }
         exceeds_head.then(|| self.inventory.clone())
     }

@@ -44,7 +44,7 @@ struct Write {
 struct Release {
     after: TailPosition,
     chain: ChainId,
-    places: Vec<TailPosition>,
+    positions: Vec<TailPosition>,
 }
 
 impl Storing {
@@ -70,10 +70,10 @@ impl History {
             .storing
             .releases
             .extract_if(.., |release| release.after <= durable && !self.returns.has(&release.chain));
-        for Release { chain, mut places, .. } in releasable {
+        for Release { chain, mut positions, .. } in releasable {
             // Keep segments that their gateway has sent again in the meantime.
-            places.retain(|position| self.copies.get(&chain).is_none_or(|copy| !copy.contains(*position)));
-            items.push(Keep::Release { chain, places });
+            positions.retain(|position| self.copies.get(&chain).is_none_or(|copy| !copy.contains(*position)));
+            items.push(Keep::Release { chain, positions });
         }
         if !self.storing.releases.is_empty() {
             self.schedule_store(cx);
@@ -118,7 +118,7 @@ impl History {
     /// These copies are no longer needed, once all that was taken into the own history so far is durable.
     pub(super) fn release(&mut self, cx: &Cx<'_>, chain: &ChainId, positions: Vec<TailPosition>) {
         if !positions.is_empty() {
-            self.storing.releases.push(Release { after: self.newest(), chain: chain.clone(), places: positions });
+            self.storing.releases.push(Release { after: self.newest(), chain: chain.clone(), positions });
             self.schedule_store(cx);
         }
     }
@@ -134,10 +134,10 @@ impl History {
         if !self.fresh.is_empty() {
             self.cut(cx);
         }
-        let first = self.tail.partition_point(|segment| segment.place <= self.storing.requested);
+        let first = self.tail.partition_point(|segment| segment.position <= self.storing.requested);
         let new: Vec<_> = self.tail.range(first..).cloned().collect();
         let Some(last) = new.last() else { return Vec::new() };
-        self.storing.requested = last.place;
+        self.storing.requested = last.position;
         vec![Keep::Tail(new)]
     }
 

@@ -30,8 +30,8 @@ impl History {
             let chain = ChainId { node: node.clone(), store: watermark.store };
             let covered = self.covered_by_blocks(&chain);
             let mut segments = self.segments_after(&chain, covered);
-            segments.retain(|segment| segment.place <= watermark.position);
-            let last = segments.last().map_or(covered, |segment| segment.place);
+            segments.retain(|segment| segment.position <= watermark.position);
+            let last = segments.last().map_or(covered, |segment| segment.position);
             last >= watermark.position && missing_segments(covered, &segments).next().is_none()
         });
         self.watermarks = stored;

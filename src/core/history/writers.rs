@@ -91,7 +91,7 @@ impl History {
             self.cut_unsent(cx);
         }
 
-        let first = self.tail.partition_point(|segment| segment.place <= after);
+        let first = self.tail.partition_point(|segment| segment.position <= after);
         let segments = if safety.copies > 0 { self.tail.range(first..).cloned().collect() } else { Vec::new() };
         let began = cx.now.mono;
         let confirmed = BTreeMap::new();
@@ -145,8 +145,8 @@ impl History {
     /// A replica holds segments of our tail.
     pub(super) fn on_confirmed(&mut self, cx: &mut Cx<'_>, from: &NodeId, confirm: &HistoryConfirm) {
         for writer in self.writers.waiting.values_mut().filter(|writer| writer.safety.medium <= confirm.medium) {
-            for segment in writer.segments.iter().filter(|segment| confirm.places.contains(&segment.place)) {
-                writer.confirmed.entry(from.clone()).or_default().insert(segment.place);
+            for segment in writer.segments.iter().filter(|segment| confirm.positions.contains(&segment.position)) {
+                writer.confirmed.entry(from.clone()).or_default().insert(segment.position);
             }
         }
         self.answer_writers(cx);

@@ -51,7 +51,7 @@ fn is_known(topology: Topology<'_>, node: &NodeId) -> bool {
 }
 
 fn has_had_gateways(roster: &Roster, site: &RegionId) -> bool {
-    roster.lines().any(|(_, line)| line.place().is_some_and(|assignment| assignment.region.as_ref() == Some(site)))
+    roster.lines().any(|(_, line)| line.assignment().is_some_and(|assignment| assignment.region.as_ref() == Some(site)))
 }
 
 /// Records a token.
@@ -97,7 +97,7 @@ pub(super) fn close(topology: Topology<'_>, now: Wall, closed: Closed) -> Result
         changes = lines_of_members(topology);
 
         // Remove the members' outdated keys, left over from an earlier time when the cluster was closed.
-        let outdated = changes.iter().filter_map(|(key, line)| Some((key, line.place()?)));
+        let outdated = changes.iter().filter_map(|(key, line)| Some((key, line.assignment()?)));
         let outdated = outdated
             .flat_map(|(key, assignment)| roster.keys_of(&assignment.node).filter(move |existing| existing != key));
         let outdated: Vec<Hash> = outdated.collect();

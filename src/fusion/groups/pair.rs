@@ -1,9 +1,9 @@
 //! Compares two readings outside any group.
 
 use crate::gross_error::distance_in_limits;
+use crate::grouping::member;
 use crate::member::Sensor;
 use crate::params::Rules;
-use crate::places::member;
 use crate::units::Conversion;
 use sensorctl_values::id::RegionId;
 use sensorctl_values::reading::Reading;

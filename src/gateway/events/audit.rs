@@ -127,7 +127,7 @@ impl Audit {
         let Some(restore) = roster.last_restore() else { return };
         for (id, line) in roster.lines().filter(|(id, _)| before.line(id).is_some()) {
             let Some((removed, _)) = line.removed.as_ref().filter(|(at, _)| *at < restore.at) else { continue };
-            let gateway = line.place().map(|assignment| assignment.node.to_string());
+            let gateway = line.assignment().map(|assignment| assignment.node.to_string());
             let key = gateway.as_ref().map(|node| format!("the key {} of {node}", id.short()));
             let Some(what) = key.or_else(|| Some(format!("token {}", token_name(id, line)?))) else { continue };
 
@@ -191,7 +191,7 @@ fn changes(roster: &Roster) -> Vec<Change<'_>> {
 
     let mut changes = Vec::new();
     for (id, line) in roster.lines() {
-        let gateway = line.place().map(|assignment| &assignment.node);
+        let gateway = line.assignment().map(|assignment| &assignment.node);
         let token = joined_with.get(id).and_then(|(id, line)| token_name(id, line)).map(|name| format!("token {name}"));
         let (created, removed) = match (token_name(id, line), gateway, line.note()) {
             (Some(name), ..) => (

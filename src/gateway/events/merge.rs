@@ -144,7 +144,7 @@ struct Record<'a> {
 }
 
 impl Record<'_> {
-    /// The index of its occurrence among those of its topic. `position` is its own place among them by time.
+    /// The index of its occurrence among those of its topic. `position` is its own position among them by time.
     fn find_in(&self, known: &[Occurrence], position: usize) -> Option<usize> {
         let event = self.event;
         let is_given_again =

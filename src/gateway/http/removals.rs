@@ -35,7 +35,8 @@ fn after_own_revocation(node: &Node) -> Vec<Command> {
 
     let roster = node.roster();
     let has_revoked_itself = |name: &NodeId| {
-        let keys = roster.lines().filter(|(_, line)| line.place().is_some_and(|place| place.node == *name));
+        let keys =
+            roster.lines().filter(|(_, line)| line.assignment().is_some_and(|assignment| assignment.node == *name));
         keys.filter_map(|(_, line)| line.removed.as_ref()).max().is_some_and(|(_, by)| by == name)
     };
     let with_entries =

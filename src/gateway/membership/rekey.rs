@@ -49,7 +49,8 @@ pub(crate) async fn finish(node: NodeHandle, keyring: Arc<Keyring>, old: OldKey)
         let Ok(view) = node.view().await else { return };
         let roster = keyring.roster();
 
-        let is_alone = !roster.lines().any(|(_, line)| line.holds() && line.place().is_some_and(|at| at.node != me));
+        let is_alone =
+            !roster.lines().any(|(_, line)| line.holds() && line.assignment().is_some_and(|at| at.node != me));
         let has_heard_peer = view.members.iter().any(|member| member.node != me && member.last_heard.is_some());
         if is_alone || has_heard_peer {
             break;

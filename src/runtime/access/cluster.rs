@@ -20,7 +20,7 @@ pub struct ClusterIdentity {
 
 impl ClusterIdentity {
     pub fn new(name: &str, roster: &Roster) -> Self {
-        let keys = roster.lines().filter(|(_, line)| line.place().is_some()).map(|(key, _)| *key).collect();
+        let keys = roster.lines().filter(|(_, line)| line.assignment().is_some()).map(|(key, _)| *key).collect();
         Self { name: name.to_owned(), keys }
     }
 

@@ -165,7 +165,7 @@ impl History {
                 Keep::Block(block) => {
                     if block.chain() == self.0.me && covered.replace(block.covers) != Some(block.covers) {
                         tails.own.cover(block.covers);
-                        own.retain(|((), segment)| segment.place > block.covers);
+                        own.retain(|((), segment)| segment.position > block.covers);
                     }
                 }
                 Keep::Copy { chain, segments } => {
@@ -181,8 +181,8 @@ impl History {
                     // If the file stays, the next start compares the history with the others once more.
                     let _ = self.0.folder.remove(FILLING);
                 }
-                Keep::Release { chain, places } => {
-                    for position in places {
+                Keep::Release { chain, positions } => {
+                    for position in positions {
                         has_released |= tails.copies.remove(chain, *position);
                     }
                 }

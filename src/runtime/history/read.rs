@@ -20,7 +20,7 @@ const PART_SAMPLES: u64 = 200_000;
 
 /// The location of samples, ordered as written.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Place {
+enum Position {
     /// In a block: the latest incarnation of the block's chain, and the block number.
     Block(Hlc, u64),
     Segment(usize),
@@ -29,7 +29,7 @@ enum Place {
 /// The earliest samples that were found so far.
 struct EarliestSamples {
     /// The flag is true for the chain of the sensor's own gateway, which takes precedence.
-    parts: Vec<((bool, Place), Source, Vec<Sample>)>,
+    parts: Vec<((bool, Position), Source, Vec<Sample>)>,
     len: usize,
     count: usize,
     /// Exclusive end of the collected samples.
@@ -39,7 +39,7 @@ struct EarliestSamples {
 }
 
 impl EarliestSamples {
-    fn add(&mut self, chain: &NodeId, position: Place, source: Source, mut samples: Vec<Sample>) {
+    fn add(&mut self, chain: &NodeId, position: Position, source: Source, mut samples: Vec<Sample>) {
         samples.truncate(samples.partition_point(|sample| sample.time < self.to));
         if let Some(last) = samples.last() {
             self.latest = self.latest.max(last.time);
@@ -185,7 +185,7 @@ impl History {
 
             // The block may have just been deleted.
             let Some(Block { header, payload: Some(payload), .. }) = self.load(entry) else { continue };
-            let position = Place::Block(self.index().incarnation_of(&entry), header.number);
+            let position = Position::Block(self.index().incarnation_of(&entry), header.number);
             let within = from..found.to;
             let add = |source, samples| found.add(&header.node, position, source, samples);
             if let Err(error) = series::each_samples(&payload, wanted, within, add) {
@@ -195,8 +195,9 @@ impl History {
 
         for part in 0..unsealed.len() {
             let within = (from, found.to);
-            unsealed
-                .each(part, within, wanted, |of, source, samples| found.add(of, Place::Segment(part), source, samples));
+            unsealed.each(part, within, wanted, |of, source, samples| {
+                found.add(of, Position::Segment(part), source, samples)
+            });
         }
         found.finish()
     }

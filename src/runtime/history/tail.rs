@@ -120,7 +120,8 @@ impl<O: Owner> Tail<O> {
 
         tail.round = records.iter().map(|(round, _)| *round).max().unwrap_or(0);
         for (_, packed) in records.into_iter().filter(|(round, _)| O::READS_ALL_ROUNDS || *round == tail.round) {
-            tail.segments.extend(unpack(packed).into_iter().map(|(owner, segment)| ((owner, segment.place), segment)));
+            tail.segments
+                .extend(unpack(packed).into_iter().map(|(owner, segment)| ((owner, segment.position), segment)));
         }
         tail
     }
@@ -149,7 +150,8 @@ impl<O: Owner> Tail<O> {
     /// # Errors
     /// Any I/O error. The segments may be found by the next start, or not.
     pub(super) fn write(&mut self, folder: &Folder, new: Vec<(O, Arc<Segment>)>) -> io::Result<usize> {
-        self.segments.extend(new.iter().map(|(owner, segment)| ((owner.clone(), segment.place), Arc::clone(segment))));
+        self.segments
+            .extend(new.iter().map(|(owner, segment)| ((owner.clone(), segment.position), Arc::clone(segment))));
 
         let (round, at, packed) = match self.end.filter(|end| !self.is_full(*end)) {
             Some(end) => (self.round, end, pack(new.iter().map(|(owner, segment)| (owner, segment)))),
@@ -194,10 +196,10 @@ fn record(bytes: &[u8]) -> Option<(u64, &[u8])> {
 /// Each segment repeats the channel names, so packing them together halves the size.
 fn pack<'a, O: Owner + 'a>(segments: impl Iterator<Item = (&'a O, &'a Arc<Segment>)>) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for (owner, Segment { place, samples }) in segments.map(|(owner, segment)| (owner, &**segment)) {
+    for (owner, Segment { position, samples }) in segments.map(|(owner, segment)| (owner, &**segment)) {
         owner.put(&mut bytes);
-        bytes.extend(place.incarnation.bits().to_le_bytes());
-        bytes.extend(place.number.to_le_bytes());
+        bytes.extend(position.incarnation.bits().to_le_bytes());
+        bytes.extend(position.number.to_le_bytes());
         bytes.extend((samples.len() as u32).to_le_bytes());
         bytes.extend(samples);
     }
@@ -221,7 +223,7 @@ fn take_segment<O: Owner>(rest: &mut &[u8]) -> Option<(O, Arc<Segment>)> {
 
     let incarnation = Hlc::from_bits(u64::from_le_bytes(*incarnation));
     let position = TailPosition { incarnation, number: u64::from_le_bytes(*number) };
-    Some((owner, Arc::new(Segment { place: position, samples: samples.to_vec() })))
+    Some((owner, Arc::new(Segment { position, samples: samples.to_vec() })))
 }
 
 #[cfg(test)]
@@ -235,12 +237,12 @@ mod tests {
         let folder = Folder::Disk { dir: dir.path().to_owned(), depth: Depth::System };
         let mut tail = Tail::<()>::default();
         for (number, bytes) in [(1, 3 * FILE_BYTES_MAX), (2, 10), (3, 10)] {
-            let place = TailPosition { number, ..TailPosition::default() };
-            tail.cover(TailPosition { number: number - 1, ..place });
-            tail.write(&folder, vec![((), Arc::new(Segment { place, samples: vec![7; bytes] }))]).unwrap();
+            let position = TailPosition { number, ..TailPosition::default() };
+            tail.cover(TailPosition { number: number - 1, ..position });
+            tail.write(&folder, vec![((), Arc::new(Segment { position, samples: vec![7; bytes] }))]).unwrap();
         }
         let reopened = Tail::<()>::open(&folder);
         assert!(reopened.lengths.iter().all(|length| *length <= GROWTH_BYTES), "{:?}", reopened.lengths);
-        assert_eq!(reopened.segments().last().unwrap().1.place.number, 3);
+        assert_eq!(reopened.segments().last().unwrap().1.position.number, 3);
     }
 }

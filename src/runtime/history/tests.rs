@@ -72,7 +72,7 @@ fn keep_block(history: &History, block: &Block) {
 
 fn segment(number: u64) -> Arc<Segment> {
     Arc::new(Segment {
-        place: TailPosition { incarnation: Hlc::from_bits(1), number },
+        position: TailPosition { incarnation: Hlc::from_bits(1), number },
         samples: vec![number as u8; 50],
     })
 }
@@ -82,7 +82,7 @@ fn keep_tail(history: &History, numbers: std::ops::RangeInclusive<u64>) {
 }
 
 fn numbers(found: &RecoveredHistory) -> Vec<u64> {
-    found.tail.iter().map(|segment| segment.place.number).collect()
+    found.tail.iter().map(|segment| segment.position.number).collect()
 }
 
 fn file(dir: &TempDir, name: &str) -> PathBuf {
@@ -339,7 +339,9 @@ fn copies_are_found_again_until_they_are_released() {
         history.keep(&[Keep::Copy { chain: other(), segments: numbers.map(segment).collect() }]).unwrap();
     }
     assert_eq!(open().1.copies[&other()], (1..=5).map(segment).collect::<Vec<_>>());
-    history.keep(&[Keep::Release { chain: other(), places: (1..=4).map(|it| segment(it).place).collect() }]).unwrap();
+    history
+        .keep(&[Keep::Release { chain: other(), positions: (1..=4).map(|it| segment(it).position).collect() }])
+        .unwrap();
     let (_, found) = open();
     assert_eq!((&found.copies[&other()], found.tail), (&vec![segment(5)], vec![]));
 }

@@ -43,7 +43,7 @@ impl Unsealed {
                 parts.push(Part { of: chain.node.clone(), from, to, segment, unpacked });
             }
         }
-        parts.sort_by_key(|part| part.segment.place);
+        parts.sort_by_key(|part| part.segment.position);
         Self(parts)
     }
 

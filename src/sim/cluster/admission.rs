@@ -332,7 +332,9 @@ impl Cluster {
     /// been replaced. The outpost may hold the last copy of such a change, and gateways accept no lines from it.
     fn adds_only_lost_changes(&self, outpost: &Roster, expected: &Roster) -> bool {
         let was_replaced = |node: &NodeId| {
-            let mut keys = outpost.lines().filter(|(_, line)| line.place().is_some_and(|place| place.node == *node));
+            let mut keys = outpost
+                .lines()
+                .filter(|(_, line)| line.assignment().is_some_and(|assignment| assignment.node == *node));
             keys.any(|(key, _)| self.members.iter().all(|member| member.key != *key))
         };
 

@@ -238,7 +238,7 @@ impl History {
     pub(crate) fn copied(&mut self, replica: &ChainId, items: &[Keep]) {
         for item in items {
             if let Keep::Copy { chain, segments } = item {
-                self.copied.extend(segments.iter().map(|segment| (replica.clone(), chain.clone(), segment.place)));
+                self.copied.extend(segments.iter().map(|segment| (replica.clone(), chain.clone(), segment.position)));
             }
         }
     }
@@ -246,7 +246,7 @@ impl History {
     /// A history replica confirms segments. Fails if it claims one as durable that it has not written and that is in no
     /// block.
     pub(crate) fn confirmed(&self, replica: &ChainId, confirm: &HistoryConfirm) -> OracleResult {
-        let HistoryConfirm { chain, places: origins, medium } = confirm;
+        let HistoryConfirm { chain, positions: origins, medium } = confirm;
         if *medium == Medium::Memory || chain.node == replica.node {
             return Ok(());
         }
@@ -267,7 +267,7 @@ impl History {
     pub(crate) fn duplicate(&self, store: &ChainId, blocks: &[Block], tail: &[Arc<Segment>]) -> Option<String> {
         let blocks = blocks.iter().filter(|block| block.chain() == *store && block.header.kind == Kind::Raw);
         let covered = blocks.clone().map(|block| block.covers).max().unwrap_or_default();
-        let tail = tail.iter().filter(|segment| segment.place > covered).map(|segment| segment.samples.as_slice());
+        let tail = tail.iter().filter(|segment| segment.position > covered).map(|segment| segment.samples.as_slice());
 
         let mut counts = BTreeMap::<_, usize>::new();
         for reading in blocks.filter_map(|block| block.payload.as_deref()).chain(tail).flat_map(times) {

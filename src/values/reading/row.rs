@@ -25,7 +25,7 @@ struct Span {
 }
 
 impl Span {
-    /// The place of `part`, which is a slice of `json`.
+    /// The position of `part`, which is a slice of `json`.
     fn of(part: &str, json: &str) -> Option<Self> {
         let start = part.as_ptr().addr() - json.as_ptr().addr();
         Some(Self { start: NonZeroU16::new(start.try_into().ok()?)?, end: (start + part.len()).try_into().ok()? })

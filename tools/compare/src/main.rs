@@ -102,8 +102,8 @@ fn main() -> ExitCode {
 /// The value below which that share of the times lies.
 fn at(times: &mut [u64], share: f64) -> f64 {
     times.sort_unstable();
-    let place = ((times.len() as f64 * share).ceil() as usize).clamp(1, times.len().max(1)) - 1;
-    times.get(place).copied().unwrap_or(0) as f64
+    let position = ((times.len() as f64 * share).ceil() as usize).clamp(1, times.len().max(1)) - 1;
+    times.get(position).copied().unwrap_or(0) as f64
 }
 
 fn median(mut values: Vec<f64>) -> f64 {

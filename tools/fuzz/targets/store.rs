@@ -1,7 +1,7 @@
 //! A store whose bytes were changed: it opens with what was written, or is set aside; never a guess, and no panic that
 //! opening does not catch.
 //!
-//! Input: triples of a place (4 bytes), and a byte to write there; the file is a fresh store's.
+//! Input: triples of a position (4 bytes), and a byte to write there; the file is a fresh store's.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -15,8 +15,8 @@ fuzz_target!(init: abort_on_panic(), |changes: &[u8]| {
     let path = dir.path().join("store.redb");
     let mut bytes = std::fs::read(&path).expect("the store's file");
     for change in changes.chunks_exact(5) {
-        let place = u32::from_le_bytes([change[0], change[1], change[2], change[3]]) as usize % bytes.len();
-        bytes[place] = change[4];
+        let position = u32::from_le_bytes([change[0], change[1], change[2], change[3]]) as usize % bytes.len();
+        bytes[position] = change[4];
     }
     // What is left over cuts the file.
     if let [cut] = changes.chunks_exact(5).remainder() {

@@ -208,7 +208,7 @@ async fn write_backup(
 async fn is_of_hub(client: &Client, checkpoint: &Document, roster: &RosterBackup) -> Result<bool, CliError> {
     let GroupId::Region(home) = &checkpoint.header().group else { return Ok(false) };
     let mut regions =
-        roster.lines.values().filter(|line| line.holds()).filter_map(|line| line.place()?.region.as_ref());
+        roster.lines.values().filter(|line| line.holds()).filter_map(|line| line.assignment()?.region.as_ref());
     let has_sites = regions.any(|region| region != home);
     Ok(has_sites && lineage::genesis(client).await?.is_some_and(|genesis| genesis.header().has_region(home)))
 }

@@ -31,7 +31,7 @@ impl Identity {
     ) -> Self {
         let lines = roster.into_iter().flat_map(|roster| &roster.lines);
         Self {
-            keys: lines.filter(|(_, line)| line.place().is_some()).map(|(key, _)| *key).collect(),
+            keys: lines.filter(|(_, line)| line.assignment().is_some()).map(|(key, _)| *key).collect(),
             stores: checkpoint.header().voters.iter().map(|voter| voter.store).chain(stores).collect(),
         }
     }

@@ -71,7 +71,7 @@ fn only_segments_with_readings_that_are_neither_stored_nor_pruned_are_copied() {
 
     // Only the reading at 31 is missing, which the third and the fourth segment have.
     let needed = unsealed.into_needed();
-    assert_eq!(needed[0].segments.iter().map(|segment| segment.place.number).collect::<Vec<_>>(), [3, 4]);
+    assert_eq!(needed[0].segments.iter().map(|segment| segment.position.number).collect::<Vec<_>>(), [3, 4]);
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn header(times: &[u64]) -> Header {
 /// A tail with one segment for each list of times. The segments are numbered from 1.
 fn tail(segments: &[&[u64]]) -> HistoryReturn {
     let segment = |(number, times): (u64, &&[u64])| {
-        Arc::new(Segment { place: TailPosition { number, ..TailPosition::default() }, samples: samples(times) })
+        Arc::new(Segment { position: TailPosition { number, ..TailPosition::default() }, samples: samples(times) })
     };
     HistoryReturn { chain: chain(), segments: (1..).zip(segments).map(segment).collect() }
 }

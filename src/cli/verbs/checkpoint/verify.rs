@@ -272,7 +272,7 @@ async fn walk(
     Ok(Ok(()))
 }
 
-/// Checks one checkpoint: its hash, its place in the chain and, with `bodies`, its readings and estimates.
+/// Checks one checkpoint: its hash, its position in the chain and, with `bodies`, its readings and estimates.
 async fn check(
     client: &Client,
     regions: &mut Regions,

@@ -209,7 +209,7 @@ async fn has_block(gateway: &Client, call: &Call<BlockHeaders>) -> Result<bool, 
 /// Leaves out empty segments, and number 0, which stands for the samples that are in no segment yet.
 fn segments_of(tails: &Tails) -> BTreeMap<(StoreId, TailPosition), NodeId> {
     let all = tails.tails.iter().flat_map(|tail| tail.segments.iter().map(|segment| (&tail.chain, segment)));
-    all.filter(|(_, segment)| segment.place.number > 0 && series::count(&segment.samples) > 0)
+    all.filter(|(_, segment)| segment.position.number > 0 && series::count(&segment.samples) > 0)
         .map(|(chain, segment)| (segment.id(chain.store), chain.node.clone()))
         .collect()
 }

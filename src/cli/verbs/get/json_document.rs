@@ -58,7 +58,7 @@ impl JsonDocument {
     }
 }
 
-/// The text of a page without rows, before and after their place.
+/// The text of a page without rows, before and after their position.
 fn around_rows(page: &HistoryPage) -> (String, String) {
     let mut before = indented(page);
     let after = before.split_off(before.find(ROWS_START).expect("a page has rows") + ROWS_START.len());

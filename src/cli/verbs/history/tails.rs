@@ -32,7 +32,9 @@ pub(crate) async fn tails(client: &Client, status: &Status) -> Result<(Vec<Histo
         match answer {
             Some(found) => {
                 for HistoryReturn { chain, segments } in found.tails {
-                    all.entry(chain).or_default().extend(segments.into_iter().map(|segment| (segment.place, segment)));
+                    all.entry(chain)
+                        .or_default()
+                        .extend(segments.into_iter().map(|segment| (segment.position, segment)));
                 }
             }
             None => silent.push(node.id.clone()),

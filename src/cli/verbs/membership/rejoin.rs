@@ -215,7 +215,11 @@ fn merge_removals(roster: &mut Roster, known: Roster) {
     let (valid, removed): (Vec<_>, Vec<_>) = known.into_lines().partition(|(_, line)| line.holds());
     roster.merge(removed);
     keyless.retain(|node| roster.keys_of(node).next().is_none());
-    roster.merge(valid.into_iter().filter(|(_, line)| line.place().is_some_and(|place| keyless.contains(&place.node))));
+    roster.merge(
+        valid
+            .into_iter()
+            .filter(|(_, line)| line.assignment().is_some_and(|assignment| keyless.contains(&assignment.node))),
+    );
 }
 
 /// Entries copied to the new store: latest readings, missed excursions, the progress of outputs, the region's

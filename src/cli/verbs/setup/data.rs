@@ -209,7 +209,7 @@ impl DataDir {
 
     /// Whether the gateway belongs to the cluster of this token.
     pub(crate) fn is_member(&self, token: &Token) -> Result<bool, CliError> {
-        Ok(self.roster()?.lines().any(|(key, line)| line.place().is_some() && token.is_of(key)))
+        Ok(self.roster()?.lines().any(|(key, line)| line.assignment().is_some() && token.is_of(key)))
     }
 
     pub(super) fn roster(&self) -> Result<Roster, CliError> {

@@ -221,7 +221,7 @@ fn a_fetch_of_unavailable_content_fails_and_is_reported() {
 }
 
 #[test]
-fn a_chunk_of_more_than_is_allowed_or_of_another_place_is_not_taken() {
+fn a_chunk_of_more_than_is_allowed_or_of_another_offset_is_not_taken() {
     let (mut archive, body) = (archive(9), Body::of_text(b"wanted"));
     let (content, hash) = (Content::Body, body.hash());
     with(|cx| archive.fetch(cx, content, hash, None, name("b")));

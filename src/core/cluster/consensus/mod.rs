@@ -597,7 +597,7 @@ impl Group {
     }
 
     fn voters_of(&self, document: &Document) -> Voters {
-        document.voters_in(&self.id).expect("a group holds only documents that have a place in its ledger")
+        document.voters_in(&self.id).expect("a group holds only documents that have a position in its ledger")
     }
 
     /// Sends a request once `write` is durable.

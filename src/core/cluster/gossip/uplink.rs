@@ -115,8 +115,8 @@ fn merge_into(waiting: &mut Message, message: &mut Message) -> bool {
         }
         (Message::History(HistoryMessage::HistoryTail(old)), Message::History(HistoryMessage::HistoryTail(new))) => {
             old.segments.append(&mut new.segments);
-            old.segments.sort_by_key(|segment| segment.place);
-            old.segments.dedup_by_key(|segment| segment.place);
+            old.segments.sort_by_key(|segment| segment.position);
+            old.segments.dedup_by_key(|segment| segment.position);
             true
         }
         _ => false,

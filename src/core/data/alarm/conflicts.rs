@@ -9,7 +9,7 @@ use crate::data::alarm::rule::Checked;
 use crate::data::alarm::scene::Scene;
 use crate::data::fusion::params::Rules;
 use crate::data::fusion::partial::Sensor;
-use crate::data::fusion::{groups, places};
+use crate::data::fusion::{grouping, groups};
 use crate::data::state::entry::Key;
 use crate::id::RegionId;
 use crate::reading::Reading;
@@ -60,7 +60,7 @@ pub fn device_conflicts<'a>(
 
 fn share_group(a: (&Key, &Reading), b: (&Key, &Reading), scene: &Scene<'_>) -> bool {
     let [groups, other_groups] = [a, b].map(|(key, reading)| {
-        let all = places::places(scene.rules, scene.region, &key.origin, &key.channel, reading);
+        let all = grouping::groups_of_reading(scene.rules, scene.region, &key.origin, &key.channel, reading);
         all.map(|(group, _)| group.to_key()).collect::<Vec<_>>()
     });
     groups.iter().any(|group| other_groups.contains(group))

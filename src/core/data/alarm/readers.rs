@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::data::alarm::about::About;
-use crate::data::fusion::places;
+use crate::data::fusion::grouping;
 use crate::data::state::entry::Key;
 use crate::reading::Reading;
 use crate::time::Wall;
@@ -48,7 +48,9 @@ pub(super) fn sensors<'a>(readings: impl Iterator<Item = &'a (Key, Reading)>) ->
 /// Whether two readings are of one sensor. A device may also measure several quantities, such as a temperature and a leak.
 pub(crate) fn are_of_same_sensor(first: (&Key, &Reading), second: (&Key, &Reading)) -> bool {
     fn quantity<'a>((key, reading): (&'a Key, &'a Reading)) -> &'a str {
-        reading.quantity.as_deref().unwrap_or_else(|| places::quantity(&key.channel))
+        reading.quantity.as_deref().unwrap_or_else(|| grouping::quantity(&key.channel))
     }
-    first.1.device.is_some() && first.1.device == second.1.device && places::is_meant(quantity(first), quantity(second))
+    first.1.device.is_some()
+        && first.1.device == second.1.device
+        && grouping::is_meant(quantity(first), quantity(second))
 }

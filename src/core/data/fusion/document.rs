@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::data::fusion::estimate::{Estimate, estimate};
+use crate::data::fusion::grouping::{
+    GroupKey, GroupRef, MemberWithUnit, groups_of_reading, held, is_difference, measures, member,
+    merges_unitless_failures,
+};
 use crate::data::fusion::groups::{Groups, spans_regions};
 use crate::data::fusion::kind::Kind;
 use crate::data::fusion::params::{Edition, FusionParams, Rules};
 use crate::data::fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Terms};
-use crate::data::fusion::places::{
-    GroupKey, GroupRef, MemberWithUnit, held, is_difference, measures, member, merges_unitless_failures, places,
-};
 use crate::data::fusion::units;
 use crate::data::fusion::units::Conversion;
 use crate::data::state::entry::{Entry, KeyRef};
@@ -140,7 +141,7 @@ impl Chosen {
         let mut sensors: BTreeMap<GroupRef<'_>, u32> = BTreeMap::new();
         let mut unitless_with_values = BTreeSet::new();
         for (at, reading) in &readings {
-            for (group_ref, _) in places(rules, region, at.origin, at.channel, reading) {
+            for (group_ref, _) in groups_of_reading(rules, region, at.origin, at.channel, reading) {
                 if !group_ref.has_unit() && reading.value.is_some() {
                     unitless_with_values.insert(group_ref.clone());
                 }
@@ -167,7 +168,7 @@ impl Chosen {
             chosen.map(|group_ref| (group_ref.clone(), Vec::new())).collect();
         for (at, reading) in &readings {
             let mut own = None;
-            for (group_ref, rule) in places(rules, region, at.origin, at.channel, reading) {
+            for (group_ref, rule) in groups_of_reading(rules, region, at.origin, at.channel, reading) {
                 for group_ref in merged.get(&group_ref).map_or(std::slice::from_ref(&group_ref), Vec::as_slice) {
                     let Some(group) = groups.get_mut(group_ref) else { continue };
                     let own = own.get_or_insert_with(|| {

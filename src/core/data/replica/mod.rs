@@ -329,7 +329,7 @@ impl Replica {
     }
 
     /// One entry of each key, with its fingerprint, to fill another replica: first the system channels, then the
-    /// others, both in key order. `from` is the place at which an interrupted stream goes on.
+    /// others, both in key order. `from` is the position at which an interrupted stream goes on.
     pub fn stream<'a>(&'a self, share: Share, from: &'a Cursor) -> impl Iterator<Item = (u64, KeyRef<'a>, &'a Entry)> {
         let system = from.system.then(|| self.scan(from.after.as_ref(), true));
         let after = if from.system { None } else { from.after.as_ref() };

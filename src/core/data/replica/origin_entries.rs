@@ -39,7 +39,7 @@ pub(super) struct OriginEntries {
     info: OnceCell<Option<Arc<NodeInfo>>>,
 }
 
-/// Row and index of a channel's item. `Err` if there is none, with the place where it belongs.
+/// Row and index of a channel's item. `Err` if there is none, with the position where it belongs.
 pub(super) type Slot = Result<(usize, usize), (usize, usize)>;
 
 /// Largest number of items in a row. A new item moves at most this many others.
@@ -262,8 +262,8 @@ mod tests {
                         map.retain(|_, fingerprint| !gone(*fingerprint));
                     }
                     _ => {
-                        let place = origin_entries.find(&key);
-                        prop_assert_eq!(origin_entries.put(place, fresh).map(|i| i.fingerprint), map.insert(key, i as u64));
+                        let position = origin_entries.find(&key);
+                        prop_assert_eq!(origin_entries.put(position, fresh).map(|i| i.fingerprint), map.insert(key, i as u64));
                     }
                 }
             }

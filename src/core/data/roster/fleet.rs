@@ -101,7 +101,7 @@ impl Roster {
         if !self.is_closed() {
             return BTreeMap::new();
         }
-        let assignments = self.lines.values().filter(|line| line.holds()).filter_map(Line::place);
+        let assignments = self.lines.values().filter(|line| line.holds()).filter_map(Line::assignment);
         assignments.map(|assignment| (&assignment.node, assignment.region.as_ref())).collect()
     }
 
@@ -110,9 +110,9 @@ impl Roster {
         if !self.is_closed() {
             return BTreeSet::new();
         }
-        let removed = self.lines.values().filter(|line| !line.holds()).filter_map(Line::place);
+        let removed = self.lines.values().filter(|line| !line.holds()).filter_map(Line::assignment);
         let mut names: BTreeSet<&NodeId> = removed.map(|assignment| &assignment.node).collect();
-        for assignment in self.lines.values().filter(|line| line.holds()).filter_map(Line::place) {
+        for assignment in self.lines.values().filter(|line| line.holds()).filter_map(Line::assignment) {
             names.remove(&assignment.node);
         }
         names
@@ -120,12 +120,13 @@ impl Roster {
 
     /// The region to which the latest key of this name was bound, also if that key was removed.
     pub fn last_region_of(&self, node: &NodeId) -> Option<&RegionId> {
-        self.last_line_of(node)?.place()?.region.as_ref()
+        self.last_line_of(node)?.assignment()?.region.as_ref()
     }
 
     /// The line of the latest key of this name, also if that key was removed.
     pub(crate) fn last_line_of(&self, node: &NodeId) -> Option<&Line> {
-        let lines = self.lines.values().filter(|line| line.place().is_some_and(|assignment| assignment.node == *node));
+        let lines =
+            self.lines.values().filter(|line| line.assignment().is_some_and(|assignment| assignment.node == *node));
         lines.max_by_key(|line| (line.holds(), line.at))
     }
 

@@ -200,7 +200,7 @@ impl Line {
     }
 
     /// The gateway whose key it is.
-    pub fn place(&self) -> Option<&Assignment> {
+    pub fn assignment(&self) -> Option<&Assignment> {
         match &self.grant {
             Grant::Gateway(assignment) | Grant::Outpost(assignment) => Some(assignment),
             _ => None,
@@ -279,7 +279,7 @@ impl Roster {
 
     /// The gateway that has this key.
     pub fn gateway(&self, key: &Hash) -> Option<&Assignment> {
-        self.line(key)?.place()
+        self.line(key)?.assignment()
     }
 
     /// True if this is the key of an outpost.
@@ -307,7 +307,7 @@ impl Roster {
     pub fn keys_of<'a>(&'a self, node: &'a NodeId) -> impl Iterator<Item = Hash> + 'a {
         let valid = self.lines.iter().filter(|(_, line)| line.holds());
         valid
-            .filter(move |(_, line)| line.place().is_some_and(|assignment| assignment.node == *node))
+            .filter(move |(_, line)| line.assignment().is_some_and(|assignment| assignment.node == *node))
             .map(|(key, _)| *key)
     }
 
@@ -423,7 +423,7 @@ impl Roster {
         }
         if current.used.len() >= *uses as usize {
             let (last, at) = current.used.iter().max_by_key(|(_, at)| **at).ok_or(NotAdmitted::Unknown)?;
-            let node = self.lines.get(last).and_then(Line::place).map(|assignment| assignment.node.clone());
+            let node = self.lines.get(last).and_then(Line::assignment).map(|assignment| assignment.node.clone());
             return Err(NotAdmitted::Used { node: node.ok_or(NotAdmitted::Unknown)?, at: *at });
         }
         if *until < now {
@@ -466,7 +466,7 @@ impl Roster {
     /// The first of gw-1, gw-2, ... that nobody has or had.
     fn next_name(&self, is_taken: impl Fn(&NodeId) -> bool) -> NodeId {
         let had: VecSet<&NodeId> =
-            self.lines.values().filter_map(Line::place).map(|assignment| &assignment.node).collect();
+            self.lines.values().filter_map(Line::assignment).map(|assignment| &assignment.node).collect();
         let names = (1u32..).filter_map(|number| NodeId::new(&format!("gw-{number}")).ok());
         let mut free = names.filter(|name| !had.contains(name) && !is_taken(name));
         free.next().expect("there are more numbers than gateways")

@@ -36,7 +36,7 @@ impl Roster {
             let last = *lines.last()?;
             let at = last.removed.as_ref()?.0;
             let is_bound =
-                last.place()?.region.is_some() || founders.values().flatten().any(|founder| founder == *node);
+                last.assignment()?.region.is_some() || founders.values().flatten().any(|founder| founder == *node);
             Some(((*node).clone(), RemovedGateway { region: keys.region(last)?.clone(), is_bound, at }))
         });
         removed.collect()
@@ -122,7 +122,7 @@ impl<'a> Keys<'a> {
     fn new(roster: &'a Roster, founders: &'a Founders) -> Self {
         let mut by_node = BTreeMap::<_, Vec<_>>::new();
         for line in roster.lines.values() {
-            if let Some(assignment) = line.place() {
+            if let Some(assignment) = line.assignment() {
                 by_node.entry(&assignment.node).or_default().push(line);
             }
         }
@@ -140,7 +140,7 @@ impl<'a> Keys<'a> {
     /// A key without a region belongs to the region of the gateway that admitted it.
     fn region(&self, mut line: &'a Line) -> Option<&'a RegionId> {
         loop {
-            let assignment = line.place()?;
+            let assignment = line.assignment()?;
             let founded = self.founders.iter().find(|(_, nodes)| nodes.contains(&assignment.node));
             if let Some(region) = assignment.region.as_ref().or(founded.map(|(region, _)| region)) {
                 return Some(region);

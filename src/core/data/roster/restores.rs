@@ -33,7 +33,7 @@ impl Roster {
     /// Whether the cluster was restored from a fleet. It has only this region until the sites are back.
     pub(crate) fn awaits_sites(&self, hub: &RegionId) -> bool {
         let mut regions =
-            self.lines.values().filter(|line| line.holds()).filter_map(|line| line.place()?.region.as_ref());
+            self.lines.values().filter(|line| line.holds()).filter_map(|line| line.assignment()?.region.as_ref());
         regions.any(|region| region != hub) && self.last_restore().is_some()
     }
 

@@ -35,9 +35,9 @@ fn newcomer(key_of: &str, secret: &str, wanted: Option<&str>) -> Newcomer {
 
 /// Asks gw-1 to admit a newcomer, merges the resulting changes, and returns the answer.
 fn admit(roster: &mut Roster, newcomer: &Newcomer, now: Wall) -> Result<String, NotAdmitted> {
-    let (place, changes) = roster.admit(newcomer, key("gw-1"), &node("gw-1"), now, |_| false)?;
+    let (assignment, changes) = roster.admit(newcomer, key("gw-1"), &node("gw-1"), now, |_| false)?;
     roster.merge(changes);
-    Ok(place.node.to_string())
+    Ok(assignment.node.to_string())
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn a_token_admits_up_to_its_limit_and_retries_are_idempotent() {
     assert_eq!(admit(&mut roster, &newcomer("new", "t", None), NOW).as_deref(), Ok("gw-3"), "it is in already");
     let used = admit(&mut roster, &newcomer("other", "t", None), NOW);
     assert_eq!(used, Err(NotAdmitted::Used { node: node("gw-3"), at: NOW }), "and has used this one, too");
-    assert_eq!(roster.gateway(&key("new")).map(|place| &place.node), Some(&node("gw-3")));
+    assert_eq!(roster.gateway(&key("new")).map(|assignment| &assignment.node), Some(&node("gw-3")));
     assert_eq!(roster.gateway(&key("other")), None);
 }
 

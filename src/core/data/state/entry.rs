@@ -123,7 +123,7 @@ impl Value {
         &self.0.slice
     }
 
-    /// The time and the places of the other main fields, if the text is a [`RawReading`], as nearly all readings are.
+    /// The time and the positions of the other main fields, if the text is a [`RawReading`], as nearly all readings are.
     #[inline]
     pub fn fields(&self) -> Option<&Fields> {
         self.0.header.as_ref()

@@ -82,7 +82,7 @@ fn draw(state: &mut u64) -> f64 {
     ((*state >> 11) + 1) as f64 * (1.0 / (1u64 << 53) as f64)
 }
 
-/// The place after `index`, by inverting its distribution: that none of `i + 1 ..= j` is hit has probability
+/// The index after `index`, by inverting its distribution: that none of `i + 1 ..= j` is hit has probability
 /// `(i + 1)(i + 2) / (j + 1)(j + 2)`, nearly `((i + 1.5) / (j + 1.5))^2`.
 ///
 /// Square roots and quotients are rounded alike by all IEEE 754 machines, so all nodes draw the same.
@@ -115,7 +115,7 @@ const DEFERRED_MAX: usize = 14_000;
 
 /// The first symbols of one set.
 ///
-/// A change touches about `2 ln(symbols / 2)` symbols, and each of these places is drawn from the one before. So changes are
+/// A change touches about `2 ln(symbols / 2)` symbols, and each of these indices is drawn from the one before. So changes are
 /// collected and applied together, which lets the processor work on many at once.
 #[derive(Clone, Debug, Default)]
 pub struct Sketch {
@@ -222,8 +222,8 @@ impl Change {
         match self {
             Self::Added(fingerprint) => Hashed::of(fingerprint),
             Self::Removed(fingerprint) => {
-                let Hashed { symbol, indices: places } = Hashed::of(fingerprint);
-                Hashed { symbol: symbol.negated(), indices: places }
+                let Hashed { symbol, indices } = Hashed::of(fingerprint);
+                Hashed { symbol: symbol.negated(), indices }
             }
         }
     }
@@ -308,9 +308,9 @@ pub fn difference(ours: &[Symbol], theirs: &[Symbol]) -> Option<Difference> {
             return None;
         }
 
-        let Hashed { symbol, indices: places } = Hashed::of(fingerprint);
+        let Hashed { symbol, indices } = Hashed::of(fingerprint);
         let taken = if theirs { symbol.negated() } else { symbol };
-        for index in places {
+        for index in indices {
             let Some(at) = left.get_mut(index) else { break };
             at.add(taken);
             if at.pure().is_some() {

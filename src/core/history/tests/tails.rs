@@ -3,12 +3,12 @@
 use super::*;
 
 /// A segment of `gw-2`, which has restarted after the second segment of its first incarnation.
-fn segment(place: TailPosition) -> Arc<Segment> {
+fn segment(position: TailPosition) -> Arc<Segment> {
     let samples = series::pack(&Series::new());
-    if place == at(2, 1) {
-        return Arc::new(Segment::first(place, samples, (StoreId(1), at(1, 2))));
+    if position == at(2, 1) {
+        return Arc::new(Segment::first(position, samples, (StoreId(1), at(1, 2))));
     }
-    Arc::new(Segment { place, samples })
+    Arc::new(Segment { position, samples })
 }
 
 /// A replica that has the tail of `gw-2`, and none of its blocks.
@@ -22,7 +22,7 @@ fn replica(alive: &[&str]) -> Gateway {
 }
 
 fn following(gateway: &Gateway, after: TailPosition) -> Vec<TailPosition> {
-    gateway.history.segments_following(&chain("gw-2"), after).iter().map(|segment| segment.place).collect()
+    gateway.history.segments_following(&chain("gw-2"), after).iter().map(|segment| segment.position).collect()
 }
 
 #[test]

@@ -26,7 +26,7 @@ pub(crate) type SegmentId = (StoreId, TailPosition);
 impl Segment {
     /// The first segment after a start. `previous` is the last one that the store has recovered.
     pub(crate) fn first(position: TailPosition, samples: Vec<u8>, previous: SegmentId) -> Self {
-        Self { place: position, samples }.with_trailer(previous, FOLLOWS)
+        Self { position, samples }.with_trailer(previous, FOLLOWS)
     }
 
     /// For the first segment after a start: the position of the last recovered segment.
@@ -36,7 +36,7 @@ impl Segment {
 
     /// The identity of this segment of the tail of `store`.
     pub fn id(&self, store: StoreId) -> SegmentId {
-        self.trailer(COPY_OF).unwrap_or((store, self.place))
+        self.trailer(COPY_OF).unwrap_or((store, self.position))
     }
 
     /// True if it was made in another tail, or at another position.
@@ -46,9 +46,13 @@ impl Segment {
 
     /// This segment of the tail of `store` at a new position, with the same identity.
     pub(crate) fn copied_to(&self, position: TailPosition, store: StoreId) -> Self {
-        let copy = Self { place: position, samples: self.samples.clone() };
+        let copy = Self { position, samples: self.samples.clone() };
         // Number 0 is a backup's snapshot of samples that were in no segment yet. Two of these may differ.
-        if self.is_copy() || self.place.number == 0 { copy } else { copy.with_trailer((store, self.place), COPY_OF) }
+        if self.is_copy() || self.position.number == 0 {
+            copy
+        } else {
+            copy.with_trailer((store, self.position), COPY_OF)
+        }
     }
 
     fn with_trailer(mut self, (store, position): SegmentId, tag: &[u8; 8]) -> Self {
@@ -75,11 +79,11 @@ pub fn missing_segments<'a>(
     tail: impl IntoIterator<Item = &'a Arc<Segment>>,
 ) -> impl Iterator<Item = TailPosition> {
     let mut last = covered;
-    tail.into_iter().filter(move |segment| segment.place > covered).flat_map(move |segment| {
-        let found = std::mem::replace(&mut last, segment.place);
-        let expected = match segment.place.number {
+    tail.into_iter().filter(move |segment| segment.position > covered).flat_map(move |segment| {
+        let found = std::mem::replace(&mut last, segment.position);
+        let expected = match segment.position.number {
             0 | 1 => segment.previous().unwrap_or(found),
-            number => TailPosition { number: number - 1, ..segment.place },
+            number => TailPosition { number: number - 1, ..segment.position },
         };
         let TailPosition { incarnation, number: end } = expected.max(found);
         let start = if incarnation == found.incarnation { found.number } else { 0 };
@@ -157,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_segment_is_missing_only_if_a_later_one_follows_it() {
-        let plain = |place| Arc::new(Segment { place, samples: Vec::new() });
+        let plain = |position| Arc::new(Segment { position, samples: Vec::new() });
         let first =
             |incarnation, previous| Arc::new(Segment::first(at(incarnation, 1), Vec::new(), (StoreId(1), previous)));
         let tail = [plain(at(1, 5)), first(2, at(1, 5)), plain(at(2, 3)), first(3, at(2, 4)), plain(at(4, 1))];

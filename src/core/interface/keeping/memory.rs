@@ -26,24 +26,25 @@ impl MemoryHistory {
             match item {
                 Keep::Tail(segments) => {
                     // After a failed write, the whole tail is written again.
-                    self.tail.retain(|stored| segments.iter().all(|segment| segment.place != stored.place));
+                    self.tail.retain(|stored| segments.iter().all(|segment| segment.position != stored.position));
                     self.tail.extend(segments);
                 }
                 Keep::Block(block) => {
                     if block.chain() == *me {
-                        self.tail.retain(|segment| segment.place > block.covers);
+                        self.tail.retain(|segment| segment.position > block.covers);
                     }
                     self.blocks.insert((block.chain(), block.header.number), block);
                 }
                 Keep::Copy { chain, segments } => {
-                    self.copies.extend(segments.into_iter().map(|segment| ((chain.clone(), segment.place), segment)));
+                    self.copies
+                        .extend(segments.into_iter().map(|segment| ((chain.clone(), segment.position), segment)));
                 }
                 Keep::Inventory(inventory) => self.inventory = inventory,
                 Keep::Watermarks(watermarks) => self.watermarks = watermarks,
                 Keep::Damaged { .. } => {}
                 Keep::Filled => self.is_filled = true,
-                Keep::Release { chain, places } => {
-                    for position in places {
+                Keep::Release { chain, positions } => {
+                    for position in positions {
                         self.copies.remove(&(chain.clone(), position));
                     }
                 }

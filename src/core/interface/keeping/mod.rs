@@ -43,7 +43,8 @@ impl TailPosition {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Segment {
     /// Its position in the tail.
-    pub place: TailPosition,
+    #[serde(rename = "place")]
+    pub position: TailPosition,
     /// The samples: see [`unpack`](crate::series::unpack).
     #[serde(with = "base64_bytes")]
     pub samples: Vec<u8>,
@@ -96,7 +97,7 @@ pub enum Keep {
     /// New segments of another store's tail.
     Copy { chain: ChainId, segments: Vec<Arc<Segment>> },
     /// These segments of another store's tail may be deleted.
-    Release { chain: ChainId, places: Vec<TailPosition> },
+    Release { chain: ChainId, positions: Vec<TailPosition> },
     /// The segments in the own blocks so far. Replaces the one before.
     Inventory(Inventory),
     /// How far the copies reach. Replaces the one before, once the copies of the same write are durable.

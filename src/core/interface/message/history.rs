@@ -42,7 +42,8 @@ pub enum Medium {
 pub struct HistoryConfirm {
     /// The chain that they belong to.
     pub chain: ChainId,
-    pub places: Vec<TailPosition>,
+    #[serde(rename = "places")]
+    pub positions: Vec<TailPosition>,
     pub medium: Medium,
 }
 

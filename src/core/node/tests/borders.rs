@@ -159,7 +159,7 @@ fn a_joined_region_that_is_filtered_or_keeps_its_readings_has_no_border_link() {
         join(&mut world, 2);
         world.run_until(SECONDS(20), |w| border_links(w) == 3);
 
-        // A restart finds the gateway's store by its place among the voters.
+        // A restart finds the gateway's store by its position among the voters.
         let first = world.nodes["r0-1"].params().initial_voters.clone();
         let mut all = first.clone();
         all.insert(RegionId::new("r2-").unwrap(), vec![name("r2-1")]);

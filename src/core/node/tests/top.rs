@@ -618,8 +618,8 @@ fn the_body_of_a_checkpoint_that_a_global_document_names_is_kept_for_that() {
     for home in ["a", "b", "c"] {
         let node = world.region_leader(home).unwrap();
         let document = world.global_document(&node);
-        let place = Some((document.header().taken_at.time.wall(), document.header().index));
-        let kept = |record: &Record| matches!(record, Record::KeepBody(held) if held.global == place);
+        let position = Some((document.header().taken_at.time.wall(), document.header().index));
+        let kept = |record: &Record| matches!(record, Record::KeepBody(held) if held.global == position);
         assert!(world.disks[&node].iter().any(kept), "{home}");
     }
 }

@@ -61,11 +61,11 @@ impl Batch {
 
         let mut count = 0;
         let sealed = batch.covers;
-        for segment in task.segments.iter().filter(|segment| position(segment.place) > sealed) {
+        for segment in task.segments.iter().filter(|segment| position(segment.position) > sealed) {
             if count >= BATCH_READINGS {
                 return batch;
             }
-            let segment_position = position(segment.place);
+            let segment_position = position(segment.position);
             let is_missing = |sample: &Sample| {
                 task.progress.position_at(sample.time) < segment_position && !task.has_original(segment, sample.time)
             };
@@ -153,11 +153,12 @@ fn sent_as_segments(task: &ChainTask, seal: &Seal, selection: &Selection<'_>) ->
     let progress = &task.progress;
     let mut sent = Series::new();
     for segment in &task.sealed {
-        let place = position(segment.place);
-        let is_copy = segment.is_copy() && place <= seal.covers;
-        if place > seal.after && (is_copy || progress.has_position_in(place..seal.covers)) {
-            let is_sent =
-                |sample: &Sample| progress.position_at(sample.time) >= place || task.has_original(segment, sample.time);
+        let segment_position = position(segment.position);
+        let is_copy = segment.is_copy() && segment_position <= seal.covers;
+        if segment_position > seal.after && (is_copy || progress.has_position_in(segment_position..seal.covers)) {
+            let is_sent = |sample: &Sample| {
+                progress.position_at(sample.time) >= segment_position || task.has_original(segment, sample.time)
+            };
             // The readings of a segment that cannot be decoded are sent again.
             let _ = decode(&segment.samples, selection, is_sent, &mut sent);
         }

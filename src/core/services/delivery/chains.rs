@@ -173,18 +173,18 @@ impl ChainState {
     fn remember_segments(&mut self, history: &History, progress: &ChainProgress) {
         let chain = progress.chain();
         let covers = history.heads().get(&chain).map(|head| head.covers).unwrap_or_default();
-        let sealed = self.unsealed.partition_point(|segment| segment.place <= covers);
+        let sealed = self.unsealed.partition_point(|segment| segment.position <= covers);
         if sealed > 0 {
             self.seals.push((position(covers), self.unsealed.drain(..sealed).collect()));
         }
 
-        let last = self.unsealed.last().map_or(covers, |segment| segment.place);
+        let last = self.unsealed.last().map_or(covers, |segment| segment.position);
         self.unsealed.extend(history.segments_after(&chain, last));
 
         let recent = self.seals.iter().rev().take(RECENT_SEALS).map(|(end, _)| *end).min().unwrap_or_default();
         self.seals.retain(|(end, segments)| {
             let is_recent_and_unsent = *end >= recent && (progress.incarnation, progress.segment) < *end;
-            is_recent_and_unsent || progress.has_position_in(position(segments[0].place)..*end)
+            is_recent_and_unsent || progress.has_position_in(position(segments[0].position)..*end)
         });
     }
 }
@@ -202,7 +202,7 @@ fn may_be_restarting(node: &Node, table: &Table, gateway: &NodeId) -> bool {
 /// if the gateway was already running then.
 fn begin(history: &History, table: &Table, chain: &ChainId) -> ChainProgress {
     let covered = history.heads().get(chain).map(|head| head.covers).unwrap_or_default();
-    let newest = history.segments_after(chain, covered).last().map_or(covered, |segment| segment.place);
+    let newest = history.segments_after(chain, covered).last().map_or(covered, |segment| segment.position);
     let start = table.since.map_or(newest, |incarnation| newest.min(TailPosition { incarnation, number: 0 }));
     ChainProgress::at(chain, position(start))
 }

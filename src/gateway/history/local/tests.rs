@@ -198,7 +198,7 @@ fn readings_are_paged_and_struck_ones_are_marked() {
     assert_eq!((past.query(None, 7), past.query(None, 7).len()), (past.query(None, 5000), 1000));
     let struck =
         Series::from([(both.keys().last().unwrap().clone(), vec![Sample::struck(Wall::from_millis(START + 4900))])]);
-    past.tail.push(Segment { place: TailPosition::default(), samples: pack(&struck) }.into());
+    past.tail.push(Segment { position: TailPosition::default(), samples: pack(&struck) }.into());
     for step in 0..3 {
         assert_eq!(past.values("1d", 9), [4.0, 4.0], "step {step}");
         assert_eq!(past.query(Some("1d"), 9)[1].note.as_deref(), Some("1 struck out by a correction"));

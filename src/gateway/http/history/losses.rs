@@ -84,7 +84,7 @@ async fn first_run(api: &Api) -> Result<Option<Wall>, Failure> {
         let tail = history
             .segments_after(&node.identity().chain(), TailPosition::default())
             .first()
-            .map(|segment| segment.place);
+            .map(|segment| segment.position);
         Some((history.heads().keys().cloned().collect::<Vec<_>>(), tail))
     });
     let (chains, tail) = stored.await?.unwrap_or_default();

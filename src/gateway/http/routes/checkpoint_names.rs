@@ -17,7 +17,7 @@ const TOP_PREFIX: &str = "top:";
 const LATEST: &str = "latest";
 const NO_LEADER: &str = "no top-level leader can be reached";
 
-/// A committed checkpoint, and its place in a ledger.
+/// A committed checkpoint, and its position in a ledger.
 pub(super) struct Checkpoint {
     /// The ledger in which it was named. The document that founds a region is global, and also that region's first.
     pub group: GroupId,

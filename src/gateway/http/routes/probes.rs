@@ -109,7 +109,7 @@ fn known_to(node: &Node, now: Now) -> BTreeMap<String, ProbeTarget> {
     let view = node.view(now);
     let only_region = view.top.is_none().then_some(&node.params().region);
     let on_roster = node.roster().lines().filter(|(_, line)| line.holds() && node.roster().is_closed());
-    let on_roster = on_roster.filter_map(|(_, line)| line.place());
+    let on_roster = on_roster.filter_map(|(_, line)| line.assignment());
     let on_roster = on_roster.map(|assignment| (&assignment.node, assignment.region.as_ref().or(only_region)));
     let voters =
         view.regions.iter().flat_map(|region| region.voters.iter().map(|voter| (&voter.node, Some(&region.id))));

@@ -56,7 +56,7 @@ pub(super) async fn rekey(State(api): State<Api>) -> Result<Json<Value>, Failure
 fn would_be_lost<'a>(roster: &Roster, me: &NodeId, off: &BTreeSet<&'a NodeId>, now: Wall) -> Option<&'a NodeId> {
     let gateways_where = |wanted: &dyn Fn(&Line) -> bool| -> BTreeSet<NodeId> {
         let lines = roster.lines().map(|(_, line)| line).filter(|line| wanted(line));
-        lines.filter_map(|line| Some(line.place()?.node.clone())).collect()
+        lines.filter_map(|line| Some(line.assignment()?.node.clone())).collect()
     };
     let current = gateways_where(&Line::holds);
     let changed = gateways_where(&|line| line.removed.as_ref().is_some_and(|(at, _)| *at + OFFLINE_MAX > now));

@@ -22,7 +22,7 @@ pub(super) async fn roster(State(api): State<Api>) -> Result<Json<GatewayKeys>, 
 
     let valid_lines = roster.lines().filter(|(_, line)| line.holds());
     let gateways = valid_lines.filter_map(|(key, line)| {
-        let assignment = line.place()?;
+        let assignment = line.assignment()?;
         let member = view.members.iter().find(|member| member.node == assignment.node);
         let region = assignment.region.as_ref().or(member.map(|member| &member.region));
         Some(GatewayKey {
@@ -70,7 +70,9 @@ pub(super) async fn backup(
 
 /// Enough of the roster to keep a restored cluster closed.
 pub(super) async fn backup_of_gateways(State(api): State<Api>) -> Json<RosterBackup> {
-    backup_of(&api, |line| line.place().is_some() || line.note().is_some() || matches!(line.grant, Grant::Closed(_)))
+    backup_of(&api, |line| {
+        line.assignment().is_some() || line.note().is_some() || matches!(line.grant, Grant::Closed(_))
+    })
 }
 
 fn backup_of(api: &Api, is_wanted: fn(&Line) -> bool) -> Json<RosterBackup> {

@@ -76,7 +76,7 @@ impl Reading {
     }
 
     /// The position to persist for a newly opened file.
-    pub(super) fn place(&self) -> FilePosition {
+    pub(super) fn position(&self) -> FilePosition {
         let chunks = self.again.iter().copied().collect();
         FilePosition { id: self.found.id, head: self.head.clone(), offset: self.position, chunks }
     }

@@ -126,7 +126,7 @@ impl<'a> Tail<'a> {
                 self.files.push_back(reading);
             }
         }
-        let positions = self.files.iter().map(Reading::place).collect();
+        let positions = self.files.iter().map(Reading::position).collect();
         self.keep(positions, false).await;
     }
 
@@ -136,7 +136,7 @@ impl<'a> Tail<'a> {
         let Some(last) = self.files.pop_front() else { return };
         let mut positions = self.positions.of(self.name);
         let former = positions.pop();
-        let resumed = FilePosition { offset: last.whole(), ..last.place() };
+        let resumed = FilePosition { offset: last.whole(), ..last.position() };
 
         let written = last.last;
         let mut last = Some(last);
@@ -152,7 +152,7 @@ impl<'a> Tail<'a> {
             };
             // Some readings of the previous file may not be durable yet.
             let former = if position.is_some() { former.clone() } else { None };
-            positions.push(former.map_or_else(|| reading.place(), |former| FilePosition { id, ..former }));
+            positions.push(former.map_or_else(|| reading.position(), |former| FilePosition { id, ..former }));
             self.files.push_back(reading);
         }
 

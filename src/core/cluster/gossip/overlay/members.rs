@@ -198,10 +198,10 @@ mod tests {
 
     use super::*;
 
-    fn put(members: &mut Members, node: &str, place: Membership) {
+    fn put(members: &mut Members, node: &str, membership: Membership) {
         let node = NodeId::new(node).unwrap();
-        members.record_addr(&node, &"a:1".into(), place == Membership::Far);
-        members.move_to_pool(&node, place);
+        members.record_addr(&node, &"a:1".into(), membership == Membership::Far);
+        members.move_to_pool(&node, membership);
     }
 
     /// How many of 200 draws gave a local member, and how many a remote one.

@@ -75,8 +75,8 @@ proptest! {
         let mut symbols = sketch(&(0..n as u64).collect::<Vec<_>>(), 64).symbols();
         for _ in 0..mad {
             // The worst case for the decoder is a pure symbol at the wrong index.
-            let place = rng.below(64);
-            symbols[place] = Hashed::of(rng.bits()).symbol;
+            let index = rng.below(64);
+            symbols[index] = Hashed::of(rng.bits()).symbol;
         }
         let found = difference(&[Symbol::default(); 64], &symbols);
         prop_assert!(found.is_none_or(|found| found.ours.len() + found.theirs.len() <= 64));
@@ -88,20 +88,20 @@ fn symbol_indices_have_the_published_density() {
     let (n, mut hits) = (20_000, [0u32; 400]);
     let mut rng = Rng::new(1);
     for _ in 0..n {
-        Hashed::of(rng.bits()).indices.take_while(|place| *place < 400).for_each(|place| hits[place] += 1);
+        Hashed::of(rng.bits()).indices.take_while(|index| *index < 400).for_each(|index| hits[index] += 1);
     }
-    for place in [0, 1, 2, 5, 10, 50, 200, 399] {
-        let expected = f64::from(n) * 2.0 / (place as f64 + 2.0);
-        let off = (f64::from(hits[place]) - expected).abs();
-        assert!(off <= 5.0 * expected.sqrt(), "symbol {place}: {} of {expected}", hits[place]);
+    for index in [0, 1, 2, 5, 10, 50, 200, 399] {
+        let expected = f64::from(n) * 2.0 / (index as f64 + 2.0);
+        let off = (f64::from(hits[index]) - expected).abs();
+        assert!(off <= 5.0 * expected.sqrt(), "symbol {index}: {} of {expected}", hits[index]);
     }
 }
 
 #[test]
 fn indices_and_checksums_are_platform_independent() {
     let hashed = Hashed::of(0x0123_4567_89ab_cdef);
-    let places: Vec<usize> = hashed.indices.take(8).collect();
-    assert_eq!((hashed.symbol.check, &places[..]), (2_760_878_749, &[0, 6, 24, 25, 67, 79, 120, 167][..]));
+    let indices: Vec<usize> = hashed.indices.take(8).collect();
+    assert_eq!((hashed.symbol.check, &indices[..]), (2_760_878_749, &[0, 6, 24, 25, 67, 79, 120, 167][..]));
 }
 
 #[test]

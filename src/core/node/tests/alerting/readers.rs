@@ -61,7 +61,7 @@ enum Path {
     /// Each one reaches one or both, and a gateway may report the sensor as lost.
     Radio,
     /// Each one reaches both. A gateway that is off gets up to this many afterwards, with or without their times.
-    Broker { places: usize, has_times: bool },
+    Broker { capacity: usize, has_times: bool },
 }
 
 #[derive(Debug)]
@@ -87,7 +87,7 @@ impl Timeline {
             values.push(level + f64::from(index) / 100.0);
         }
 
-        let broker = Path::Broker { places: one_of(rng, &[1, 2, 1000]), has_times: rng.chance(0.3) };
+        let broker = Path::Broker { capacity: one_of(rng, &[1, 2, 1000]), has_times: rng.chance(0.3) };
         let path = one_of(rng, &[Path::InTurns, Path::Radio, broker, broker]);
         let first = 1 + rng.below(5);
         let length = if path == broker { 1 + rng.below(5) } else { one_of(rng, &[0, 0, 2, 4]) };
@@ -135,17 +135,17 @@ impl Timeline {
             } else if index + 1 == outage.end && !outage.is_empty() {
                 fleet.restart(absent);
                 match self.path {
-                    Path::Broker { places, has_times: true } => {
-                        for index in outage.clone().take(places) {
+                    Path::Broker { capacity, has_times: true } => {
+                        for index in outage.clone().take(capacity) {
                             fleet.put_reading(absent, "temp", of_probe(self.values[index], time_of(index)));
                         }
                     }
-                    Path::Broker { places, .. } => {
+                    Path::Broker { capacity, .. } => {
                         let queued = &self.values[outage.clone()];
                         dequeue(
                             &mut fleet,
                             absent,
-                            &queued[..queued.len().min(places)],
+                            &queued[..queued.len().min(capacity)],
                             time_of(outage.start - 1) + SECONDS(3),
                         );
                     }

@@ -59,8 +59,8 @@ fn adopted_segments_are_sent_only_if_the_target_may_lack_them() {
         let mut sender = Sender::new();
         sender.originals = vec![ChainProgress::at(&lost, (Hlc::from_bits(7), 2))];
         for (incarnation, number) in [(6, 1), (7, 1), (7, 2), (7, 3)] {
-            let place = TailPosition { incarnation: Hlc::from_bits(incarnation), number };
-            let segment = Segment { place, samples: sender.pack([incarnation * 10 + number]) };
+            let position = TailPosition { incarnation: Hlc::from_bits(incarnation), number };
+            let segment = Segment { position, samples: sender.pack([incarnation * 10 + number]) };
             sender.last = sender.last.next();
             sender.tail.push(Arc::new(segment.copied_to(sender.last, lost.store)));
         }
@@ -132,7 +132,7 @@ impl Sender {
 
     fn measure(&mut self, times: impl IntoIterator<Item = u64>) {
         self.last = self.last.next();
-        self.tail.push(Arc::new(Segment { place: self.last, samples: self.pack(times) }));
+        self.tail.push(Arc::new(Segment { position: self.last, samples: self.pack(times) }));
     }
 
     fn seal(&mut self) {

@@ -208,7 +208,7 @@ async fn a_batch_has_a_short_state_in_the_plain_channels_and_a_second_probe_besi
 }
 
 #[tokio::test]
-async fn a_dip_at_any_place_in_a_batch_and_a_later_power_cut_stay_in_the_plain_channel() {
+async fn a_dip_at_any_position_in_a_batch_and_a_later_power_cut_stay_in_the_plain_channel() {
     for (steady_count, dip) in [(1, "baa"), (1, "aba"), (3, "baa"), (3, "aba"), (3, "aab"), (3, "bba"), (3, "bbb")] {
         let flushes = [vec!["aaa"; steady_count], vec![dip, "aaa", "aaa", "abb", "bbb", "bbb", "bbb", "baa"]].concat();
         let mut reader = Reader::new();

@@ -52,7 +52,7 @@ impl GroupRef<'_> {
 
 /// The groups of a reading: that of its channel first, then those that rules make, each with its rule; none for an
 /// excluded channel.
-pub fn places<'a>(
+pub fn groups_of_reading<'a>(
     rules: &'a Rules,
     region: &RegionId,
     node: &'a NodeId,
