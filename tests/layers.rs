@@ -31,7 +31,7 @@ const DATA: Layers = &[
 ];
 
 const CLUSTER: Layers =
-    &[&["consensus", "archive", "access", "session", "gossip", "liveness", "queries", "probes"], &["hierarchy"]];
+    &[&["consensus", "archive", "access", "session", "gossip", "liveness", "queries", "test_entries"], &["hierarchy"]];
 
 /// Imports between the cluster's state machines that are allowed as exceptions, each with its reason.
 const CLUSTER_EXCEPTIONS: &[(&str, &str)] = &[

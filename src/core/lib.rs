@@ -31,6 +31,6 @@ pub use data::{lateness, signature};
 
 pub use interface::{cx, effect, event, hard_state, keeping, message, notice, params, view, work, writes};
 
-pub use cluster::{access, archive, consensus, gossip, hierarchy, liveness, probes, queries, session};
+pub use cluster::{access, archive, consensus, gossip, hierarchy, liveness, queries, session, test_entries};
 
 pub use services::{coverage, delivery};

@@ -646,7 +646,7 @@ mod border_tests;
 #[cfg(test)]
 mod healing_tests;
 #[cfg(test)]
-mod probe_tests;
+mod test_entry_tests;
 #[cfg(test)]
 mod rules_tests;
 #[cfg(test)]

@@ -11,4 +11,4 @@ pub mod consensus;
 pub mod archive;
 pub mod hierarchy;
 pub mod queries;
-pub mod probes;
+pub mod test_entries;

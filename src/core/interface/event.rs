@@ -13,7 +13,7 @@ use crate::data::system::{Addr, OutputProgress, Problem};
 use crate::id::{ChainId, Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, RequestId};
 use crate::interface::keeping::Block;
 use crate::interface::message::content::Content;
-use crate::interface::message::probe::Arrival;
+use crate::interface::message::test_entry::Arrival;
 use crate::interface::message::{Message, QueryMessage};
 use crate::interface::work::Done;
 use crate::reading::Reading;
@@ -129,8 +129,8 @@ pub enum Command {
     OffHours { receivers: BTreeSet<String> },
     /// A test message has reached this receiver of this node.
     ReceiverWorks { name: String },
-    /// Write a probe, and answer when it is known to have reached the `awaited` nodes, or after `timeout`.
-    Probe { timeout: Duration, awaited: Vec<NodeId> },
+    /// Write a test entry, and answer when it is known to have reached the `awaited` nodes, or after `timeout`.
+    TestEntry { timeout: Duration, awaited: Vec<NodeId> },
 }
 
 /// When a write is acknowledged.
@@ -159,8 +159,8 @@ pub enum Reply {
     Latest { latest: Option<crate::interface::hard_state::Position> },
     /// The gateway is let in, and this is what it needs to know.
     Admitted(Box<Welcome>),
-    /// The nodes that a probe is known to have reached, by name. Times count from when it was written.
-    Probed { arrivals: Vec<Arrival> },
+    /// The nodes that a test entry is known to have reached, by name. Times count from when it was written.
+    TestEntryArrivals { arrivals: Vec<Arrival> },
     /// Done.
     Done,
     /// Only the leader can do it. This is the leader, as far as this node knows.
@@ -288,9 +288,9 @@ pub enum RefusedCommand {
     /// The leader cannot use these rules.
     #[error("the rules are refused: {0}")]
     Rules(String),
-    /// The limits on probes are reached.
+    /// The limits on test entries are reached.
     #[error("too many test entries are under way; send fewer a second, or wait for another measurement to end")]
-    TooManyProbes,
+    TooManyTestEntries,
     /// This node stopped leading before it was done.
     #[error("this node stopped leading before it could answer; the request may have taken effect")]
     Deposed,

@@ -150,7 +150,7 @@ pub struct Footprint {
     pub fetches: usize,
     /// Stretches of ledgers that are known to be missing.
     pub gaps: usize,
-    /// Requests of clients that are not answered, and probes that are remembered.
+    /// Requests of clients that are not answered, and test entries that are remembered.
     pub requests: usize,
     /// Own entries that wait for the disk or the clock.
     pub unwritten: usize,

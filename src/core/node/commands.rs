@@ -79,7 +79,7 @@ impl Node {
             Command::Close { closed } => {
                 self.change_roster(cx, request, admission::close(self.topology(), cx.now.wall, closed))
             }
-            Command::Probe { timeout, awaited } => self.on_probe_request(cx, request, timeout, awaited),
+            Command::TestEntry { timeout, awaited } => self.on_test_entry_request(cx, request, timeout, awaited),
             Command::TakeTurn => self.restart_leases.on_request(cx, &self.region, &mut self.replication, request),
             Command::FinishUpgrade => {
                 let write = upgrade::announce_finish(cx, &mut self.replication);

@@ -22,7 +22,7 @@
 //! The methods of [`Node`] connect the parts: [`agreement`] for groups and archive, [`spreading`] for gossip,
 //! [`succession`] for leaders that are gone, [`access`] for the roster, [`history`] for the history, [`alarms`] for
 //! alerting, [`top`] and [`epochs`] for the top level, [`reporting`], [`uplink`] and [`hub_time`] for traffic between
-//! regions, [`probes`] for measuring propagation, and [`commands`] for clients.
+//! regions, [`test_entries`] for measuring propagation, and [`commands`] for clients.
 //!
 //! Large handlers off the hot path of readings are never inlined: they would spread that path over many code pages.
 
@@ -64,7 +64,7 @@ mod delivery;
 mod history;
 mod filling;
 mod queries;
-mod probes;
+mod test_entries;
 mod viewing;
 #[cfg(test)]
 mod tests;
@@ -77,9 +77,9 @@ use crate::cluster::access::Access;
 use crate::cluster::archive::Archive;
 use crate::cluster::consensus::Group;
 use crate::cluster::hierarchy::Hierarchy;
-use crate::cluster::probes::Probes;
 use crate::cluster::queries::Queries;
 use crate::cluster::session::Sessions;
+use crate::cluster::test_entries::TestEntries;
 use crate::data::congestion::{Congestion, Direction};
 use crate::data::fusion::document::Summary;
 use crate::data::hlc::Hlc;
@@ -156,7 +156,7 @@ pub struct Node {
     borders: Borders,
     shared_tree: SharedTree,
     queries: Queries,
-    probes: Probes,
+    test_entries: TestEntries,
     deliveries: Deliveries,
     /// `None` if the driver keeps no history.
     history: Option<History>,
@@ -215,7 +215,7 @@ impl Node {
             borders: Borders::default(),
             shared_tree: SharedTree::new(&params),
             queries: Queries::default(),
-            probes: Probes::new(&params),
+            test_entries: TestEntries::new(&params),
             deliveries: Deliveries::recover(&recovered.own),
             history: recovered.history.map(|found| History::recover(&me.chain(), params.history.clone(), found)),
             leave_due: Mono::NEVER,
@@ -282,7 +282,7 @@ impl Node {
 
         for effect in &cx.fx[before..] {
             if let Effect::Send { link, message, .. } = effect {
-                self.probes.on_sent(now.mono, *link, message);
+                self.test_entries.on_sent(now.mono, *link, message);
                 self.replication.liveness.on_sent(now.mono, *link);
                 self.on_sent_metered(now.mono, *link, message);
             } else if let Effect::Changed { key, entry } = effect {
@@ -419,7 +419,7 @@ impl Node {
             self.region.deadline(),
             self.hierarchy.as_ref().map_or(Mono::NEVER, Hierarchy::deadline),
             self.clients.deadline(),
-            self.probes.deadline(),
+            self.test_entries.deadline(),
             self.history.as_ref().map_or(Mono::NEVER, History::deadline),
         ];
         parts.into_iter().fold(self.leave_due, Mono::min)
@@ -445,7 +445,7 @@ impl Node {
         self.replication.supersede_retracted(cx);
         self.replication.drop_orphans(cx, self.access.roster());
         self.clients.retry_confirmation(cx, &self.sessions, &mut self.replication);
-        probes::send_due_answers(cx, &self.sessions, &mut self.probes);
+        test_entries::send_due_answers(cx, &self.sessions, &mut self.test_entries);
 
         if let Some(history) = self.history.as_mut().filter(|history| history.deadline() <= cx.now.mono) {
             history.on_deadline(cx);
@@ -549,7 +549,7 @@ impl Node {
                 if self.access.is_outpost_on(link) {
                     self.verify_entries(cx, link, &mut message);
                 }
-                self.probes.on_gossip(&message);
+                self.test_entries.on_gossip(&message);
                 self.replication.on_message(cx, link, message);
             }
             Message::Agreement(message) if self.accept_message(cx, link, is_in_use, kind) => {
@@ -573,8 +573,8 @@ impl Node {
             Message::Uplink(message) if self.accept_message(cx, link, is_in_use, kind) => {
                 self.on_uplink_message(cx, link, message);
             }
-            Message::Probe(message) if self.accept_message(cx, link, is_in_use, kind) => {
-                probes::on_message(cx, &self.sessions, &mut self.probes, link, message);
+            Message::TestEntry(message) if self.accept_message(cx, link, is_in_use, kind) => {
+                test_entries::on_message(cx, &self.sessions, &mut self.test_entries, link, message);
             }
             Message::Access(AccessMessage::Roster(message)) => self.access.on_early_message(link, &message),
             // These came on a link that is no longer in use. Repair brings what they contained.
@@ -584,7 +584,7 @@ impl Node {
             | Message::News(_)
             | Message::Uplink(_)
             | Message::History(_)
-            | Message::Probe(_)
+            | Message::TestEntry(_)
             | Message::Query(_) => {}
         }
     }

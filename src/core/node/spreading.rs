@@ -17,9 +17,9 @@ use crate::interface::hard_state::Record;
 use crate::interface::view::Liveness;
 use crate::node::Node;
 use crate::node::hub_time;
-use crate::node::probes;
 use crate::node::quiet;
 use crate::node::replication::ClockReport;
+use crate::node::test_entries;
 use crate::node::topology::topology;
 use crate::node::upgrade::finish_upgrade;
 use crate::time::{Now, Wall};
@@ -224,9 +224,15 @@ impl Node {
                     history.on_chains(cx, &key.origin, chains);
                 }
             }
-            SystemValue::Probe(probe) => {
-                probes::on_probe(cx, topology!(self), &mut self.probes, from, &key.origin, entry.stamp, probe)
-            }
+            SystemValue::TestEntry(test_entry) => test_entries::on_test_entry(
+                cx,
+                topology!(self),
+                &mut self.test_entries,
+                from,
+                &key.origin,
+                entry.stamp,
+                test_entry,
+            ),
             SystemValue::Upgrade(upgrade) => finish_upgrade(cx, upgrade),
             SystemValue::Forget(node, forget) => self.replication.forget(cx, node, forget.up_to, self.region.part()),
             SystemValue::ForgetChannel(forget) => self.replication.on_channel_forgotten(cx, forget),

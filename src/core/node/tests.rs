@@ -18,7 +18,7 @@ mod maintenance;
 mod metered;
 mod outposts;
 mod own;
-mod probes;
+mod test_entries;
 mod queries;
 mod quiet;
 mod disk_rollback;

@@ -127,7 +127,7 @@ impl Node {
         })
     }
 
-    /// Counts a frame that is sent on our uplink, and times the probes in it (E2).
+    /// Counts a frame that is sent on our uplink, and times the test entries in it (E2).
     #[inline]
     pub(super) fn on_sent_metered(&mut self, now: Mono, link: LinkId, message: &Message) {
         self.metering.count_frame(topology!(self), now, link, message);
@@ -135,7 +135,7 @@ impl Node {
             && self.replication.is_metered()
         {
             for message in &batch.messages(self.params.frame_bytes_max).unwrap_or_default() {
-                self.probes.on_sent(now, link, message);
+                self.test_entries.on_sent(now, link, message);
             }
         }
     }

@@ -96,7 +96,7 @@ impl Node {
         let groups = self.group().into_iter().chain(self.top());
         let mut footprint = Footprint {
             links: self.sessions.len(),
-            requests: self.clients.len() + self.probes.under_way(),
+            requests: self.clients.len() + self.test_entries.under_way(),
             held: groups.map(Group::deferred).sum(),
             relayed: self.hierarchy.as_ref().map_or(0, |hierarchy| hierarchy.under_way()),
             ..Footprint::default()

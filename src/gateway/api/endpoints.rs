@@ -24,10 +24,10 @@ use crate::api::model::{
 };
 use crate::api::outputs::{OutputList, OutputTest, Resend, ResendRequest};
 use crate::api::overview::Overview;
-use crate::api::probes::{ProbeRequest, ProbeResult, ProbeTargets};
 use crate::api::request::{Endpoint, Raw};
 use crate::api::rules::{AgreedRules, EditRule, NewSilence, ReceiverTests, ReplaceRules, RulesApplied};
 use crate::api::stamps::Stamps;
+use crate::api::test_entries::{TestEntryRequest, TestEntryResult, TestEntryTargets};
 use sensorctl_core::roster::Role;
 
 /// Such an endpoint reveals only that the gateway is running, or its handler checks a secret.
@@ -169,7 +169,7 @@ endpoints! {
     GROUP_MEMBERS: GET "/v1/rules/members", READER => GroupMembers as "sensorctl/group-members/v1";
     /// the gateways that a test entry of this one should reach, and whether each can answer; with `local=true` those of its
     /// region
-    PROBE_TARGETS: GET "/v1/probes", READER => ProbeTargets as "sensorctl/probe-targets/v1";
+    TEST_ENTRY_TARGETS: GET "/v1/probes", READER => TestEntryTargets as "sensorctl/probe-targets/v1";
     /// writes one reading or an array of up to 10,000, all of them or none
     WRITE: POST "/v1/readings", WRITER, Raw => PutReply as "sensorctl/put/v1";
     /// answers the connection checks of InfluxDB clients
@@ -256,7 +256,7 @@ endpoints! {
     ACCEPT_LOSS: DELETE "/v1/history/losses/{node}", ADMIN => LossAccepted;
     /// writes a test entry: `{"wait_for": ["gw-2"], "timeout_ms": 5000}`; the answer says when it reached each
     /// gateway, and lists those that did not respond in `silent`. 503 beyond 50 test entries a second or 256 at a time
-    PROBE: POST "/v1/probes", ADMIN, ProbeRequest => ProbeResult as "sensorctl/probe/v1";
+    TEST_ENTRY: POST "/v1/probes", ADMIN, TestEntryRequest => TestEntryResult as "sensorctl/probe/v1";
     /// makes a second key for this gateway, which uses it from its next start
     REKEY: POST "/v1/rekey", ADMIN => Value;
     /// restarts this gateway with the installed program; with `in_turn=true`, it first waits until its region can work

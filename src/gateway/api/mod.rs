@@ -20,7 +20,7 @@ pub mod monitor;
 pub mod outputs;
 pub(crate) mod overview;
 pub(crate) mod packed;
-pub mod probes;
+pub mod test_entries;
 pub mod request;
 pub mod rules;
 pub mod stamps;

@@ -8,10 +8,10 @@ use sensorctl_core::event::{Command, RefusedCommand, Reply};
 use sensorctl_core::hard_state::Position;
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::NodeId;
-use sensorctl_core::message::probe::Arrival;
+use sensorctl_core::message::test_entry::Arrival;
 
-/// Time that a busy node may take beyond a probe's timeout.
-const PROBE_MARGIN: Duration = Duration::from_secs(10);
+/// Time that a busy node may take beyond a test entry's timeout.
+const TEST_ENTRY_MARGIN: Duration = Duration::from_secs(10);
 /// How long a linearizable read may wait for a quorum.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -29,11 +29,15 @@ impl Api {
         }
     }
 
-    /// Writes a probe, and waits until it has reached the `awaited` gateways.
-    pub(super) async fn probe(&self, awaited: Vec<NodeId>, timeout: Duration) -> Result<Vec<Arrival>, Failure> {
-        match self.ask(Command::Probe { timeout, awaited }, timeout + PROBE_MARGIN).await? {
-            Reply::Probed { arrivals } => Ok(arrivals),
-            other => unreachable!("{other:?} is no result of a probe"),
+    /// Writes a test entry, and waits until it has reached the `awaited` gateways.
+    pub(super) async fn send_test_entry(
+        &self,
+        awaited: Vec<NodeId>,
+        timeout: Duration,
+    ) -> Result<Vec<Arrival>, Failure> {
+        match self.ask(Command::TestEntry { timeout, awaited }, timeout + TEST_ENTRY_MARGIN).await? {
+            Reply::TestEntryArrivals { arrivals } => Ok(arrivals),
+            other => unreachable!("{other:?} is no result of a test entry"),
         }
     }
 

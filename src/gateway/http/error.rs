@@ -183,7 +183,9 @@ impl From<RefusedCommand> for Failure {
             | RefusedCommand::NoCandidate(_)
             | RefusedCommand::NotOfRegion(..)
             | RefusedCommand::LastRegion(_) => (StatusCode::CONFLICT, "refused"),
-            RefusedCommand::TooManyProbes | RefusedCommand::HistoryBehind => (StatusCode::SERVICE_UNAVAILABLE, BUSY),
+            RefusedCommand::TooManyTestEntries | RefusedCommand::HistoryBehind => {
+                (StatusCode::SERVICE_UNAVAILABLE, BUSY)
+            }
             RefusedCommand::NoTurn => (StatusCode::SERVICE_UNAVAILABLE, "no_turn"),
             RefusedCommand::DiskBehind
             | RefusedCommand::NotStored(_)

@@ -50,7 +50,7 @@ pub(crate) fn describe(message: &Message) -> Description {
         | Message::News(_)
         | Message::Uplink(_)
         | Message::History(_)
-        | Message::Probe(_) => Description::routine(""),
+        | Message::TestEntry(_) => Description::routine(""),
     }
 }
 

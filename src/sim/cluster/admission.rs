@@ -138,7 +138,7 @@ impl Cluster {
             // The machine has been reinstalled since the request.
             Reply::Admitted(_) | Reply::Refused { why: RefusedCommand::NotAdmitted(_) } => {}
             Reply::Refused { .. } => self.queue.after(TRY_AGAIN_US, SimEvent::Start { member }),
-            Reply::Put { .. } | Reply::Latest { .. } | Reply::Probed { .. } | Reply::Redirect { .. } => {}
+            Reply::Put { .. } | Reply::Latest { .. } | Reply::TestEntryArrivals { .. } | Reply::Redirect { .. } => {}
         }
         None
     }

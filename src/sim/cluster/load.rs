@@ -224,7 +224,7 @@ impl Cluster {
                 self.oracles.history.refused(id);
             }
             Reply::Done if matches!(operation, Some(Command::TakeTurn)) => self.take_turn(m),
-            Reply::Admitted(_) | Reply::Probed { .. } | Reply::Done => {}
+            Reply::Admitted(_) | Reply::TestEntryArrivals { .. } | Reply::Done => {}
         }
     }
 

@@ -531,7 +531,7 @@ fn route(registry: &mut Registry, index: u8, fact: hierarchy::Fact) -> Vec<u32> 
             message:
                 Message::Session(_)
                 | Message::Access(_)
-                | Message::Probe(_)
+                | Message::TestEntry(_)
                 | Message::Query(_)
                 | Message::News(_)
                 | Message::Uplink(_)

@@ -173,7 +173,7 @@ impl Oracles {
             | Message::History(_)
             | Message::Query(_)
             | Message::News(_)
-            | Message::Probe(_)
+            | Message::TestEntry(_)
             | Message::Uplink(_) => Ok(()),
         }
     }

@@ -364,7 +364,7 @@ pub struct Upgrade {
 
 /// `@probe`: the writer measures how long this entry takes to each node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Probe {
+pub struct TestEntry {
     /// How long the writer waits for answers.
     pub timeout_ms: u64,
 }
@@ -405,12 +405,13 @@ pub(crate) const TURN: &str = "@turn";
 pub(crate) const UPGRADE: &str = "@upgrade";
 /// Channel of [`UplinkReport`].
 pub(crate) const UPLINK: &str = "@uplink";
-/// Channel of [`Probe`].
-pub const PROBE: &str = "@probe";
+/// Channel of [`TestEntry`].
+pub const TEST_ENTRY: &str = "@probe";
 
-/// True for system channels, which are sent before readings. A probe measures readings, so it waits with them (E1).
+/// True for system channels, which are sent before readings. A test entry measures readings, so it waits with them
+/// (E1).
 pub(crate) fn has_priority(channel: &Channel) -> bool {
-    channel.is_system() && channel.as_str() != PROBE
+    channel.is_system() && channel.as_str() != TEST_ENTRY
 }
 
 /// Channel of [`Waiting`].
@@ -499,7 +500,7 @@ pub enum SystemValue {
     /// `@upgrade`.
     Upgrade(Upgrade),
     /// `@probe`.
-    Probe(Probe),
+    TestEntry(TestEntry),
     /// `@output/<target>`.
     Serving(OutputProgress),
     /// `@forget/<node>`.
@@ -551,7 +552,7 @@ fn parse_any(channel: &Channel, value: &Value) -> Result<SystemValue, ValueError
         WAITING => SystemValue::Waiting(value.read().map_err(json)?),
         SHARED_TREE => SystemValue::SharedTree(value.read().map_err(json)?),
         TURN => SystemValue::Turn(value.read().map_err(json)?),
-        PROBE => SystemValue::Probe(value.read().map_err(json)?),
+        TEST_ENTRY => SystemValue::TestEntry(value.read().map_err(json)?),
         UPGRADE => SystemValue::Upgrade(value.read().map_err(json)?),
         other => match (other.strip_prefix(SUSPECT), other.strip_prefix(FORGET)) {
             (Some(node), _) => SystemValue::Suspect(name(node)?, value.read().map_err(json)?),

@@ -5,7 +5,7 @@ use crate::data::signature::SIGNED;
 use crate::data::state::entry::Scope;
 use crate::data::system::{
     ALARMS, BORDER, CHECKPOINT, FORGET, FORGET_CHANNEL, HEALTH, HISTORY, INCIDENTS, LEADER, MISSED, NODE, OUTPUT,
-    PROBE, SUMMARY, SUSPECT, TELL, TOLD, TOP, TURN, UPGRADE, UPLINK, VOTERS, WAITING,
+    SUMMARY, SUSPECT, TELL, TEST_ENTRY, TOLD, TOP, TURN, UPGRADE, UPLINK, VOTERS, WAITING,
 };
 use crate::id::Channel;
 
@@ -52,8 +52,8 @@ fn of_system_channel(name: &str) -> Policy {
         MISSED | INCIDENTS => Policy { scope: Some(Scope::Region), is_stored: true, ..PLAIN },
         OUTPUT => Policy { is_stored: true, may_wait: true, ..PLAIN },
         HISTORY | WAITING | TURN => Policy { may_wait: true, ..PLAIN },
-        // A probe measures the way of readings, and their signatures go with them.
-        PROBE | SIGNED => Policy { is_stored: false, ..READINGS },
+        // A test entry measures the way of readings, and their signatures go with them.
+        TEST_ENTRY | SIGNED => Policy { is_stored: false, ..READINGS },
         _ => PLAIN,
     }
 }

@@ -13,7 +13,7 @@ pub mod history;
 pub mod query;
 pub(crate) mod news;
 pub mod uplink;
-pub mod probe;
+pub mod test_entry;
 mod quick;
 
 use serde::{Deserialize, Serialize};
@@ -24,10 +24,10 @@ use content::{CheckpointBody, CheckpointFetch};
 use gossip::{Confirm, Graft, Prune, Release, SensorUpdate, StateDigest, StateRequest, StateUpdate};
 use history::{HistoryBlock, HistoryConfirm, HistoryFetch, HistoryReturn, HistoryTail};
 use news::{RegionNews, RegionNewsAck};
-use probe::ProbeAnswer;
 use query::{Query, QueryAnswer};
 use relay::{Relay, RelayAnswer};
 use session::{ErrorMessage, Hello, Keepalive};
+use test_entry::TestEntryAnswer;
 use uplink::{UplinkBatch, UplinkDigest, UplinkSync};
 
 /// Why a frame is not a valid message. At worst its connection is closed.
@@ -205,9 +205,9 @@ messages! {
         QueryAnswer(QueryAnswer) = "QUERY_ANSWER",
     }
     /// Propagation latency measurement.
-    Probe(ProbeMessage) {
-        /// A probe's arrival times at the sender and its downstream nodes.
-        ProbeAnswer(ProbeAnswer) = "PROBE_ANSWER",
+    TestEntry(TestEntryMessage) {
+        /// A test entry's arrival times at the sender and its downstream nodes.
+        TestEntryAnswer(TestEntryAnswer) = "PROBE_ANSWER",
     }
 }
 

@@ -1,6 +1,6 @@
-// The gossip links of the gateways, and the panel of the selected one: its neighbours, anti-entropy, and a probe.
+// The gossip links of the gateways, and the panel of the selected one: its neighbours, anti-entropy, and a test entry.
 
-/** @import { Arrival, Cluster, Comparison, Gateway, Links, Place, Probe } from './types.js' */
+/** @import { Arrival, Cluster, Comparison, Gateway, Links, Place, TestEntry } from './types.js' */
 import { answers, button } from './actions.js';
 import { ageOf } from './age.js';
 import { ask } from './ask.js';
@@ -13,8 +13,8 @@ import { count, list, moment, span } from './words.js';
 const ASKED_MAX = 150;
 /** Browsers have six connections to a server, and the overview needs one. */
 const CONCURRENT = 4;
-const PROBE_TIMEOUT_MS = 5000;
-/** Of the gateways that a probe has not reached, so many are named. */
+const TEST_ENTRY_TIMEOUT_MS = 5000;
+/** Of the gateways that a test entry has not reached, so many are named. */
 const NAMED_MAX = 12;
 
 /**
@@ -26,11 +26,11 @@ export const reports = new Map();
 /** @type {(id: string, path: string) => string} */
 export const via = (id, path) => `via/${encodeURIComponent(id)}/v1/${path}`;
 
-/** @type {(id: string) => Probe | undefined} */
-export const probeFrom = id => /** @type {Probe | undefined} */ (answers.get(via(id, 'probes')));
+/** @type {(id: string) => TestEntry | undefined} */
+export const testEntryFrom = id => /** @type {TestEntry | undefined} */ (answers.get(via(id, 'probes')));
 
 /**
- * Refreshes `reports`, and returns the gateways that a probe from the selected one should reach. Over a metered uplink, only the selected gateway is asked.
+ * Refreshes `reports`, and returns the gateways that a test entry from the selected one should reach. Over a metered uplink, only the selected gateway is asked.
  * @type {(place: Place, overview: Cluster) => Promise<{ targets: string[] }>}
  */
 export async function askLinks({ of: [selected] }, { gateways, regions, answered_by: here }) {
@@ -70,13 +70,13 @@ export function panel(id, overview, targets) {
   const report = reports.get(id);
   const led = regions.find(region => region.leader === id);
   const roles = [led && `leads ${led.label ?? led.id}`, id === top && 'is the top-level leader'].filter(Boolean).join(' and ');
-  const probe = probeFrom(id);
-  const request = { method: 'POST', path: via(id, 'probes'), body: { wait_for: targets, timeout_ms: PROBE_TIMEOUT_MS }, done: 'The test entry was sent.', failed: 'No test entry was sent' };
+  const testEntry = testEntryFrom(id);
+  const request = { method: 'POST', path: via(id, 'probes'), body: { wait_for: targets, timeout_ms: TEST_ENTRY_TIMEOUT_MS }, done: 'The test entry was sent.', failed: 'No test entry was sent' };
   return make('aside', { class: 'selected', 'data-key': id }, make('h2', {}, roles ? `${id} ${roles}` : id),
     report ? facts(report) : make('p', { class: 'soft' }, targets ? 'It does not answer, so its links are not known.' : 'Loading…'),
     make('div', { class: 'buttons' }, Boolean(targets?.length) && button('Send a test entry', request),
       make('a', { class: 'button', href: link({ screen: 'gateway', of: [id] }) }, 'Sources and outputs'), make('a', { class: 'button', href: link({ screen: 'gateways' }) }, 'Close')),
-    probe && arrivals(probe, id, overview));
+    testEntry && arrivals(testEntry, id, overview));
 }
 
 /** @param {Links} report */
@@ -90,7 +90,7 @@ function facts({ neighbours, lag_ms: lag, last_comparison: compared, last_repair
   return make('dl', {}, Object.entries(rows).map(([name, value]) => [make('dt', {}, name), make('dd', {}, value)]));
 }
 
-/** @type {(probe: Probe, origin: string, overview: Cluster) => unknown} */
+/** @type {(testEntry: TestEntry, origin: string, overview: Cluster) => unknown} */
 function arrivals({ arrivals, silent, sent }, origin, overview) {
   const senders = new Map(arrivals.map(({ node, from }) => [node, from]));
   /** @param {Arrival} arrival */

@@ -2,7 +2,7 @@
 
 /** @import { Cluster, Gateway, Region } from './types.js' */
 import { make } from './dom.js';
-import { probeFrom, reports } from './links.js';
+import { testEntryFrom, reports } from './links.js';
 import { link } from './place.js';
 import { clock } from './words.js';
 
@@ -113,13 +113,13 @@ const key = (a, b) => [a, b].sort().join(' ');
 
 /**
  * One line for each link within a region, and one between two regions: their border link, if they have one. The selected gateway's
- * other links are drawn too, as spares beside a border link. Its links stand out, or those that its probe took
+ * other links are drawn too, as spares beside a border link. Its links stand out, or those that its test entry took
  * between gateways that are still alive.
  * @type {(positions: Map<string, Position>, alive: Set<string>, selected?: string) => Element[]}
  */
 function edges(positions, alive, selected) {
-  const probe = selected ? probeFrom(selected) : undefined;
-  const taken = new Set(probe?.arrivals.flatMap(({ node, from }) => (from && alive.has(node) && alive.has(from) ? [key(node, from)] : [])));
+  const testEntry = selected ? testEntryFrom(selected) : undefined;
+  const taken = new Set(testEntry?.arrivals.flatMap(({ node, from }) => (from && alive.has(node) && alive.has(from) ? [key(node, from)] : [])));
   const borders = [...reports].flatMap(([id, report]) => (report.border_links ?? []).map(other => key(id, other)));
   const known = [...reports].flatMap(([id, { neighbours }]) => (neighbours ?? []).map(other => key(id, other)));
 
@@ -135,7 +135,7 @@ function edges(positions, alive, selected) {
     if (!from || !to) continue;
 
     const isOfSelected = ends.some(id => id === selected);
-    const marked = (probe ? taken.has(link) : isOfSelected) ? 'marked' : '';
+    const marked = (testEntry ? taken.has(link) : isOfSelected) ? 'marked' : '';
     if (from.region === to.region) {
       lines.push(make('path', { class: `edge ${marked}`, d: `M${from.at}L${to.at}` }));
       continue;

@@ -36,7 +36,7 @@ export type Comparison = { with: string; age_ms: number; entries: number };
 /** What a gateway reports of its links. */
 export type Links = { neighbours?: string[] | null; border_links?: string[]; lag_ms: number | null; last_comparison?: Comparison; last_repair?: Comparison };
 export type Arrival = { node: string; from: string | null; after_us: number; error_us: number; repaired: boolean };
-export type Probe = { arrivals: Arrival[]; silent: string[]; sent: number };
+export type TestEntry = { arrivals: Arrival[]; silent: string[]; sent: number };
 export type Region = { id: string; label?: string; leader: string | null; state: string; checkpoint?: number; metered?: boolean };
 export type Checkpoint = { index: number; taken_at: string; proposer: string; readings: number };
 export type Cluster = { time: string; answered_by: string; gateways: Gateway[]; regions: Region[]; top_leader?: string; checkpoint?: number; saved: string | null };

@@ -32,7 +32,7 @@ mod monitor;
 mod monitor_sensors;
 mod outputs;
 mod overview;
-mod probes;
+mod test_entries;
 pub(super) mod readings;
 mod receivers;
 mod regions;
@@ -109,7 +109,7 @@ pub(super) fn all() -> Routes {
         .route(endpoints::RULES, rules::show)
         .route(endpoints::EFFECTIVE_RULES, effective_rules::list)
         .route(endpoints::GROUP_MEMBERS, effective_rules::members)
-        .route(endpoints::PROBE_TARGETS, probes::targets)
+        .route(endpoints::TEST_ENTRY_TARGETS, test_entries::targets)
         .route(endpoints::WRITE, readings::push)
         .route(endpoints::INFLUX_PING, influx::ping)
         .route(endpoints::INFLUX_HEALTH, influx::health)
@@ -149,7 +149,7 @@ pub(super) fn all() -> Routes {
         .route(endpoints::MOVE_LEADER, leader::move_to)
         .route(endpoints::CORRECT, corrections::correct)
         .route(endpoints::ACCEPT_LOSS, blocks::accept_loss)
-        .route(endpoints::PROBE, probes::send)
+        .route(endpoints::TEST_ENTRY, test_entries::send)
         .route(endpoints::REKEY, rekey::rekey)
         .route(endpoints::RESTART, restart::restart)
         .route(endpoints::TAKE_TURN, restart::turn)

@@ -45,7 +45,7 @@ const LINK_MS: f64 = 1.0;
 const FAR_MS: f64 = 30.0;
 const JITTER: f64 = 0.1;
 /// The default of `--timeout`.
-const PROBE_TIMEOUT_S: f64 = 5.0;
+const TEST_ENTRY_TIMEOUT_S: f64 = 5.0;
 
 /// The range of `--partition`, in seconds.
 const PARTITION_S: std::ops::RangeInclusive<f64> = 0.1..=3600.0;
@@ -353,7 +353,7 @@ fn warn_of_unused_options(args: &ConvergenceArgs, settings: &[Setting]) {
     if args.full && !any(|transport| transport == Transport::Sim) {
         print_note("warning: --full has no effect without --transport sim");
     }
-    if args.timeout != PROBE_TIMEOUT_S {
+    if args.timeout != TEST_ENTRY_TIMEOUT_S {
         print_note("warning: --timeout has no effect without --live");
     }
     if args.processes.is_some() && !any(|transport| transport == Transport::Tcp) {

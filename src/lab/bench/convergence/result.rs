@@ -14,7 +14,7 @@ use crate::figure::{Figure, measured, memory, number, time};
 use crate::host::Host;
 use crate::stats::{Percentiles, integer_median, median};
 use sensorctl_cli::print::output::NONE;
-use sensorctl_gateway::api::probes::TargetState;
+use sensorctl_gateway::api::test_entries::TargetState;
 use sensorctl_sim::crowd::Crossings;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -215,34 +215,34 @@ impl Healing {
     }
 }
 
-/// Further results of probes in a running cluster. All times of the run are of the gateways that answered.
+/// Further results of test entries in a running cluster. All times of the run are of the gateways that answered.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Live {
-    /// The gateway that wrote the probes.
+    /// The gateway that wrote the test entries.
     pub writer: String,
     /// True if the writer's readings stay in its region, so only that region was measured.
     pub regional: bool,
     /// Metered regions, which get no readings of others and were left out.
     pub metered: Vec<String>,
-    /// How long each probe waited for answers.
+    /// How long each test entry waited for answers.
     pub timeout_ms: u64,
     /// The maximum error of each percentile of `to_all`.
     pub error: Percentiles,
     pub regions: Vec<RegionTimes>,
     pub slowest_link: Option<SlowLink>,
-    /// Gateways that left at least one probe unanswered.
+    /// Gateways that left at least one test entry unanswered.
     pub missing: Vec<Missing>,
     /// Regions whose list of gateways could not be fetched, with the reason.
     pub silent_regions: Vec<String>,
-    /// Gateways that did not receive every probe by push.
+    /// Gateways that did not receive every test entry by push.
     pub repaired: Vec<Repaired>,
 }
 
-/// Time until the last gateway of one region received a probe.
+/// Time until the last gateway of one region received a test entry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct RegionTimes {
     pub region: String,
-    /// Number of its gateways, and of those that answered every probe.
+    /// Number of its gateways, and of those that answered every test entry.
     pub gateways: usize,
     pub answered: usize,
     /// `None` if no gateway of the region responded.
@@ -251,14 +251,15 @@ pub(super) struct RegionTimes {
     pub error: Option<Percentiles>,
 }
 
-/// The link on which probes took longest.
+/// The link on which test entries took longest.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct SlowLink {
     pub from: String,
     pub to: String,
-    /// Number of probes that it carried.
-    pub probes: u64,
-    /// Median time from a probe's arrival at `from` to its arrival at `to`.
+    /// Number of test entries that it carried.
+    #[serde(rename = "probes")]
+    pub test_entries: u64,
+    /// Median time from a test entry's arrival at `from` to its arrival at `to`.
     pub p50_us: u64,
     pub round_trip_p50_us: u64,
 }
@@ -270,16 +271,17 @@ pub(super) struct Missing {
     pub region: Option<String>,
     /// The gateway's state according to the cluster.
     pub state: TargetState,
-    /// Number of probes without its answer.
+    /// Number of test entries without its answer.
     pub unanswered: u64,
 }
 
-/// A gateway that got probes by repair.
+/// A gateway that got test entries by repair.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Repaired {
     pub node: String,
-    /// Number of those probes.
-    pub probes: u64,
+    /// Number of those test entries.
+    #[serde(rename = "probes")]
+    pub test_entries: u64,
 }
 
 /// Average traffic that a gateway received per update.

@@ -68,7 +68,7 @@ const MEASURED: &[Column<Run>] = &[
         let nodes = run.setting.nodes;
         run.live.as_ref().map_or(NONE.to_owned(), |live| format!("{} of {nodes}", nodes - live.missing.len()))
     }),
-    // Probe times are already measured from acceptance, and in virtual time a write is accepted when it is due.
+    // Test entry times are already measured from acceptance, and in virtual time a write is accepted when it is due.
     number("accepted p50", |run| match run.setting.transport {
         Transport::Tcp | Transport::Memory => run.render("accepted_p50"),
         Transport::Sim | Transport::Model | Transport::Live => NONE.to_owned(),

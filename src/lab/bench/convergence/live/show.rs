@@ -5,7 +5,7 @@ use crate::stats::Percentiles;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output::{Column, NONE, duration_ms, duration_us, number, text, wide};
 use sensorctl_core::vec_map::VecMap;
-use sensorctl_gateway::api::probes::TargetState;
+use sensorctl_gateway::api::test_entries::TargetState;
 
 /// Maximum gateways listed per line.
 const NAMES_MAX: usize = 20;
@@ -26,7 +26,7 @@ fn time(times: Option<Percentiles>, pick: fn(Percentiles) -> u64) -> String {
     times.map_or_else(|| NONE.to_owned(), |times| duration_us(pick(times)))
 }
 
-/// The method, the slowest link, and who got probes by repair.
+/// The method, the slowest link, and who got test entries by repair.
 pub(crate) fn notes(run: &Run, live: &Live) -> Vec<String> {
     let mut notes = vec![format!(
         "{} test entries, written by {}. No clocks are compared: a time is the sum of the waits and of half of each round trip \
@@ -51,12 +51,14 @@ pub(crate) fn notes(run: &Run, live: &Live) -> Vec<String> {
         let round_trip = duration_us(link.round_trip_p50_us);
         notes.push(format!(
             "Slowest link: {} to {}, {time} with a round trip of {round_trip} (medians of {}).",
-            link.from, link.to, link.probes
+            link.from, link.to, link.test_entries
         ));
     }
     if !live.repaired.is_empty() {
-        let names =
-            live.repaired.iter().map(|gateway| format!("{} ({} of {})", gateway.node, gateway.probes, run.writes));
+        let names = live
+            .repaired
+            .iter()
+            .map(|gateway| format!("{} ({} of {})", gateway.node, gateway.test_entries, run.writes));
         notes.push(format!("Received test entries only through repair: {}.", listed(names)));
     }
     notes
@@ -88,7 +90,7 @@ pub(crate) fn missing(run: &Run, live: &Live) -> Vec<String> {
 }
 
 /// # Errors
-/// Exit code 4 if a gateway has left a probe unanswered.
+/// Exit code 4 if a gateway has left a test entry unanswered.
 pub(crate) fn verdict(run: &Run, live: &Live) -> Result<(), CliError> {
     let lines = missing(run, live);
     if lines.is_empty() {

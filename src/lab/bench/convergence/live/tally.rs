@@ -1,4 +1,4 @@
-//! Sums up the answers to probes: times with their error bounds, the slowest link, and who is missing.
+//! Sums up the answers to test entries: times with their error bounds, the slowest link, and who is missing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::bench::convergence::setting::{Setting, Transport};
 use crate::bench::convergence::times::Times;
 use crate::stats::{Percentiles, histogram, record};
 use sensorctl_core::vec_map::VecMap;
-use sensorctl_gateway::api::probes::{ProbeArrival, ProbeTargets, TargetState};
+use sensorctl_gateway::api::test_entries::{TargetState, TestEntryArrival, TestEntryTargets};
 
 /// Times are capped at an hour, far beyond any timeout.
 const US_MAX: u64 = 3_600_000_000;
@@ -20,7 +20,7 @@ pub(super) struct Tally {
     regional: bool,
     metered: Vec<String>,
     silent_regions: Vec<String>,
-    probes: u64,
+    test_entries: u64,
     /// The gateways that should answer. One that joins meanwhile counts in the times, and is never reported as missing.
     gateways: BTreeMap<String, Gateway>,
     times: Times,
@@ -37,7 +37,7 @@ struct Gateway {
     repaired: u64,
 }
 
-/// For each probe that crossed a link: the time from one gateway to the next, and the round trip.
+/// For each test entry that crossed a link: the time from one gateway to the next, and the round trip.
 #[derive(Default)]
 struct Link {
     times: Vec<u64>,
@@ -52,7 +52,7 @@ struct Bounded {
 }
 
 impl Tally {
-    pub(super) fn new(targets: &ProbeTargets) -> Self {
+    pub(super) fn new(targets: &TestEntryTargets) -> Self {
         let gateways = targets.gateways.iter().map(|target| {
             (
                 target.node.clone(),
@@ -64,7 +64,7 @@ impl Tally {
             regional: targets.regional,
             metered: targets.metered.clone(),
             silent_regions: targets.silent.clone(),
-            probes: 0,
+            test_entries: 0,
             gateways: gateways.collect(),
             times: Times::default(),
             all: Bounded::default(),
@@ -73,13 +73,13 @@ impl Tally {
         }
     }
 
-    /// Adds the answers to one probe.
-    pub(super) fn add(&mut self, arrivals: &[ProbeArrival]) {
-        self.probes += 1;
-        let by_name: VecMap<&str, &ProbeArrival> =
+    /// Adds the answers to one test entry.
+    pub(super) fn add(&mut self, arrivals: &[TestEntryArrival]) {
+        self.test_entries += 1;
+        let by_name: VecMap<&str, &TestEntryArrival> =
             arrivals.iter().map(|arrival| (arrival.node.as_str(), arrival)).collect();
 
-        let mut by_region: BTreeMap<&str, Vec<&ProbeArrival>> = BTreeMap::new();
+        let mut by_region: BTreeMap<&str, Vec<&TestEntryArrival>> = BTreeMap::new();
         for &arrival in by_name.values() {
             by_region.entry(&arrival.region).or_default().push(arrival);
             if let Some(gateway) = self.gateways.get_mut(&arrival.node) {
@@ -102,7 +102,7 @@ impl Tally {
     }
 
     /// Records the figures that every run has.
-    fn add_times(&mut self, arrivals: &[ProbeArrival], home: Option<&String>) {
+    fn add_times(&mut self, arrivals: &[TestEntryArrival], home: Option<&String>) {
         let mut sorted: Vec<u64> = arrivals.iter().map(|arrival| arrival.after_us).collect();
         sorted.sort_unstable();
         let reached =
@@ -120,13 +120,13 @@ impl Tally {
         record_any(&mut times.other_regions, others.iter().map(|arrival| arrival.after_us).max());
     }
 
-    /// True if a gateway has left a probe unanswered.
+    /// True if a gateway has left a test entry unanswered.
     pub(crate) fn has_missing(&self) -> bool {
-        self.gateways.values().any(|gateway| gateway.answered < self.probes)
+        self.gateways.values().any(|gateway| gateway.answered < self.test_entries)
     }
 
     /// Updates the states of the gateways that were online.
-    pub(crate) fn update_states(&mut self, now: &ProbeTargets) {
+    pub(crate) fn update_states(&mut self, now: &TestEntryTargets) {
         for target in &now.gateways {
             if let Some(gateway) = self.gateways.get_mut(&target.node)
                 && gateway.state == TargetState::Online
@@ -139,12 +139,12 @@ impl Tally {
     pub(crate) fn into_run(self, rate: f64, timeout: Duration) -> Run {
         let regions = self.region_times();
         let slowest_link = self.slowest_link();
-        let missing = self.gateways.iter().filter(|(_, gateway)| gateway.answered < self.probes);
+        let missing = self.gateways.iter().filter(|(_, gateway)| gateway.answered < self.test_entries);
         let missing = missing.map(|(node, gateway)| Missing {
             node: node.clone(),
             region: gateway.region.clone(),
             state: gateway.state,
-            unanswered: self.probes - gateway.answered,
+            unanswered: self.test_entries - gateway.answered,
         });
         let repaired = self.gateways.iter().filter(|(_, gateway)| gateway.repaired > 0);
         let live = Live {
@@ -157,7 +157,7 @@ impl Tally {
             missing: missing.collect(),
             silent_regions: self.silent_regions,
             repaired: repaired
-                .map(|(node, gateway)| Repaired { node: node.clone(), probes: gateway.repaired })
+                .map(|(node, gateway)| Repaired { node: node.clone(), test_entries: gateway.repaired })
                 .collect(),
             regions,
         };
@@ -166,7 +166,7 @@ impl Tally {
         let regions = live.regions.len();
         let setting = Setting { transport: Transport::Live, nodes, regions, rate, ..Setting::default() };
         let reaches_other_regions = !self.times.other_regions.is_empty();
-        let run = Run::of(setting, 0, self.probes, &[Repetition { times: self.times, ..Repetition::default() }]);
+        let run = Run::of(setting, 0, self.test_entries, &[Repetition { times: self.times, ..Repetition::default() }]);
         Run { live: Some(live), other_regions: if reaches_other_regions { run.other_regions } else { None }, ..run }
     }
 
@@ -176,7 +176,7 @@ impl Tally {
             if let Some(region) = &gateway.region {
                 let (all, answered) = counts.entry(region).or_default();
                 *all += 1;
-                *answered += usize::from(gateway.answered == self.probes);
+                *answered += usize::from(gateway.answered == self.test_entries);
             }
         }
 
@@ -194,7 +194,7 @@ impl Tally {
         let links = self.links.iter().map(|((from, to), link)| SlowLink {
             from: from.clone(),
             to: to.clone(),
-            probes: link.times.len() as u64,
+            test_entries: link.times.len() as u64,
             p50_us: Percentiles::of_values(link.times.iter().copied()).p50_us,
             round_trip_p50_us: Percentiles::of_values(link.round_trips.iter().copied()).p50_us,
         });
@@ -209,8 +209,8 @@ impl Default for Bounded {
 }
 
 impl Bounded {
-    fn add<'a>(&mut self, arrivals: impl Iterator<Item = &'a ProbeArrival> + Clone) {
-        let last = |time: fn(&ProbeArrival) -> u64| arrivals.clone().map(time).max();
+    fn add<'a>(&mut self, arrivals: impl Iterator<Item = &'a TestEntryArrival> + Clone) {
+        let last = |time: fn(&TestEntryArrival) -> u64| arrivals.clone().map(time).max();
         record_any(&mut self.estimated, last(|arrival| arrival.after_us));
         record_any(&mut self.least, last(|arrival| arrival.after_us.saturating_sub(arrival.error_us)));
         record_any(&mut self.greatest, last(|arrival| arrival.after_us.saturating_add(arrival.error_us)));
@@ -240,12 +240,12 @@ fn record_any(times: &mut Histogram<u64>, us: Option<u64>) {
 #[cfg(test)]
 pub(in crate::bench::convergence) mod tests {
     use super::*;
-    use sensorctl_gateway::api::probes::ProbeTarget;
+    use sensorctl_gateway::api::test_entries::TestEntryTarget;
 
-    fn arrival(node: &str, from: Option<&str>, after_us: u64, error_us: u64) -> ProbeArrival {
+    fn arrival(node: &str, from: Option<&str>, after_us: u64, error_us: u64) -> TestEntryArrival {
         let region = node[..1].to_owned();
         let from = from.map(str::to_owned);
-        ProbeArrival {
+        TestEntryArrival {
             node: node.into(),
             region,
             from,
@@ -256,19 +256,19 @@ pub(in crate::bench::convergence) mod tests {
         }
     }
 
-    /// Three probes from `a1`. `b2` gets one by repair and misses the last, and `c<1>` is offline.
+    /// Three test entries from `a1`. `b2` gets one by repair and misses the last, and `c<1>` is offline.
     pub(crate) fn example() -> Run {
         let target = |node: &str| {
             let state = if node == "c<1>" { TargetState::Offline } else { TargetState::Online };
-            ProbeTarget { node: node.into(), region: Some(node[..1].into()), state }
+            TestEntryTarget { node: node.into(), region: Some(node[..1].into()), state }
         };
         let gateways = ["a1", "a2", "b1", "b2", "c<1>"].map(target).to_vec();
-        let mut tally = Tally::new(&ProbeTargets { writer: "a1".into(), gateways, ..ProbeTargets::default() });
+        let mut tally = Tally::new(&TestEntryTargets { writer: "a1".into(), gateways, ..TestEntryTargets::default() });
         let near =
             [arrival("a1", None, 0, 0), arrival("a2", Some("a1"), 100, 100), arrival("b1", Some("a2"), 900, 500)];
         let far = arrival("b2", Some("b1"), 1000, 600);
         tally.add(&[&near[..], std::slice::from_ref(&far)].concat());
-        tally.add(&[&near[..], &[ProbeArrival { repaired: true, after_us: 1400, ..far }]].concat());
+        tally.add(&[&near[..], &[TestEntryArrival { repaired: true, after_us: 1400, ..far }]].concat());
         tally.add(&near);
         tally.into_run(10.0, Duration::from_secs(5))
     }
@@ -289,9 +289,9 @@ pub(in crate::bench::convergence) mod tests {
 
     #[test]
     fn a_link_that_is_the_whole_path_has_its_median() {
-        let target = |node: &str| ProbeTarget { node: node.into(), region: None, state: TargetState::Online };
+        let target = |node: &str| TestEntryTarget { node: node.into(), region: None, state: TargetState::Online };
         let gateways = ["a1", "a2"].map(target).to_vec();
-        let mut tally = Tally::new(&ProbeTargets { writer: "a1".into(), gateways, ..ProbeTargets::default() });
+        let mut tally = Tally::new(&TestEntryTargets { writer: "a1".into(), gateways, ..TestEntryTargets::default() });
         for after_us in [400, 900] {
             tally.add(&[arrival("a1", None, 0, 0), arrival("a2", Some("a1"), after_us, 100)]);
         }
@@ -301,7 +301,7 @@ pub(in crate::bench::convergence) mod tests {
     }
 
     #[test]
-    fn one_unanswered_probe_is_enough_to_be_named() {
+    fn one_unanswered_test_entry_is_enough_to_be_named() {
         let live = example().live.unwrap();
         let missing: Vec<_> = live.missing.iter().map(|it| (it.node.as_str(), it.unanswered)).collect();
         assert_eq!(missing, [("b2", 1), ("c<1>", 3)]);
@@ -310,9 +310,9 @@ pub(in crate::bench::convergence) mod tests {
 
     #[test]
     fn absurd_answers_cause_no_panic() {
-        let mut tally = Tally::new(&ProbeTargets::default());
+        let mut tally = Tally::new(&TestEntryTargets::default());
         tally.add(&[]);
-        tally.add(&[ProbeArrival { after_us: u64::MAX, error_us: u64::MAX, ..ProbeArrival::default() }]);
+        tally.add(&[TestEntryArrival { after_us: u64::MAX, error_us: u64::MAX, ..TestEntryArrival::default() }]);
         assert!(tally.into_run(1.0, Duration::ZERO).to_all.max_us >= US_MAX);
     }
 }

@@ -1,18 +1,18 @@
-//! The clients that wait for the answers to probes of this gateway, and the limits on them (E4, E6).
+//! The clients that wait for the answers to test entries of this gateway, and the limits on them (E4, E6).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use crate::cluster::probes::micros;
+use crate::cluster::test_entries::micros;
 use crate::data::hlc::Hlc;
 use crate::id::{NodeId, RequestId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::event::Reply;
-use crate::interface::message::probe::Arrival;
+use crate::interface::message::test_entry::Arrival;
 use crate::time::Mono;
 
-/// Maximum number of probes started per second.
+/// Maximum number of test entries started per second.
 const PER_SECOND_MAX: usize = 50;
 /// Maximum number of waiting clients.
 const OPEN_MAX: usize = 256;
@@ -21,9 +21,9 @@ const GATEWAYS_MAX: usize = 262_144;
 
 #[derive(Default)]
 pub(super) struct Requests {
-    /// By the stamp of the probe.
+    /// By the stamp of the test entry.
     open: BTreeMap<Hlc, Request>,
-    /// When the probes of the last second were started.
+    /// When the test entries of the last second were started.
     starts: VecDeque<Mono>,
 }
 
@@ -36,7 +36,7 @@ struct Request {
 }
 
 impl Requests {
-    /// True if there is room for a probe that waits for this many gateways. It then counts as started.
+    /// True if there is room for a test entry that waits for this many gateways. It then counts as started.
     pub(super) fn admit(&mut self, now: Mono, awaited: usize) -> bool {
         self.starts.retain(|start| now < *start + Duration::from_secs(1));
         let has_room =
@@ -54,8 +54,8 @@ impl Requests {
         self.open.insert(stamp, request);
     }
 
-    /// The probe that was `written` with this stamp has reached these gateways. So have the earlier ones that it replaced on
-    /// the way (E4).
+    /// The test entry that was `written` with this stamp has reached these gateways. So have the earlier ones that it
+    /// replaced on the way (E4).
     pub(crate) fn on_arrivals(&mut self, cx: &mut Cx<'_>, stamp: Hlc, written: Mono, arrivals: Vec<Arrival>) {
         let mut room = self.remaining_capacity();
         for (own, request) in self.open.range_mut(..=stamp) {
@@ -81,7 +81,7 @@ impl Requests {
 
     fn answer(&mut self, cx: &mut Cx<'_>, is_done: impl Fn(&Request) -> bool) {
         for (_, done) in self.open.extract_if(.., |_, request| is_done(request)) {
-            let reply = Reply::Probed { arrivals: done.arrivals.into_values().collect() };
+            let reply = Reply::TestEntryArrivals { arrivals: done.arrivals.into_values().collect() };
             cx.fx.push(Effect::Reply { request: done.id, reply });
         }
     }

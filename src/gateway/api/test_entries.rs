@@ -1,11 +1,14 @@
-//! Probes, which measure how long an entry takes to each gateway.
+//! Test entries, which measure how long an entry takes to each gateway.
+//!
+//! The names and descriptions of these types are published in the OpenAPI description, where a test entry is a "probe".
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Answer of `GET /v1/probes`: the gateways that a probe of this gateway should reach.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ProbeTargets {
+#[schemars(rename = "ProbeTargets")]
+pub struct TestEntryTargets {
     /// `sensorctl/probe-targets/v1`.
     pub schema: String,
     /// The gateway that was asked, and would write the probe.
@@ -15,7 +18,7 @@ pub struct ProbeTargets {
     /// True if the cluster is closed.
     pub closed: bool,
     /// By name, the writer included.
-    pub gateways: Vec<ProbeTarget>,
+    pub gateways: Vec<TestEntryTarget>,
     /// Metered regions, which get no readings of others and are left out.
     pub metered: Vec<String>,
     /// Unreachable regions whose gateways are not all known outside them, with the reason.
@@ -24,7 +27,8 @@ pub struct ProbeTargets {
 
 /// A gateway that a probe should reach.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ProbeTarget {
+#[schemars(rename = "ProbeTarget")]
+pub struct TestEntryTarget {
     /// Its name.
     pub node: String,
     /// Its region, if that is known.
@@ -50,7 +54,8 @@ pub enum TargetState {
 /// Body of `POST /v1/probes`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct ProbeRequest {
+#[schemars(rename = "ProbeRequest")]
+pub struct TestEntryRequest {
     /// The answer comes as soon as all these gateways have answered.
     pub wait_for: Vec<String>,
     /// The maximum wait in milliseconds, 1 to 180,000.
@@ -59,18 +64,20 @@ pub struct ProbeRequest {
 
 /// The response to `POST /v1/probes`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ProbeResult {
+#[schemars(rename = "ProbeResult")]
+pub struct TestEntryResult {
     /// `sensorctl/probe/v1`.
     pub schema: String,
     /// The gateways that have answered, the writer included.
-    pub arrivals: Vec<ProbeArrival>,
+    pub arrivals: Vec<TestEntryArrival>,
     /// The gateways in `wait_for` that have not responded.
     pub silent: Vec<String>,
 }
 
 /// When a gateway received the probe, or a newer one from the same writer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ProbeArrival {
+#[schemars(rename = "ProbeArrival")]
+pub struct TestEntryArrival {
     /// The gateway.
     pub node: String,
     /// Its region.

@@ -9,17 +9,19 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::api::endpoints;
-use crate::api::probes::{ProbeArrival, ProbeRequest, ProbeResult, ProbeTarget, ProbeTargets, TargetState};
+use crate::api::test_entries::{
+    TargetState, TestEntryArrival, TestEntryRequest, TestEntryResult, TestEntryTarget, TestEntryTargets,
+};
 use crate::http::error::Failure;
 use crate::http::extract::{JsonBody, Query};
 use crate::http::remote::regions;
 use crate::http::routes::commands::parse;
 use crate::http::state::Api;
 use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::message::probe::Arrival;
+use sensorctl_core::message::test_entry::Arrival;
 use sensorctl_core::node::Node;
-use sensorctl_core::probes::TIMEOUT_MAX;
 use sensorctl_core::state::entry::Scope;
+use sensorctl_core::test_entries::TIMEOUT_MAX;
 use sensorctl_core::time::Now;
 use sensorctl_core::view::Liveness;
 
@@ -33,8 +35,8 @@ pub(super) struct TargetsQuery {
 
 pub(super) async fn send(
     State(api): State<Api>,
-    JsonBody(ProbeRequest { wait_for, timeout_ms }): JsonBody<ProbeRequest>,
-) -> Result<Json<ProbeResult>, Failure> {
+    JsonBody(TestEntryRequest { wait_for, timeout_ms }): JsonBody<TestEntryRequest>,
+) -> Result<Json<TestEntryResult>, Failure> {
     let timeout = Duration::from_millis(timeout_ms);
     if timeout.is_zero() || timeout > TIMEOUT_MAX {
         let why = format!("timeout_ms is {timeout_ms}, and must be between 1 and {}", TIMEOUT_MAX.as_millis());
@@ -42,29 +44,29 @@ pub(super) async fn send(
     }
 
     let mut silent = wait_for.iter().map(|name| parse(name)).collect::<Result<BTreeSet<NodeId>, _>>()?;
-    let arrivals = api.probe(silent.iter().cloned().collect(), timeout).await?;
+    let arrivals = api.send_test_entry(silent.iter().cloned().collect(), timeout).await?;
     for arrival in &arrivals {
         silent.remove(&arrival.node);
     }
 
-    Ok(Json(ProbeResult {
-        schema: ProbeResult::SCHEMA.into(),
+    Ok(Json(TestEntryResult {
+        schema: TestEntryResult::SCHEMA.into(),
         arrivals: arrivals.into_iter().map(row).collect(),
         silent: silent.iter().map(NodeId::to_string).collect(),
     }))
 }
 
-fn row(Arrival { node, region, from, round_trip_us, after_us, error_us, repaired, .. }: Arrival) -> ProbeArrival {
+fn row(Arrival { node, region, from, round_trip_us, after_us, error_us, repaired, .. }: Arrival) -> TestEntryArrival {
     let node = node.to_string();
     let region = region.to_string();
     let from = from.map(|from| from.to_string());
-    ProbeArrival { node, region, from, round_trip_us, after_us, error_us, repaired }
+    TestEntryArrival { node, region, from, round_trip_us, after_us, error_us, repaired }
 }
 
 pub(super) async fn targets(
     State(api): State<Api>,
     Query(TargetsQuery { local }): Query<TargetsQuery>,
-) -> Result<Json<ProbeTargets>, Failure> {
+) -> Result<Json<TestEntryTargets>, Failure> {
     let params = api.node.params();
     let (known, closed, has_regions) =
         api.node.inspect(|node, now| (known_to(node, now), node.roster().is_closed(), node.top().is_some())).await?;
@@ -78,21 +80,21 @@ pub(super) async fn targets(
     } else {
         // If a region does not replicate its readings, other regions know only its voters.
         let mut others = regions::others(&api).await?;
-        // A metered region gets no readings of others, and so no probes.
+        // A metered region gets no readings of others, and so no test entries.
         metered = others.extract_if(.., |region| region.is_metered).map(|region| region.id.to_string()).collect();
         gateways.retain(|_, target| target.region.as_ref().is_none_or(|region| !metered.contains(region)));
 
         others.retain(|region| region.keeps_readings);
-        let call = |_: &RegionId| endpoints::PROBE_TARGETS.with("local", true);
+        let call = |_: &RegionId| endpoints::TEST_ENTRY_TARGETS.with("local", true);
         let survey = regions::ask(&api, others, regions::ALL_TIME, regions::TIMEOUT, call).await;
         silent.extend(survey.silent.iter().map(|(region, why)| format!("{region}: {why}")));
         let theirs = survey.answers.into_iter().flat_map(|(_, _, theirs)| theirs.gateways);
         gateways.extend(theirs.map(|target| (target.node.clone(), target)));
     }
 
-    let schema = ProbeTargets::SCHEMA.into();
+    let schema = TestEntryTargets::SCHEMA.into();
     let writer = params.node.to_string();
-    Ok(Json(ProbeTargets {
+    Ok(Json(TestEntryTargets {
         schema,
         writer,
         regional,
@@ -105,7 +107,7 @@ pub(super) async fn targets(
 
 /// All gateways that a node knows of. The voter lists and the roster supply gateways that have been down so long that
 /// their entries have expired.
-fn known_to(node: &Node, now: Now) -> BTreeMap<String, ProbeTarget> {
+fn known_to(node: &Node, now: Now) -> BTreeMap<String, TestEntryTarget> {
     let view = node.view(now);
     let only_region = view.top.is_none().then_some(&node.params().region);
     let on_roster = node.roster().lines().filter(|(_, line)| line.holds() && node.roster().is_closed());
@@ -132,7 +134,7 @@ fn known_to(node: &Node, now: Now) -> BTreeMap<String, ProbeTarget> {
             known.remove(name.as_str());
         } else {
             let region = region.map(RegionId::to_string);
-            known.insert(name.to_string(), ProbeTarget { node: name.to_string(), region, state });
+            known.insert(name.to_string(), TestEntryTarget { node: name.to_string(), region, state });
         }
     }
     known

@@ -1,4 +1,4 @@
-//! Probes: how long an entry takes to each gateway, without comparing clocks (E1 to E6).
+//! Test entries: how long an entry takes to each gateway, without comparing clocks (E1 to E6).
 //!
 //! The entry `@probe` spreads by gossip like any other. This part only notes, on the monotonic clock, when it came and when
 //! it left on each link, and sends answers back the way it came. [`requests`] has the clients that wait for them.
@@ -15,7 +15,7 @@ use crate::data::system;
 use crate::id::{LinkId, NodeId, RegionId, RequestId};
 use crate::interface::cx::Cx;
 use crate::interface::event::RefusedCommand;
-use crate::interface::message::probe::{Arrival, ProbeAnswer};
+use crate::interface::message::test_entry::{Arrival, TestEntryAnswer};
 use crate::interface::message::{GossipMessage, Message};
 use crate::interface::params::Params;
 use crate::time::Mono;
@@ -23,23 +23,24 @@ use crate::vec_map::VecMap;
 
 use requests::Requests;
 
-/// Longest time for which a probe is answered.
+/// Longest time for which a test entry is answered.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(180);
-/// Answers are collected for this long: they share messages, and do not compete with the probe that is still spreading.
+/// Answers are collected for this long: they share messages, and do not compete with the test entry that is still
+/// spreading.
 const COLLECT: Duration = Duration::from_millis(25);
-/// Maximum number of tracked probes, over all origins. Further ones are not answered.
-const PROBES_MAX: usize = 4096;
+/// Maximum number of tracked test entries, over all origins. Further ones are not answered.
+const TEST_ENTRIES_MAX: usize = 4096;
 /// Maximum number of arrivals per message.
 const ARRIVALS_PER_MESSAGE: usize = 256;
-/// Maximum number of arrivals accepted per probe.
-const ARRIVALS_PER_PROBE: usize = 16_384;
+/// Maximum number of arrivals accepted per test entry.
+const ARRIVALS_PER_TEST_ENTRY: usize = 16_384;
 
-/// The probes that are under way at one gateway.
-pub(crate) struct Probes {
+/// The test entries that are under way at one gateway.
+pub(crate) struct TestEntries {
     me: NodeId,
     region: RegionId,
     /// By origin and stamp.
-    seen: BTreeMap<(NodeId, Hlc), ProbeState>,
+    seen: BTreeMap<(NodeId, Hlc), TestEntryState>,
     requests: Requests,
     /// True if the entries that are being merged came in a repair.
     in_repair: bool,
@@ -47,8 +48,8 @@ pub(crate) struct Probes {
     due: Mono,
 }
 
-/// A probe that this gateway has got or written.
-struct ProbeState {
+/// A test entry that this gateway has got or written.
+struct TestEntryState {
     received_at: Mono,
     until: Mono,
     /// The link that brought it; `None` at its origin.
@@ -64,31 +65,32 @@ struct ProbeState {
     taken: usize,
 }
 
-/// A probe on one link.
+/// A test entry on one link.
 struct Hop {
     sent: Mono,
     /// Measured on the first response and then reused, so that all times downstream of a link are consistent.
     round_trip_us: Option<u64>,
 }
 
-impl Probes {
-    /// Starts without any probes.
+impl TestEntries {
+    /// Starts without any test entries.
     pub(crate) fn new(params: &Params) -> Self {
         let me = params.node.clone();
         let region = params.region.clone();
         Self { me, region, seen: BTreeMap::new(), requests: Requests::default(), in_repair: false, due: Mono::NEVER }
     }
 
-    /// Whether a client may start a probe now, and wait for this many gateways (E6).
+    /// Whether a client may start a test entry now, and wait for this many gateways (E6).
     pub(crate) fn admit(&mut self, now: Mono, awaited: usize) -> Result<(), RefusedCommand> {
-        if self.seen.len() < PROBES_MAX && self.requests.admit(now, awaited) {
+        if self.seen.len() < TEST_ENTRIES_MAX && self.requests.admit(now, awaited) {
             Ok(())
         } else {
-            Err(RefusedCommand::TooManyProbes)
+            Err(RefusedCommand::TooManyTestEntries)
         }
     }
 
-    /// This gateway has written a probe. The client is answered when all `awaited` have answered, or after `timeout`.
+    /// This gateway has written a test entry. The client is answered when all `awaited` have answered, or after
+    /// `timeout`.
     pub(crate) fn on_written(
         &mut self,
         cx: &mut Cx<'_>,
@@ -97,32 +99,32 @@ impl Probes {
         timeout: Duration,
         awaited: Vec<NodeId>,
     ) {
-        let seen = ProbeState::new(cx.now.mono, timeout, None);
+        let seen = TestEntryState::new(cx.now.mono, timeout, None);
         self.requests.open(request, stamp, (seen.received_at, seen.until), awaited);
         self.requests.on_arrivals(cx, stamp, seen.received_at, vec![self.own_arrival(&self.me, stamp)]);
         self.remember(self.me.clone(), stamp, seen);
     }
 
-    /// This message is handled next, and may bring probes.
+    /// This message is handled next, and may bring test entries.
     pub(crate) fn on_gossip(&mut self, message: &GossipMessage) {
         self.in_repair = matches!(message, GossipMessage::StateUpdate(_));
     }
 
-    /// A probe of another gateway came on `link` (E2).
+    /// A test entry of another gateway came on `link` (E2).
     pub(crate) fn on_received(&mut self, now: Mono, link: LinkId, origin: &NodeId, stamp: Hlc, timeout: Duration) {
-        if self.seen.len() < PROBES_MAX {
+        if self.seen.len() < TEST_ENTRIES_MAX {
             let unsent = vec![self.own_arrival(origin, stamp)];
-            let seen = ProbeState {
+            let seen = TestEntryState {
                 by_repair: self.in_repair,
                 unsent,
                 send_due: now + COLLECT,
-                ..ProbeState::new(now, timeout, Some(link))
+                ..TestEntryState::new(now, timeout, Some(link))
             };
             self.remember(origin.clone(), stamp, seen);
         }
     }
 
-    fn remember(&mut self, origin: NodeId, stamp: Hlc, seen: ProbeState) {
+    fn remember(&mut self, origin: NodeId, stamp: Hlc, seen: TestEntryState) {
         self.due = self.due.min(seen.due());
         self.seen.insert((origin, stamp), seen);
     }
@@ -141,7 +143,7 @@ impl Probes {
         }
     }
 
-    /// A message is sent. Notes the probes in it.
+    /// A message is sent. Notes the test entries in it.
     #[inline]
     pub(crate) fn on_sent(&mut self, now: Mono, link: LinkId, message: &Message) {
         if !self.seen.is_empty() {
@@ -156,7 +158,7 @@ impl Probes {
             Message::Gossip(GossipMessage::StateUpdate(update)) => (&update.entries, true),
             _ => return,
         };
-        for keyed in entries.iter().filter(|keyed| keyed.channel.as_str() == system::PROBE) {
+        for keyed in entries.iter().filter(|keyed| keyed.channel.as_str() == system::TEST_ENTRY) {
             if let Some(seen) = self.seen.get_mut(&(keyed.origin.clone(), keyed.stamp)) {
                 // A link keeps the order, so the first copy is the one that is answered.
                 seen.hops.entry((link, by_repair)).or_insert(Hop { sent: now, round_trip_us: None });
@@ -164,9 +166,9 @@ impl Probes {
         }
     }
 
-    /// An answer of `peer` came on `link`. It counts only if the probe was sent there (E3).
-    pub(crate) fn on_answer(&mut self, cx: &mut Cx<'_>, link: LinkId, peer: &NodeId, answer: ProbeAnswer) {
-        let ProbeAnswer { origin, stamp, by_repair, held_us, mut arrivals } = answer;
+    /// An answer of `peer` came on `link`. It counts only if the test entry was sent there (E3).
+    pub(crate) fn on_answer(&mut self, cx: &mut Cx<'_>, link: LinkId, peer: &NodeId, answer: TestEntryAnswer) {
+        let TestEntryAnswer { origin, stamp, by_repair, held_us, mut arrivals } = answer;
         let Some(seen) = self.seen.get_mut(&(origin, stamp)) else { return };
         let Some(hop) = seen.hops.get_mut(&(link, by_repair)) else { return };
 
@@ -175,7 +177,7 @@ impl Probes {
         let waited_us = micros(seen.received_at, hop.sent);
         let one_way_us = round_trip_us.div_ceil(2);
 
-        arrivals.truncate(ARRIVALS_PER_PROBE - seen.taken);
+        arrivals.truncate(ARRIVALS_PER_TEST_ENTRY - seen.taken);
         seen.taken += arrivals.len();
         for arrival in &mut arrivals {
             if arrival.node == *peer {
@@ -195,13 +197,14 @@ impl Probes {
         self.due = self.due.min(seen.send_due);
     }
 
-    /// When to call [`Probes::on_deadline`] next.
+    /// When to call [`TestEntries::on_deadline`] next.
     pub(crate) fn deadline(&self) -> Mono {
         self.due
     }
 
-    /// Forgets old probes, and answers clients whose time is over. Returns the answers that are due, with their links.
-    pub(crate) fn on_deadline(&mut self, cx: &mut Cx<'_>) -> Vec<(LinkId, ProbeAnswer)> {
+    /// Forgets old test entries, and answers clients whose time is over. Returns the answers that are due, with their
+    /// links.
+    pub(crate) fn on_deadline(&mut self, cx: &mut Cx<'_>) -> Vec<(LinkId, TestEntryAnswer)> {
         let now = cx.now.mono;
         let mut answers = Vec::new();
         if now < self.due {
@@ -219,7 +222,7 @@ impl Probes {
                     let arrivals = part.to_vec();
                     answers.push((
                         link,
-                        ProbeAnswer { origin: origin.clone(), stamp: *stamp, by_repair, held_us, arrivals },
+                        TestEntryAnswer { origin: origin.clone(), stamp: *stamp, by_repair, held_us, arrivals },
                     ));
                 }
                 seen.send_due = Mono::NEVER;
@@ -227,17 +230,17 @@ impl Probes {
             now < seen.until
         });
 
-        self.due = self.seen.values().map(ProbeState::due).min().unwrap_or(Mono::NEVER);
+        self.due = self.seen.values().map(TestEntryState::due).min().unwrap_or(Mono::NEVER);
         answers
     }
 
-    /// Number of probes that are remembered.
+    /// Number of test entries that are remembered.
     pub(crate) fn under_way(&self) -> usize {
         self.seen.len()
     }
 }
 
-impl ProbeState {
+impl TestEntryState {
     fn new(now: Mono, timeout: Duration, parent: Option<LinkId>) -> Self {
         let until = now + timeout.min(TIMEOUT_MAX);
         Self {
