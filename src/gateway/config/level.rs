@@ -61,6 +61,12 @@ fn level(word: &str) -> Option<&'static str> {
 mod tests {
     use super::*;
 
+    /// JSON logs show the target, and the runtime rewrites the filter `sensorctl::shell` to it.
+    #[test]
+    fn the_log_targets_of_this_crate_begin_with_sensorctl_shell() {
+        assert_eq!(module_path!(), "sensorctl_shell::config::level::tests");
+    }
+
     #[test]
     fn a_level_is_known_by_the_names_that_other_programs_give_it() {
         for (text, expected) in [
