@@ -120,9 +120,9 @@ impl Trace {
                 self.number(4);
                 self.bytes(hash.as_bytes());
             }
-            Work::Look(observations) => {
-                self.numbers(&[8, observations.at.as_millis(), observations.rules.len() as u64]);
-                self.entries(&observations.entries);
+            Work::Look(input) => {
+                self.numbers(&[8, input.at.as_millis(), input.rules.len() as u64]);
+                self.entries(&input.entries);
             }
             Work::Seal { segments } | Work::SealRetained { segments, .. } => {
                 self.number(6);

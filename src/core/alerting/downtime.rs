@@ -55,7 +55,7 @@ impl Downtime {
     pub(super) fn on_start(&mut self, inputs: &Inputs<'_>) {
         let valid = inputs.taken_at.map(|time| time + INTERRUPTED_VALID);
         let pending = inputs.committed.alarms.iter().filter(|alarm| alarm.is_pending());
-        let of_groups = pending.filter(|alarm| alarm.about.group.is_some() && alarm.sight.is_beyond_limit());
+        let of_groups = pending.filter(|alarm| alarm.about.group.is_some() && alarm.observation.is_beyond_limit());
         self.interrupted = of_groups.map(|alarm| Episode { valid, ..Episode::of(alarm, alarm.since) }).collect();
     }
 

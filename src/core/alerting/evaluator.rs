@@ -32,7 +32,7 @@ use crate::data::state::entry::{Entry, Key};
 use crate::data::system;
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
-use crate::interface::work::{Looked, Sights, Work};
+use crate::interface::work::{EvaluationInput, Looked, Work};
 use crate::time::{Mono, Now, Wall};
 use crate::vec_map::VecSet;
 
@@ -246,7 +246,7 @@ impl Evaluator {
         let evaluated = std::mem::replace(&mut readings.expired_evaluated, readings.expired.len());
 
         let is_local = |(key, _): &(Key, Entry)| !inputs.cluster.is_remote(&key.origin);
-        let snapshot = Sights {
+        let snapshot = EvaluationInput {
             at: cx.now.wall,
             region: inputs.params.region.clone(),
             fusion: (**inputs.fusion).clone(),

@@ -54,7 +54,7 @@ impl<'a> Intake<'a> {
 
         let mut aliases = BTreeMap::new();
         for ((_, about), finding) in &mut evaluation.found {
-            finding.has_finder = finding.sight.is_beyond_limit() && has_finder(about);
+            finding.has_finder = finding.observation.is_beyond_limit() && has_finder(about);
             if !finding.aliases.is_empty() {
                 let names: Vec<About> = finding.aliases.iter().chain([about]).cloned().collect();
                 aliases.extend(names.iter().map(|name| (name.clone(), names.clone())));
@@ -113,7 +113,7 @@ impl<'a> Intake<'a> {
             return;
         }
 
-        for alarm in alarms.alarms.iter().filter(|alarm| alarm.is_pending() && alarm.sight.is_beyond_limit()) {
+        for alarm in alarms.alarms.iter().filter(|alarm| alarm.is_pending() && alarm.observation.is_beyond_limit()) {
             let Some(subject) = subject_of(alarm, evaluation) else { continue };
             let finding = evaluation.found.get(&subject);
             if finding.is_some_and(|finding| finding.verdict != Verdict::Wrong) {
@@ -126,7 +126,7 @@ impl<'a> Intake<'a> {
                 is_starting && !has_evidence_since(finding, started) && !self.goes_on_after_upload(alarm);
             if is_being_checked || awaits_reading {
                 let members = finding.and_then(|finding| finding.members.clone());
-                let waiting = Finding { members, ..Finding::new(Verdict::Unknown, alarm.sight.clone()) };
+                let waiting = Finding { members, ..Finding::new(Verdict::Unknown, alarm.observation.clone()) };
                 evaluation.found.insert(subject, waiting);
             }
         }
@@ -152,7 +152,7 @@ impl<'a> Intake<'a> {
         let ongoing = ongoing.filter(|episode| episode.since <= now);
         let ongoing: VecMap<_, _> = ongoing.map(|episode| ((&episode.rule, &episode.about), episode)).collect();
 
-        for alarm in alarms.alarms.iter_mut().filter(|alarm| alarm.is_on() && alarm.sight.is_beyond_limit()) {
+        for alarm in alarms.alarms.iter_mut().filter(|alarm| alarm.is_on() && alarm.observation.is_beyond_limit()) {
             if let Some(names) = self.aliases.get(&alarm.about) {
                 let of_readers: Vec<&Episode> =
                     names.iter().filter_map(|name| ongoing.get(&(&alarm.rule, name)).copied()).collect();
@@ -169,7 +169,7 @@ impl<'a> Intake<'a> {
                 // The episode may have come before its readings. The value is not missing then.
                 let has_expired = episode.valid.is_some_and(|valid| valid <= now);
                 if !has_expired && !has_evidence_since(evaluation.found.get(&subject), episode.since) {
-                    evaluation.found.insert(subject, Finding::new(Verdict::Unknown, alarm.sight.clone()));
+                    evaluation.found.insert(subject, Finding::new(Verdict::Unknown, alarm.observation.clone()));
                 }
             }
         }
@@ -322,5 +322,5 @@ fn backdate(alarms: &mut Alarms, episode: &Episode) {
 /// Whether an alarm is pending with an episode's rule, subject and cause.
 fn is_pending_for(alarm: &Alarm, episode: &Episode) -> bool {
     alarm.is_pending()
-        && (&alarm.rule, &alarm.about, alarm.sight.cause) == (&episode.rule, &episode.about, episode.peak.cause)
+        && (&alarm.rule, &alarm.about, alarm.observation.cause) == (&episode.rule, &episode.about, episode.peak.cause)
 }

@@ -136,7 +136,7 @@ impl Presence {
             return;
         }
 
-        let lost = alarms.alarms.iter().filter(|alarm| alarm.is_on() && alarm.sight.cause == Some(Cause::Lost));
+        let lost = alarms.alarms.iter().filter(|alarm| alarm.is_on() && alarm.observation.cause == Some(Cause::Lost));
         let lost_since = lost.map(|alarm| (alarm.about.clone(), alarm.since)).collect();
         let peers = inputs.cluster.peers();
         let mut survey = Survey { now, inputs, peers, lost_since, timers, facts, result: self };
@@ -153,7 +153,7 @@ impl Presence {
         }
         if rules.iter().any(|rule| rule.rule().when == Some(When::Unhealthy)) {
             let active = alarms.alarms.iter().filter(|alarm| alarm.is_on());
-            let unhealthy = active.filter(|alarm| alarm.sight.cause == Some(Cause::Unhealthy));
+            let unhealthy = active.filter(|alarm| alarm.observation.cause == Some(Cause::Unhealthy));
             let since: VecMap<_, _> =
                 unhealthy.filter_map(|alarm| Some((alarm.about.gateway_id()?, alarm.since))).collect();
             for node in &alarms.members {
@@ -212,8 +212,8 @@ impl Presence {
             return true;
         }
 
-        let is_surveyed =
-            alarm.sight.cause != Some(Cause::Lost) || self.newest_remote_loss.is_some_and(|loss| alarm.since <= loss);
+        let is_surveyed = alarm.observation.cause != Some(Cause::Lost)
+            || self.newest_remote_loss.is_some_and(|loss| alarm.since <= loss);
         // After the link is back, an alarm about the other side goes on firing until its subject has shown that it runs.
         let is_unknown = matches!(self.status_of(&alarm.about), Some((Status::Unknown, _)));
         *is_reachable && is_surveyed && !is_unknown
@@ -315,7 +315,7 @@ impl Survey<'_> {
         let of_groups = alarms.alarms.iter().filter(|alarm| alarm.is_on() && alarm.about.group.is_some());
         let undecided: Vec<&Alarm> = of_groups
             .filter(|alarm| !alarm.about.is_member())
-            .filter(|alarm| alarm.sight.cause == Some(Cause::CannotTell) || alarm.sight.is_outdated())
+            .filter(|alarm| alarm.observation.cause == Some(Cause::CannotTell) || alarm.observation.is_outdated())
             .collect();
         let mut absences =
             Absences { undecided: undecided.iter().map(|alarm| alarm.about.clone()).collect(), ..Absences::default() };

@@ -88,7 +88,7 @@ impl Queue {
 
 /// The alarms about limits that the evaluator has raised itself. The excursions of firing ones are not reported again.
 fn active_episodes(committed: &Alarms) -> Vec<Episode> {
-    let active = committed.alarms.iter().filter(|alarm| alarm.is_on() && alarm.sight.is_beyond_limit());
+    let active = committed.alarms.iter().filter(|alarm| alarm.is_on() && alarm.observation.is_beyond_limit());
     active
         .filter(|alarm| alarm.episode.is_none())
         .map(|alarm| Episode { is_reported: alarm.is_firing(), ..Episode::of(alarm, alarm.since) })

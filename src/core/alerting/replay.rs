@@ -122,7 +122,7 @@ impl Recent {
             // a start repeats the alarms from before it.
             let is_interrupted = alarm.evidence.is_some_and(|time| time < inputs.started && time + GAP_MAX < from);
             let has_readings = first <= taken_at + KEPT_FOR && !is_interrupted;
-            if alarm.sight.is_beyond_limit() && (!episode.is_pending || has_readings) {
+            if alarm.observation.is_beyond_limit() && (!episode.is_pending || has_readings) {
                 series.resume(Episode { is_reported: !episode.is_pending, ..episode });
             }
         }

@@ -45,7 +45,7 @@ pub enum Work {
     /// Like `Seal`, with separate blocks for the channels that these rules retain in this region.
     SealRetained { segments: Vec<Arc<Segment>>, rules: Arc<Rules>, region: RegionId },
     /// Evaluate the alarm rules.
-    Look(Box<Sights>),
+    Look(Box<EvaluationInput>),
 }
 
 /// Readings that are to become a checkpoint.
@@ -69,7 +69,7 @@ pub struct Readings {
 
 /// The input of an alarm evaluation.
 #[derive(Clone, PartialEq)]
-pub struct Sights {
+pub struct EvaluationInput {
     /// The rules.
     pub rules: Arc<[Checked]>,
     /// The time of this snapshot.
@@ -180,7 +180,7 @@ impl Work {
             Self::SealRetained { segments, rules, region } => {
                 seal(&segments, |(node, channel)| rules.keep_ms(&region, node, channel))
             }
-            Self::Look(observations) => Done::Looked(observations.evaluate()),
+            Self::Look(input) => Done::Looked(input.evaluate()),
         }
     }
 
@@ -199,7 +199,7 @@ impl Work {
                 segments.iter().map(|segment| segment.samples.len()).sum::<usize>() * 100
             }
             // At worst, each reading is assigned to its group, and included in the group's estimate.
-            Self::Look(observations) => (observations.entries.len() + observations.changes.len()) * 3000,
+            Self::Look(input) => (input.entries.len() + input.changes.len()) * 3000,
         };
         nanos as u64 / 1000
     }
@@ -211,13 +211,13 @@ impl fmt::Debug for Readings {
     }
 }
 
-impl fmt::Debug for Sights {
+impl fmt::Debug for EvaluationInput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Sights({} rules, {} entries, at {:?})", self.rules.len(), self.entries.len(), self.at)
+        write!(f, "EvaluationInput({} rules, {} entries, at {:?})", self.rules.len(), self.entries.len(), self.at)
     }
 }
 
-impl Sights {
+impl EvaluationInput {
     fn evaluate(self) -> Looked {
         let Self { mut rules, mut cache, at, .. } = self;
         let readings = recent_readings(&self.entries);

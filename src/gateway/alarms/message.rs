@@ -152,7 +152,7 @@ impl Message {
     pub(super) fn of(notification: &Notification, context: &Context<'_>, acknowledge: Option<&str>) -> Self {
         let names = &context.names;
         let alarm = &notification.alarm;
-        let observation = &notification.alarm.sight;
+        let observation = &notification.alarm.observation;
         let id = (!notification.id.is_empty()).then_some(notification.id.as_str());
         let region = notification.region.as_ref().map_or(names.own_region(), |region| region.as_str());
 
@@ -306,12 +306,12 @@ pub(crate) fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> 
             Some("it was acknowledged while it had no reliable value")
         }
         (State::Over, Some(Ending::Gone | Ending::Unknown)) => Some("its subject is gone"),
-        _ => alarm.sight.detail.as_deref(),
+        _ => alarm.observation.detail.as_deref(),
     };
 
     // An all-clear that was held back until another alarm followed says what was not sent meanwhile.
-    let was_held = alarm.ended == Some(Ending::Replaced) && alarm.sight.cause.is_none();
-    let unsent = if was_held { alarm.sight.detail.as_deref() } else { None };
+    let was_held = alarm.ended == Some(Ending::Replaced) && alarm.observation.cause.is_none();
+    let unsent = if was_held { alarm.observation.detail.as_deref() } else { None };
     let why: String = unsent.into_iter().chain(why).map(|why| format!("; {}", plain(why))).collect();
 
     one_line(&format!("{}{why}; {}", headline(id, region, alarm, names), format!("{severity} alarm {id}").trim()))
@@ -319,11 +319,11 @@ pub(crate) fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> 
 
 /// What a locked phone shows: `cold store too warm: cold-store temp, 5.31 °C (limit 5)`.
 fn headline(id: &str, region: &str, alarm: &Alarm, names: &Names) -> String {
-    let Observation { value, unit, cause, limit, .. } = &alarm.sight;
+    let Observation { value, unit, cause, limit, .. } = &alarm.observation;
     let (prefix, is_old) = match (kind_and_prefix(alarm), alarm.ended) {
         ((Kind::Resolved, _), Some(Ending::Replaced)) => ("Replaced: ", true),
         ((Kind::Resolved, _), Some(_)) => ("No longer watched: ", true),
-        ((_, prefix), _) => (prefix, alarm.sight.is_outdated() || *cause == Some(Cause::Silent)),
+        ((_, prefix), _) => (prefix, alarm.observation.is_outdated() || *cause == Some(Cause::Silent)),
     };
 
     // An id is a plain number if there is only one region.
@@ -382,8 +382,9 @@ mod tests {
     #[test]
     fn the_title_of_an_all_clear_has_a_probe_that_is_left_out_and_no_other_detail() {
         let title = |detail: &str| {
-            let sight = Observation { value: Some(4.2), detail: Some(detail.to_owned().into()), ..Default::default() };
-            let alarm = Alarm { rule: "warm".into(), state: State::Over, sight, ..Alarm::default() };
+            let observation =
+                Observation { value: Some(4.2), detail: Some(detail.to_owned().into()), ..Default::default() };
+            let alarm = Alarm { rule: "warm".into(), state: State::Over, observation, ..Alarm::default() };
             let by = sensorctl_core::id::NodeId::new("gw-1").unwrap();
             let notification =
                 Notification { by, region: None, id: "1".into(), to: "duty".into(), unconfirmed: false, alarm };
@@ -402,8 +403,8 @@ mod tests {
             (State::Ringing, Some(Cause::Unhealthy), "down: hub gw-2, unhealthy"),
         ] {
             let about = About { gateway: Some("gw-2".into()), ..About::default() };
-            let sight = Observation { cause, ..Observation::default() };
-            let alarm = Alarm { rule: "down".into(), state, about, sight, ..Alarm::default() };
+            let observation = Observation { cause, ..Observation::default() };
+            let alarm = Alarm { rule: "down".into(), state, about, observation, ..Alarm::default() };
             assert_eq!(headline("hub:1", "hub", &alarm, &Names::default()), expected);
         }
     }
@@ -411,7 +412,7 @@ mod tests {
     #[test]
     fn a_sentence_is_one_line_and_a_removed_rule_is_no_all_clear() {
         let unit = Some("C\r\n<!channel>\u{1b}".into());
-        let sight = Observation {
+        let observation = Observation {
             value: Some(30.0),
             unit,
             cause: Some(Cause::Above),
@@ -419,7 +420,7 @@ mod tests {
             ..Observation::default()
         };
         let ended = Some(Ending::RuleRemoved);
-        let alarm = Alarm { rule: "warm".into(), state: State::Over, sight, ended, ..Alarm::default() };
+        let alarm = Alarm { rule: "warm".into(), state: State::Over, observation, ended, ..Alarm::default() };
         assert_eq!(
             sentence("1", "main", &alarm, &Names::default()),
             "No longer watched: warm: last 30 C  ‹!channel›  (limit 5); its rule was removed; alarm 1"

@@ -59,9 +59,10 @@ fn notifier(settings: &str) -> Notifier {
 }
 
 fn notification(number: usize, rule: &str) -> Notification {
-    let sight = Observation { value: Some(9.0), cause: Some(Cause::Above), limit: Some(5.0), ..Observation::default() };
+    let observation =
+        Observation { value: Some(9.0), cause: Some(Cause::Above), limit: Some(5.0), ..Observation::default() };
     let severity = (rule == NAME).then_some(Severity::Critical);
-    let alarm = Alarm { rule: rule.into(), state: State::Ringing, sight, severity, ..Alarm::default() };
+    let alarm = Alarm { rule: rule.into(), state: State::Ringing, observation, severity, ..Alarm::default() };
     let by = NodeId::new("gw-1").unwrap();
     Notification { by, region: None, id: number.to_string(), to: "duty".into(), unconfirmed: false, alarm }
 }
@@ -260,7 +261,7 @@ async fn an_all_clear_ends_each_alert_that_may_fire_in_alertmanager_and_no_other
     let mut repeated = notification(1, "warm");
     repeated.alarm.news = 2;
     let mut without_limit = repeated.clone();
-    without_limit.alarm.sight.limit = None;
+    without_limit.alarm.observation.limit = None;
 
     for (earlier, expected) in [
         (vec![notification(1, "warm"), repeated.clone()], json!(["limit"])),

@@ -69,7 +69,7 @@ pub struct AlarmRow {
     pub about: About,
     /// The last value, and the cause of the alarm.
     #[serde(flatten)]
-    pub sight: Observation,
+    pub observation: Observation,
     /// When the condition began.
     pub since: String,
     /// For a pending alarm whose value is beyond a limit: when the `for` of its rule has passed.

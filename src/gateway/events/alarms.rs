@@ -53,7 +53,8 @@ impl AlarmEvents {
             self.rules.entry(*number).or_insert_with(|| alarm.rule.clone());
             let id = known.alarm.clone().unwrap_or_default();
 
-            let cause = if alarm.state == State::Ringing && alarm.unsure.is_none() { alarm.sight.cause } else { None };
+            let cause =
+                if alarm.state == State::Ringing && alarm.unsure.is_none() { alarm.observation.cause } else { None };
             let before = cause.and_then(|cause| self.causes.insert(*number, cause));
             if before.is_some_and(|before| Some(before) != cause) {
                 *known = firing_event(&id, region, alarm, names);
@@ -120,7 +121,7 @@ fn firing_event(id: &str, region: &str, alarm: &Alarm, names: &Names) -> Event {
         gateway: subject.gateway.clone().or(sensor.map(|(gateway, _)| gateway.to_owned())),
         channel: sensor.map(|(_, channel)| written(channel).into_owned()),
         alarm: Some(id.to_owned()),
-        text: sentence(id, region, &Alarm { state: State::Ringing, sight: observation, ..alarm.clone() }, names),
+        text: sentence(id, region, &Alarm { state: State::Ringing, observation, ..alarm.clone() }, names),
         ..Event::default()
     }
 }
@@ -146,7 +147,7 @@ mod tests {
             about: About { sensor: Some("gw-1:cold/temp".into()), ..About::default() },
             state,
             since: Wall::default(),
-            sight: Observation {
+            observation: Observation {
                 value: Some(6.5),
                 cause: Some(Cause::Above),
                 limit: Some(5.0),

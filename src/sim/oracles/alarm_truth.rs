@@ -85,9 +85,9 @@ impl AlarmTruth {
         let was_absent =
             absence.subjects.iter().any(|a| absence.witnesses.iter().any(|b| self.were_apart(*a, *b, from)));
 
-        let has_cause = match alarm.sight.cause {
+        let has_cause = match alarm.observation.cause {
             Some(Cause::Above) => {
-                measured.iter().any(|sample| sample.is_beyond_limit && Some(sample.value) == alarm.sight.value)
+                measured.iter().any(|sample| sample.is_beyond_limit && Some(sample.value) == alarm.observation.value)
             }
             _ if alarm.state == State::Over && alarm.ended != Some(Ending::Past) => true,
             Some(Cause::Lost) => was_absent,
@@ -125,7 +125,7 @@ impl AlarmTruth {
 
         let Some(sensor) = &alarm.about.sensor else { return Ok(()) };
         let mut measured = self.measured.get(sensor).into_iter().flatten();
-        let reported = measured.find(|sample| Some(sample.value) == alarm.sight.value);
+        let reported = measured.find(|sample| Some(sample.value) == alarm.observation.value);
         let alarms = self.notified.entry((sensor.clone(), notification.to.clone())).or_default();
 
         if !is_all_clear {
@@ -194,8 +194,8 @@ mod tests {
     /// Whether an alarm about gateway 0 or its sensor, which gateway 1 sends at minute 60, has a cause.
     fn has_cause(truth: &AlarmTruth, cause: Cause, value: Option<f64>, since: u64) -> bool {
         let about = About { sensor: Some("s".into()), ..About::default() };
-        let sight = Observation { cause: Some(cause), value, ..Observation::default() };
-        let alarm = Alarm { about, sight, state: State::Ringing, since: minute(since), ..Alarm::default() };
+        let observation = Observation { cause: Some(cause), value, ..Observation::default() };
+        let alarm = Alarm { about, observation, state: State::Ringing, since: minute(since), ..Alarm::default() };
         let [noticed_within, pause_min] = [60, 300].map(Duration::from_secs);
         let absence = Absence { now: minute(60), subjects: &[0], witnesses: &[0, 1], noticed_within, pause_min };
         truth.check_cause(&alarm, &absence).is_ok()

@@ -220,7 +220,7 @@ mod tests {
             about: About::default(),
             state: State::Ringing,
             since: Wall::default(),
-            sight: Observation::default(),
+            observation: Observation::default(),
             number: Some(7),
             rang: None,
             over: None,

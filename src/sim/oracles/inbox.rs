@@ -98,7 +98,7 @@ impl Measured {
             let values = value_at(spell.began, true)..=value_at(spell.to, true);
             let began = alarm.rang.map_or(alarm.since, |rang| rang.min(alarm.since));
             let overlaps = began <= truth(spell.to) && alarm.over.is_some_and(|over| truth(spell.from) <= over);
-            if overlaps || alarm.sight.value.is_some_and(|value| values.contains(&value)) {
+            if overlaps || alarm.observation.value.is_some_and(|value| values.contains(&value)) {
                 spell.is_due = false;
             }
         }
@@ -156,8 +156,8 @@ impl Inbox {
         }
 
         let fired = self.0.remove(&key).map(|(fired, _)| fired).filter(|fired| fired.rang == alarm.rang);
-        let fired = fired.and_then(|fired| fired.sight.value);
-        let value = alarm.sight.value;
+        let fired = fired.and_then(|fired| fired.observation.value);
+        let value = alarm.observation.value;
         let has_evidence = value.is_some_and(|value| {
             let is_newer = fired.is_none_or(|fired| fired < WARM || fired - WARM < value - COLD);
             value < WARM && is_newer
@@ -183,7 +183,7 @@ mod tests {
     const SECOND: u64 = 1_000_000;
 
     fn message(state: State, value: f64) -> Alarm {
-        Alarm { state, sight: Observation { value: Some(value), ..Observation::default() }, ..Alarm::default() }
+        Alarm { state, observation: Observation { value: Some(value), ..Observation::default() }, ..Alarm::default() }
     }
 
     #[test]

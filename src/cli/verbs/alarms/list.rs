@@ -131,7 +131,7 @@ fn clock(time: &str) -> String {
 
 /// What an alarm is about, with the region if that is known.
 fn subject(row: &AlarmRow) -> String {
-    if may_be_elsewhere(row.id.as_deref().unwrap_or_default(), &row.about, row.sight.cause) {
+    if may_be_elsewhere(row.id.as_deref().unwrap_or_default(), &row.about, row.observation.cause) {
         row.about.to_string()
     } else {
         row.about.within(&row.region)
@@ -155,14 +155,14 @@ const COLUMNS: &[Column<AlarmRow>] = &[
     text("alarm", |row| row.name.clone()),
     text("about", subject),
     text("now", |row| {
-        let unit = row.sight.unit.iter().map(|unit| format!(" {unit}")).collect::<String>();
-        let value = row.sight.value.map(|value| format!("{}{unit}", value_text(value, row.sight.sigma)));
-        let value = value.map(|value| match row.sight.cause {
+        let unit = row.observation.unit.iter().map(|unit| format!(" {unit}")).collect::<String>();
+        let value = row.observation.value.map(|value| format!("{}{unit}", value_text(value, row.observation.sigma)));
+        let value = value.map(|value| match row.observation.cause {
             Some(Cause::Overflow) => format!("{value} more"),
-            _ if row.sight.is_outdated() => format!("no value; last {value}"),
+            _ if row.observation.is_outdated() => format!("no value; last {value}"),
             _ => value,
         });
-        or_dash(value.or_else(|| row.sight.cause.map(|cause| cause.as_str().to_owned())))
+        or_dash(value.or_else(|| row.observation.cause.map(|cause| cause.as_str().to_owned())))
     }),
     text("since", |row| {
         let since: Option<Timestamp> = row.since.parse().ok();
@@ -178,9 +178,9 @@ const COLUMNS: &[Column<AlarmRow>] = &[
     text("seen", |row| or_dash(row.seen.as_deref().map(clock))),
     wide(text("severity", |row| row.severity.as_str().to_owned())),
     wide(text("because", |row| {
-        let limit = row.sight.limit.map(|limit| format!(" {limit}")).unwrap_or_default();
-        let detail = row.sight.detail.as_deref().map(|detail| format!(": {detail}")).unwrap_or_default();
-        or_dash(row.sight.cause.map(|cause| format!("{}{limit}{detail}", cause.as_str())))
+        let limit = row.observation.limit.map(|limit| format!(" {limit}")).unwrap_or_default();
+        let detail = row.observation.detail.as_deref().map(|detail| format!(": {detail}")).unwrap_or_default();
+        or_dash(row.observation.cause.map(|cause| format!("{}{limit}{detail}", cause.as_str())))
     })),
     wide(text("told", |row| {
         row.told.iter().map(|delivery| describe_delivery(delivery, row.silenced)).collect::<Vec<_>>().join(", ")

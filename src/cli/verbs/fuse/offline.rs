@@ -34,14 +34,15 @@ pub(super) async fn print_notes(client: &Client, estimates: &Estimates) {
     };
     for row in doubtful {
         for alarm in list.alarms.iter().filter(|alarm| lacks_value(alarm) && is_about(alarm, row)) {
-            let why = alarm.sight.detail.as_deref().unwrap_or("there is no reliable value");
+            let why = alarm.observation.detail.as_deref().unwrap_or("there is no reliable value");
             print_note(&format!("{}: the alarm {:?} cannot tell: {why}", alarm.about, alarm.name));
         }
     }
 }
 
 fn lacks_value(alarm: &AlarmRow) -> bool {
-    alarm.state != State::Over && (alarm.sight.cause == Some(Cause::CannotTell) || alarm.sight.is_outdated())
+    alarm.state != State::Over
+        && (alarm.observation.cause == Some(Cause::CannotTell) || alarm.observation.is_outdated())
 }
 
 fn is_about(alarm: &AlarmRow, row: &EstimateRow) -> bool {

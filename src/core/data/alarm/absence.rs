@@ -92,9 +92,9 @@ impl Absences {
 /// The finding about a group whose `live` sensors show an excursion. They may be the broken ones, so it has no value.
 /// `lost` are the gateways of its other sensors.
 fn cannot_tell(live: Finding, lost: &BTreeSet<&NodeId>) -> Finding {
-    let shown = match live.sight.value {
-        Some(value) => gap::describe_mean(value, live.sight.unit.as_deref()),
-        None => live.sight.detail.as_deref().unwrap_or_default().to_owned(),
+    let shown = match live.observation.value {
+        Some(value) => gap::describe_mean(value, live.observation.unit.as_deref()),
+        None => live.observation.detail.as_deref().unwrap_or_default().to_owned(),
     };
     let named: Vec<&str> = lost.iter().take(NAMED_MAX).map(|node| node.as_str()).collect();
     let more = if lost.len() > NAMED_MAX { ", …" } else { "" };
@@ -103,13 +103,13 @@ fn cannot_tell(live: Finding, lost: &BTreeSet<&NodeId>) -> Finding {
         named.join(", ")
     );
 
-    let sight = Observation {
+    let observation = Observation {
         cause: Some(Cause::CannotTell),
-        unit: live.sight.unit.clone(),
+        unit: live.observation.unit.clone(),
         detail: Some(detail.chars().take(DETAIL_CHARS_MAX).collect::<String>().into()),
         ..Observation::default()
     };
-    Finding { sight, worst_excess: live.worst_excess.or(live.sight.excess()), ..live }
+    Finding { observation, worst_excess: live.worst_excess.or(live.observation.excess()), ..live }
 }
 
 /// The sensors with a current reading that `is_absent` selects, and that no other gateway reads.
@@ -180,11 +180,11 @@ fn is_good_mean(rule: &Checked, finding: &Finding) -> bool {
 fn has_excursion(live: &Finding, whole: &Finding) -> bool {
     // Without a contradiction, a missing value has no grace only if a doubted reading is beyond the limit.
     let has_doubted_excursion =
-        live.sight.cause == Some(Cause::CannotTell) && live.contradiction.is_none() && live.grace.is_zero();
+        live.observation.cause == Some(Cause::CannotTell) && live.contradiction.is_none() && live.grace.is_zero();
     // Probes at 2.2 and 5.4 differ once the one between them is lost, but the room's value has counted both all along.
     let has_hidden_probe = live.worst_excess.is_some() && whole.has_outvoted;
 
-    live.sight.is_beyond_limit() || has_hidden_probe || has_doubted_excursion
+    live.observation.is_beyond_limit() || has_hidden_probe || has_doubted_excursion
 }
 
 #[cfg(test)]

@@ -45,9 +45,9 @@ impl Report<'_> {
     }
 
     fn alarm(&self) -> Alarm {
-        let Episode { rule, about, since, until, peak: sight, .. } = self.episode.clone();
+        let Episode { rule, about, since, until, peak: observation, .. } = self.episode.clone();
         let severity = self.rule.rule().severity;
-        Alarm { rule, about, since, sight, severity, evidence: Some(until), episode: self.id, ..Alarm::default() }
+        Alarm { rule, about, since, observation, severity, evidence: Some(until), episode: self.id, ..Alarm::default() }
     }
 
     /// Continues a firing alarm with this episode. If the alarm belongs to an earlier one, whose end this table has
@@ -68,7 +68,7 @@ impl Report<'_> {
             if alarm.silenced || receivers.iter().all(|to| alarm.told.get(to).is_some_and(Delivery::is_known)) {
                 alarm.since = self.episode.since;
             }
-            alarm.sight = self.episode.peak.clone();
+            alarm.observation = self.episode.peak.clone();
             alarm.seen = None;
             // A minority may have used the next revision for the end, and receivers drop a revision that they have.
             alarm.news += 1;
@@ -92,8 +92,8 @@ impl Alarms {
             }
             Some(index) if self.alarms[index].is_pending() => {
                 let pending = self.alarms.remove(index);
-                if pending.sight.cause == alarm.sight.cause && !is_later(alarm.evidence, pending.evidence) {
-                    alarm = Alarm { sight: pending.sight, evidence: pending.evidence, ..alarm };
+                if pending.observation.cause == alarm.observation.cause && !is_later(alarm.evidence, pending.evidence) {
+                    alarm = Alarm { observation: pending.observation, evidence: pending.evidence, ..alarm };
                 }
             }
             Some(index) => drop(end(&mut self.alarms[index], Some(Ending::Replaced), now)),
@@ -162,7 +162,7 @@ impl Alarms {
         match resolved {
             Some(good) if !is_other_firing => {
                 let good = Observation { limit: peak.limit, ..good.clone() };
-                alarm.last_wrong = Some(std::mem::replace(&mut alarm.sight, good));
+                alarm.last_wrong = Some(std::mem::replace(&mut alarm.observation, good));
                 alarm.news += 1;
             }
             _ => alarm.ended = Some(Ending::Past),

@@ -83,9 +83,14 @@ pub(super) fn next_message(backlog: &[&Alarm], receiver: &str) -> Alarm {
 
     match alarm.last_wrong.take() {
         // The alarm has ended, but the receiver lacks its last firing notification. It gets that before the end.
-        Some(violation) if oldest.has_skipped_revision(receiver) => {
-            Alarm { state: State::Ringing, sight: violation, news: alarm.news - 1, over: None, ended: None, ..alarm }
-        }
+        Some(violation) if oldest.has_skipped_revision(receiver) => Alarm {
+            state: State::Ringing,
+            observation: violation,
+            news: alarm.news - 1,
+            over: None,
+            ended: None,
+            ..alarm
+        },
         _ => alarm,
     }
 }
@@ -114,7 +119,7 @@ fn summary(backlog: &[&Alarm], receiver: &str) -> Option<Alarm> {
     Some(Alarm {
         since: missed.iter().map(|alarm| alarm.since).fold(last.since, Ord::min),
         over: missed.iter().filter_map(|alarm| alarm.over).max(),
-        sight: Observation { detail: Some(Detail::SeveralTimes), ..worst.clone() },
+        observation: Observation { detail: Some(Detail::SeveralTimes), ..worst.clone() },
         ended: Some(Ending::Past),
         last_wrong: None,
         ..last.clone()

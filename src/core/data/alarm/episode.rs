@@ -149,7 +149,7 @@ impl Episode {
         match finding.verdict {
             Verdict::Right => true,
             Verdict::Between => self.is_pending,
-            Verdict::Wrong => finding.sight.is_beyond_limit() && finding.sight.cause != self.peak.cause,
+            Verdict::Wrong => finding.observation.is_beyond_limit() && finding.observation.cause != self.peak.cause,
             Verdict::Unknown => false,
         }
     }
@@ -280,8 +280,8 @@ impl Series {
             }
 
             let is_within = reading.time < episode.until;
-            if is_within && !finding.sight.is_beyond_limit() && episode.is_ended_by(finding) {
-                self.split(rule, &subject, other, finding.sight.clone());
+            if is_within && !finding.observation.is_beyond_limit() && episode.is_ended_by(finding) {
+                self.split(rule, &subject, other, finding.observation.clone());
             }
             !is_within
         });
@@ -413,7 +413,7 @@ impl Series {
         let is_queued = reading.queued_s.is_some();
         for ((index, about), finding) in found {
             let ends_nothing = self.open.is_empty() || reading.may_be_cached();
-            if ends_nothing && !finding.sight.is_beyond_limit() {
+            if ends_nothing && !finding.observation.is_beyond_limit() {
                 continue;
             }
             let rule = &limits.rules[index];
@@ -441,7 +441,7 @@ impl Series {
     /// Takes the finding about a reading of this `time`, which is current until `expiry`.
     fn step(&mut self, rule: &Checked, about: About, finding: Finding, time: Wall, expiry: Wall, lag_ms: u64) {
         let subject = (rule.rule().name.clone(), about);
-        let Finding { verdict, sight: observation, .. } = finding;
+        let Finding { verdict, observation, .. } = finding;
         let is_beyond_limit = observation.is_beyond_limit();
 
         if let Some(mut episode) = self.open.remove(&subject) {
@@ -487,9 +487,9 @@ impl Series {
     fn step_queued(&mut self, rule: &Checked, about: About, finding: Finding, reading: &Reading, expiry: Wall) {
         let subject = (rule.rule().name.clone(), about);
         let time = reading.time;
-        if !self.open.contains_key(&subject) && finding.sight.is_beyond_limit() {
+        if !self.open.contains_key(&subject) && finding.observation.is_beyond_limit() {
             let (rule, about) = subject.clone();
-            let peak = finding.sight.clone();
+            let peak = finding.observation.clone();
             let earliest = queued::earliest(reading);
             self.resume(Episode { rule, about, since: time, peak, earliest, is_pending: true, ..Episode::default() });
             self.has_changed = true;
@@ -500,10 +500,10 @@ impl Series {
             episode.earliest.get_or_insert(episode.since);
         }
         episode.lag_ms = 0;
-        episode.valid = Some(if finding.sight.value.is_some() { expiry } else { time });
-        if finding.sight.is_beyond_limit() {
+        episode.valid = Some(if finding.observation.value.is_some() { expiry } else { time });
+        if finding.observation.is_beyond_limit() {
             episode.until = time;
-            episode.raise_peak(finding.sight);
+            episode.raise_peak(finding.observation);
         }
     }
 

@@ -135,9 +135,9 @@ pub(crate) fn add_expired(rules: &[Checked], scene: &Scene<'_>, expired: &[(Key,
             // gateway republishes it.
             Condition::Silent => {
                 let margin = Duration::from_millis(u64::from(last.verdict != Verdict::Wrong));
-                violation(last.sight, Cause::Silent, last.evidence.map(|time| time + margin))
+                violation(last.observation, Cause::Silent, last.evidence.map(|time| time + margin))
             }
-            Condition::Beyond { .. } => Finding::missing(&last.sight),
+            Condition::Beyond { .. } => Finding::missing(&last.observation),
             Condition::Disagree | Condition::Lost | Condition::Unhealthy => continue,
         };
         found.entry((index, about)).or_insert(finding);
@@ -196,10 +196,10 @@ pub(super) fn excursions(
         if reading.queued_s.is_some() {
             continue;
         }
-        for (subject, finding) in findings.into_iter().filter(|(_, finding)| finding.sight.is_beyond_limit()) {
-            let own_cause = of_sensor(&rules.all[subject.0], key, reading, scene).sight.cause;
+        for (subject, finding) in findings.into_iter().filter(|(_, finding)| finding.observation.is_beyond_limit()) {
+            let own_cause = of_sensor(&rules.all[subject.0], key, reading, scene).observation.cause;
             let first = found.entry(subject).or_insert(finding.measured_at(reading.time, false));
-            if first.trigger.is_none() && own_cause == first.sight.cause {
+            if first.trigger.is_none() && own_cause == first.observation.cause {
                 first.trigger = Some(key.clone());
             }
         }
@@ -266,7 +266,7 @@ fn of_limits(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) ->
 fn shows_excursion(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> bool {
     let is_difference = units::names_difference(key.channel.as_str());
     reading.quality != Quality::Bad
-        && compare(rule, scene.observation(key, reading), is_difference).sight.is_beyond_limit()
+        && compare(rule, scene.observation(key, reading), is_difference).observation.is_beyond_limit()
 }
 
 /// Whether a value is beyond a limit in the rule's unit too. Its finder may not have known which unit the region chose.
@@ -275,7 +275,7 @@ pub(super) fn is_still_beyond(rule: &Checked, about: &About, observation: &Obser
     about.sensor.is_none()
         || !observation.is_beyond_limit()
         || observation.unit.as_ref().is_none_or(|unit| rule.units.is_empty() || rule.units.contains(unit))
-        || compare(rule, Observation { cause: None, ..observation.clone() }, is_difference).sight.cause
+        || compare(rule, Observation { cause: None, ..observation.clone() }, is_difference).observation.cause
             == observation.cause
 }
 

@@ -33,7 +33,7 @@ pub struct Finding {
     /// Whether the subject satisfies the rule.
     pub verdict: Verdict,
     /// The observation of the subject.
-    pub sight: Observation,
+    pub observation: Observation,
     /// When the violation began, if known.
     pub since: Option<Wall>,
     /// The time of the supporting readings. Readings older than an alarm's own do not resolve it.
@@ -86,7 +86,7 @@ impl Finding {
     pub(crate) fn new(verdict: Verdict, observation: Observation) -> Self {
         Self {
             verdict,
-            sight: observation,
+            observation,
             since: None,
             evidence: None,
             is_partial: false,

@@ -58,8 +58,9 @@ impl Incident {
     pub(crate) fn unsent(region: &RegionId, receiver: &str, alarm: &Alarm) -> Self {
         let mut incident = Self { is_unanswered: true, ..Self::new(region, receiver, alarm) };
         if !alarm.is_on() {
-            let sight = alarm.violation().clone();
-            incident.alarm = Alarm { state: State::Ringing, sight, over: alarm.over, ended: None, ..incident.alarm };
+            let observation = alarm.violation().clone();
+            incident.alarm =
+                Alarm { state: State::Ringing, observation, over: alarm.over, ended: None, ..incident.alarm };
         }
         incident
     }

@@ -45,7 +45,7 @@ pub(super) fn fix(rules: &mut [Checked], found: &Findings) -> bool {
     let mut new: Vec<Vec<&str>> = vec![Vec::new(); rules.len()];
     for ((at, _), finding) in found {
         let rule = &rules[*at];
-        if let Some(unit) = &finding.sight.unit
+        if let Some(unit) = &finding.observation.unit
             && rule.has_limit()
             && rule.rule().unit.is_none()
             && !rule.units.contains(unit)

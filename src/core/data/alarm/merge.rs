@@ -66,7 +66,7 @@ impl Alarms {
 
         if let Some(index) = pending {
             // The pending alarm keeps its delay if it is about something else. Only a receiver needs an end then.
-            if self.alarms[index].sight.cause != theirs.sight.cause {
+            if self.alarms[index].observation.cause != theirs.observation.cause {
                 end(&mut theirs, Some(Ending::Replaced), now);
                 self.adopt_ended(theirs, pending, now);
                 return None;
@@ -220,7 +220,7 @@ impl Alarm {
         if is_same_episode && theirs.ended.is_none() && !is_later(self.evidence, theirs.evidence) {
             // The sensor's gateway has ended this episode.
             self.raise_revision(theirs.news - 1);
-            resolve(self, theirs.sight, theirs.evidence, now);
+            resolve(self, theirs.observation, theirs.evidence, now);
             self.over = self.evidence.or(self.over);
             for (receiver, their) in theirs.told {
                 self.told.insert(receiver, Delivery { news: self.news, ..their });

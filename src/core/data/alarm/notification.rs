@@ -241,7 +241,7 @@ mod tests {
             about: About::default(),
             state: State::Ringing,
             since: at(0),
-            sight: Observation::default(),
+            observation: Observation::default(),
             number: Some(1),
             rang: Some(at(0)),
             over: None,

@@ -1,14 +1,13 @@
 //! The alarm state machine: pending, firing, resolved.
 //!
-//! The fields of an alarm have the names under which they are stored and were released:
+//! Some names differ from those that other systems use:
 //!
 //! | here | in Prometheus and Alertmanager |
 //! |---|---|
 //! | `Waiting`, `Ringing`, `Over` | pending, firing, resolved |
 //! | `since`, `rang`, `over` | active at, fired at, resolved at |
-//! | `about`, `sight` | the labels that identify an alert; its value and annotations |
-//! | `told`, `news` | the notification log by receiver; the revision of a notification |
-//! | `said` | the configuration, here by gateway |
+//! | `about`, `observation` | the labels that identify an alert; its value and annotations |
+//! | `deliveries`, `news` | the notification log by receiver; the revision of a notification |
 //!
 //! Invariant: only evidence that is newer than an alarm resolves it. An alarm that ends for another reason has an [`Ending`],
 //! and is no all-clear.
@@ -112,7 +111,8 @@ pub struct Alarm {
     /// When the condition began.
     pub since: Wall,
     /// The latest observation.
-    pub sight: Observation,
+    #[serde(rename = "sight")]
+    pub observation: Observation,
     /// Its number, assigned when it fires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u64>,
@@ -272,7 +272,7 @@ impl Alarm {
             about,
             state: State::Waiting,
             since: finding.since.unwrap_or(now).min(now),
-            sight: finding.sight.clone(),
+            observation: finding.observation.clone(),
             severity: rule.rule().severity,
             ..Self::default()
         }
@@ -336,26 +336,26 @@ impl Alarm {
 
     /// The last observation that violated its rule.
     pub fn violation(&self) -> &Observation {
-        self.last_wrong.as_ref().unwrap_or(&self.sight)
+        self.last_wrong.as_ref().unwrap_or(&self.observation)
     }
 
     /// Whether this is an overflow alarm, which stands for the violations of its rule that did not fit into the list.
     pub(crate) fn is_overflow(&self) -> bool {
-        self.is_on() && self.sight.cause == Some(Cause::Overflow)
+        self.is_on() && self.observation.cause == Some(Cause::Overflow)
     }
 
     /// Whether a finding rests on older readings than this alarm.
     fn is_newer_than(&self, finding: &Finding) -> bool {
         // Alarms from older versions have no `evidence`. For a silent sensor, `since` is the time of its last reading.
-        let silent_since = (self.sight.cause == Some(Cause::Silent)).then_some(self.since);
+        let silent_since = (self.observation.cause == Some(Cause::Silent)).then_some(self.since);
         finding.evidence.is_some() && is_later(self.evidence.or(silent_since), finding.evidence)
     }
 
     /// Whether a finding would end it, if it can be trusted. `until` applies only after a crossed limit.
     fn is_good(&self, finding: &Finding) -> bool {
-        let has_only_lacked_value = self.sight.cause == Some(Cause::CannotTell) && !self.was_beyond_limit;
+        let has_only_lacked_value = self.observation.cause == Some(Cause::CannotTell) && !self.was_beyond_limit;
         finding.verdict == Verdict::Right
-            || (finding.verdict == Verdict::Between && has_only_lacked_value && finding.sight.value.is_some())
+            || (finding.verdict == Verdict::Between && has_only_lacked_value && finding.observation.value.is_some())
     }
 
     /// Whether it fires, and a finding rests on values that have come from a bridge's cache since.
@@ -376,7 +376,10 @@ impl Alarm {
         self.is_firing()
             && !self.is_provisional()
             && finding.verdict == Verdict::Wrong
-            && finding.sight.cause.is_some_and(|cause| cause != Cause::CannotTell && Some(cause) != self.sight.cause)
+            && finding
+                .observation
+                .cause
+                .is_some_and(|cause| cause != Cause::CannotTell && Some(cause) != self.observation.cause)
             && !finding.contradiction.as_ref().is_some_and(|contradiction| contradiction.has_suspect_at(now))
     }
 
@@ -463,7 +466,7 @@ impl Alarms {
             alarm.seen = Some(now);
             alarm.seen_by = by;
             // What is due about an unhealthy gateway may be a further problem.
-            if alarm.sight.cause != Some(Cause::Unhealthy) {
+            if alarm.observation.cause != Some(Cause::Unhealthy) {
                 alarm.drop_repetitions();
             }
         }

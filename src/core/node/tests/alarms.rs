@@ -133,7 +133,7 @@ fn a_subsecond_excursion_fires_and_resolves() {
         world.ask("a", Command::Put { readings, ack: Ack::Memory });
     }
     world.run_until(SECONDS(60), |w| w.told.len() == 2);
-    let values: Vec<_> = world.told.iter().map(|(_, letter)| letter.alarm.sight.value).collect();
+    let values: Vec<_> = world.told.iter().map(|(_, letter)| letter.alarm.observation.value).collect();
     assert_eq!(values, [Some(1.0), Some(0.0)]);
 }
 

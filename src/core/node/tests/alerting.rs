@@ -111,7 +111,7 @@ impl Fleet {
     /// Like `states`, with the cause and the ending of each notification.
     fn causes(&mut self, seconds: u64) -> Vec<(Option<Cause>, Option<Ending>)> {
         self.world.pass(SECONDS(seconds));
-        self.world.told.drain(..).map(|(_, it)| (it.alarm.sight.cause, it.alarm.ended)).collect()
+        self.world.told.drain(..).map(|(_, it)| (it.alarm.observation.cause, it.alarm.ended)).collect()
     }
 
     /// Leaves `gw-1` alone, until it evaluates the rules itself.

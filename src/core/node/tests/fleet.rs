@@ -77,7 +77,7 @@ fn an_alarm_of_a_former_epoch_ends_with_the_first_good_reading() {
     put(&mut world, 1.0);
     world.insist("hub1", &Command::RecoverRegion { region: region("a") });
     world.pass(SECONDS(40));
-    let sent: Vec<_> = world.told.iter().map(|(_, it)| (it.alarm.state, it.alarm.sight.value)).collect();
+    let sent: Vec<_> = world.told.iter().map(|(_, it)| (it.alarm.state, it.alarm.observation.value)).collect();
     assert_eq!(sent, [(State::Ringing, Some(9.0)), (State::Over, Some(1.0))]);
 }
 

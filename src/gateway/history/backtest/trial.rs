@@ -58,18 +58,18 @@ struct Course {
 impl Course {
     fn observe(&mut self, alarm: &Alarm, at: Wall) {
         self.unmeasured_ms += self.unmeasured_at.take().map_or(0, |last| at.millis_after(last).unsigned_abs());
-        let sight = &alarm.sight;
+        let observation = &alarm.observation;
         if !alarm.is_on() {
             return;
         }
-        if alarm.unsure.is_some() || sight.cause == Some(Cause::CannotTell) {
+        if alarm.unsure.is_some() || observation.cause == Some(Cause::CannotTell) {
             self.unmeasured_at = Some(at);
-        } else if self.is_exceeded_by(sight) {
+        } else if self.is_exceeded_by(observation) {
             match &mut self.beyond {
-                Some((_, worst)) if worst.cause == sight.cause => *worst = sight.clone(),
+                Some((_, worst)) if worst.cause == observation.cause => *worst = observation.clone(),
                 // A gap before the first such value only counts if the alarm has rung in it.
-                _ if alarm.rang.is_some_and(|rang| rang < at) => self.beyond = Some((alarm.since, sight.clone())),
-                _ => *self = Self { beyond: Some((at, sight.clone())), ..Self::default() },
+                _ if alarm.rang.is_some_and(|rang| rang < at) => self.beyond = Some((alarm.since, observation.clone())),
+                _ => *self = Self { beyond: Some((at, observation.clone())), ..Self::default() },
             }
         }
     }
@@ -88,11 +88,11 @@ impl Course {
         }
     }
 
-    fn is_exceeded_by(&self, sight: &Observation) -> bool {
-        let worst = self.beyond.as_ref().map(|(_, worst)| worst).filter(|worst| worst.cause == sight.cause);
-        match sight.cause {
-            Some(Cause::Above) => worst.is_none_or(|worst| sight.value > worst.value),
-            Some(Cause::Below) => worst.is_none_or(|worst| sight.value < worst.value),
+    fn is_exceeded_by(&self, observation: &Observation) -> bool {
+        let worst = self.beyond.as_ref().map(|(_, worst)| worst).filter(|worst| worst.cause == observation.cause);
+        match observation.cause {
+            Some(Cause::Above) => worst.is_none_or(|worst| observation.value > worst.value),
+            Some(Cause::Below) => worst.is_none_or(|worst| observation.value < worst.value),
             _ => false,
         }
     }
@@ -245,13 +245,14 @@ impl Trial {
         }
 
         let found = self.findings(end, &readings);
-        let is_worse = |about: &About, sight: &Observation| {
+        let is_worse = |about: &About, observation: &Observation| {
             let Some(course) = self.courses.get(about) else { return false };
-            let mut sensors = self.sensors_beyond(sight, end, &readings).into_iter();
-            course.is_exceeded_by(sight) || sensors.any(|(cause, value)| course.is_exceeded_by_sensor(cause, value))
+            let mut sensors = self.sensors_beyond(observation, end, &readings).into_iter();
+            course.is_exceeded_by(observation)
+                || sensors.any(|(cause, value)| course.is_exceeded_by_sensor(cause, value))
         };
         found.values().map(outcome).eq(self.outcomes.iter().copied())
-            && !found.iter().any(|((_, about), finding)| is_worse(about, &finding.sight))
+            && !found.iter().any(|((_, about), finding)| is_worse(about, &finding.observation))
     }
 
     /// The usable values of a group's sensors that are beyond a limit, in the unit of the group's observation. Switches
@@ -264,7 +265,9 @@ impl Trial {
         let rule = Rule { group: None, quantity: None, sensor, unit: group.unit.clone(), ..self.rule.rule().clone() };
         let Ok(mut rule) = rule.check() else { return Vec::new() };
         let found = evaluate_rule(&mut rule, &self.fusion, &self.region, at, readings).into_values();
-        found.filter_map(|Finding { sight, .. }| sight.cause.zip(sight.limit.and(sight.value))).collect()
+        found
+            .filter_map(|Finding { observation, .. }| observation.cause.zip(observation.limit.and(observation.value)))
+            .collect()
     }
 
     /// Evaluates the rest of the period.
@@ -346,7 +349,7 @@ impl Trial {
             let mut course = before.remove(&alarm.about).unwrap_or_default();
             course.observe(alarm, at);
             if alarm.is_on() && !alarm.about.is_member() {
-                for (cause, value) in self.sensors_beyond(&alarm.sight, at, &self.readings) {
+                for (cause, value) in self.sensors_beyond(&alarm.observation, at, &self.readings) {
                     if course.is_exceeded_by_sensor(cause, value) {
                         course.of_sensors.insert(cause, value);
                     }
@@ -354,10 +357,14 @@ impl Trial {
             }
 
             if let Some(number) = alarm.number {
-                let mut sight = alarm.violation().clone();
-                if course.beyond.is_none() && matches!(sight.cause, Some(Cause::Above | Cause::Below)) {
+                let mut observation = alarm.violation().clone();
+                if course.beyond.is_none() && matches!(observation.cause, Some(Cause::Above | Cause::Below)) {
                     // Its value is from before the period.
-                    sight = Observation { cause: Some(Cause::CannotTell), unit: sight.unit, ..Observation::default() };
+                    observation = Observation {
+                        cause: Some(Cause::CannotTell),
+                        unit: observation.unit,
+                        ..Observation::default()
+                    };
                 }
 
                 let start = course.beyond.as_ref().map_or(alarm.since, |(first, _)| *first).max(self.since);
@@ -369,17 +376,17 @@ impl Trial {
                     start: rfc3339(start),
                     began_earlier: start == self.since && alarm.since < start,
                     from: rfc3339(from),
-                    value: sight.value,
-                    sigma: sight.sigma,
-                    unit: sight.unit.clone(),
+                    value: observation.value,
+                    sigma: observation.sigma,
+                    unit: observation.unit.clone(),
                     ..Excursion::default()
                 });
 
-                sight.cause.map(Cause::as_str).unwrap_or_default().clone_into(&mut excursion.cause);
+                observation.cause.map(Cause::as_str).unwrap_or_default().clone_into(&mut excursion.cause);
                 excursion.until = alarm.over.map(rfc3339);
                 excursion.rang_ms = at.millis_after(from).unsigned_abs();
                 excursion.duration_ms = at.millis_after(start).unsigned_abs();
-                let is_silent = sight.cause == Some(Cause::Silent);
+                let is_silent = observation.cause == Some(Cause::Silent);
                 excursion.unmeasured_ms = if is_silent { excursion.duration_ms } else { course.unmeasured_ms };
                 excursion.worst = course.worst();
             }
@@ -404,7 +411,7 @@ pub(super) fn evaluate_rule(
 }
 
 fn outcome(finding: &Finding) -> (Verdict, Option<Cause>) {
-    (finding.verdict, finding.sight.cause)
+    (finding.verdict, finding.observation.cause)
 }
 
 fn set(readings: &mut Vec<(Key, Reading)>, key: Key, reading: Reading) {

@@ -97,8 +97,8 @@ async fn answer(api: &Api, caller: &Caller, method: Method, gateway: &str, token
 }
 
 fn alarm_of(row: &AlarmRow) -> Alarm {
-    let AlarmRow { name, about, sight, state, .. } = row.clone();
-    Alarm { rule: name, about, sight, state, ..Alarm::default() }
+    let AlarmRow { name, about, observation, state, .. } = row.clone();
+    Alarm { rule: name, about, observation, state, ..Alarm::default() }
 }
 
 async fn acknowledge(api: &Api, alarm: &LinkedAlarm) -> bool {

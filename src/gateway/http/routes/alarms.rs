@@ -220,7 +220,7 @@ fn leader_of(view: &View, region: &RegionId) -> Option<NodeId> {
 
 /// When a pending alarm fires if its value stays beyond the limit. Other causes have a grace that only evaluation knows.
 fn due(alarm: &Alarm, rules: &[Checked]) -> Option<String> {
-    if alarm.state != Ring::Waiting || !matches!(alarm.sight.cause, Some(Cause::Above | Cause::Below)) {
+    if alarm.state != Ring::Waiting || !matches!(alarm.observation.cause, Some(Cause::Above | Cause::Below)) {
         return None;
     }
     let rule = rules.iter().find(|rule| rule.rule().name == alarm.rule)?;
@@ -243,7 +243,7 @@ fn row(alarm: &Alarm, region: &RegionId, is_alone: bool, unconfirmed: bool) -> A
         state: alarm.state,
         region: region.to_string(),
         about: alarm.about.clone(),
-        sight: alarm.sight.clone(),
+        observation: alarm.observation.clone(),
         since: rfc3339(alarm.since),
         due: None,
         rang: alarm.rang.map(rfc3339),

@@ -83,7 +83,7 @@ impl Cluster {
         // An open alarm about the limit covers the time since its start, as it does once it has ended (W12).
         let is_covered = |from: u64| {
             let mut open = self.inbox(DUTY).open(&subject);
-            open.any(|(_, alarm, _)| alarm.sight.cause == Some(Cause::Above) && alarm.since <= truth(from))
+            open.any(|(_, alarm, _)| alarm.observation.cause == Some(Cause::Above) && alarm.since <= truth(from))
         };
         match self.week.measured.missed_upload(m, self.queue.now() - SETTLED_AFTER) {
             Some(from) if self.can_notify(m, DUTY) && self.has_majority(m) && !is_covered(from) => Err(format!(

@@ -76,14 +76,14 @@ impl Cluster {
         }
 
         let region = notification.region.clone().unwrap_or_else(|| self.members[m].params.region.clone());
-        let Alarm { about, state, sight, ended, number, .. } = alarm;
+        let Alarm { about, state, observation, ended, number, .. } = alarm;
         let kind = if notification.unconfirmed { "unconfirmed" } else { "agreed" };
         self.trace.remark(
             now,
             self.members[m].id.as_str(),
             format_args!(
                 "sends {kind} {region}:{number:?} to {to}: {about} {state:?} {:?} {:?} {ended:?}",
-                sight.cause, sight.value
+                observation.cause, observation.value
             ),
         );
 
@@ -132,7 +132,7 @@ impl Cluster {
         let witnesses: Vec<usize> = subjects.iter().flat_map(|m| self.region_of(*m)).chain([sender]).collect();
 
         let ttl = Duration::from_millis(self.members[sender].params.fusion.params().ttl_ms);
-        let pause_min = if alarm.sight.cause == Some(Cause::Silent) {
+        let pause_min = if alarm.observation.cause == Some(Cause::Silent) {
             Duration::from_micros(SILENT_FOR)
         } else if subjects.iter().any(|m| CHANGES_ONLY.contains(m) && self.sensor_subject(*m) == alarm.about) {
             Duration::from_micros(2 * REPORT_INTERVAL)

@@ -47,7 +47,7 @@ fn finding(rule: Rule, readings: &[(Key, Reading)]) -> Finding {
 }
 
 fn cause(readings: &[(Key, Reading)]) -> Option<Cause> {
-    finding(warm("cold"), readings).sight.cause
+    finding(warm("cold"), readings).observation.cause
 }
 
 #[test]
@@ -68,10 +68,10 @@ fn a_room_with_a_lost_gateway_rings_exactly_if_its_live_sensors_are_beyond_the_l
 
 #[test]
 fn the_detail_names_the_gateway_and_the_live_value() {
-    let sight = finding(warm("cold"), &room(&[12.0], &[3.0, 3.1])).sight;
-    assert_eq!((sight.cause, sight.value), (Some(Cause::CannotTell), None));
+    let observation = finding(warm("cold"), &room(&[12.0], &[3.0, 3.1])).observation;
+    assert_eq!((observation.cause, observation.value), (Some(Cause::CannotTell), None));
     let expected = "within the limit only by the last values of lost gateways (lost); without them: 12 °C";
-    assert_eq!(sight.detail.as_deref(), Some(expected));
+    assert_eq!(observation.detail.as_deref(), Some(expected));
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn warm_probes_that_are_no_gross_errors_ring_and_a_maximum_has_one_that_is() {
 
     let with_broken = room(&[3.5, 4.0, 4.5, 11.1], &[]);
     assert_eq!(cause(&with_broken), None);
-    assert_eq!(finding(warm("highest"), &with_broken).sight.value, Some(11.1));
+    assert_eq!(finding(warm("highest"), &with_broken).observation.value, Some(11.1));
 }
 
 #[test]
@@ -156,6 +156,6 @@ fn the_detail_names_only_the_lost_gateways_of_the_room() {
     let (key, reading) = probes("for-weeks", &[3.0]).remove(0);
     readings.push((key, Reading { time: NOW - Duration::from_secs(20 * 86_400), ..reading }));
 
-    let detail = finding(warm("cold"), &readings).sight.detail.unwrap();
+    let detail = finding(warm("cold"), &readings).observation.detail.unwrap();
     assert!(detail.contains("lost gateways (lost, lost-too);"), "{detail:?}");
 }

@@ -278,7 +278,7 @@ fn start_of_replay<'a>(
 fn verdicts(found: &Findings) -> Findings {
     let mut found = found.clone();
     for finding in found.values_mut().filter(|finding| finding.verdict == Verdict::Right) {
-        (finding.sight.value, finding.sight.sigma) = (None, None);
+        (finding.observation.value, finding.observation.sigma) = (None, None);
     }
     found
 }
@@ -377,7 +377,7 @@ fn replayed_excursions(
 
     let evaluated = cache.evaluate(&mut rules, &scene, changes, &BTreeSet::new());
     cache.keep(readings.to_vec());
-    evaluated.excursions.into_values().filter_map(|finding| finding.sight.value).collect()
+    evaluated.excursions.into_values().filter_map(|finding| finding.observation.value).collect()
 }
 
 #[test]

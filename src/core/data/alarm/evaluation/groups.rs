@@ -118,13 +118,13 @@ fn evaluate_group<'a>(
         if estimate.status != Status::Ok {
             let why = if is_contradiction(&estimate) { "the sensors differ: " } else { "" };
             let described = gap::describe_all(&sensors(|_| true), scene).map(|all| format!("{why}{all}").into());
-            finding.sight.detail = finding.sight.detail.or(described);
+            finding.observation.detail = finding.observation.detail.or(described);
         }
-        if finding.sight.cause == Some(Cause::Disagree) && estimate.status == Status::Ok {
+        if finding.observation.cause == Some(Cause::Disagree) && estimate.status == Status::Ok {
             let far =
                 left_out.iter().filter(|probe| left_out::rings(probe)).filter_map(|probe| reading_of(&probe.sensor));
             finding.contradiction = Some(Contradiction::among(far.map(|(_, reading)| reading)));
-        } else if finding.sight.value.is_none() {
+        } else if finding.observation.value.is_none() {
             qualify_missing(&mut finding, rule, &estimate, &current, *retry_s, scene);
         } else if estimate.derived == Some(Operation::Sum) && estimate.status != Status::Ok && !has_only_switches {
             // The missing term may be negative, so the sum of the others waits as a missing value does.
@@ -274,7 +274,7 @@ fn contradicted_until(
 ) -> Option<Wall> {
     let mut expiries = Vec::new();
     for sensor @ (key, reading) in expired {
-        let last = of_sensor(rule, key, reading, &Scene { at: reading.time, ..scene.clone() }).sight;
+        let last = of_sensor(rule, key, reading, &Scene { at: reading.time, ..scene.clone() }).observation;
         let contradicts = match estimate.derived {
             Some(Operation::Maximum) => last.cause == Some(Cause::Above),
             Some(Operation::Minimum) => last.cause == Some(Cause::Below),
@@ -388,10 +388,10 @@ fn of_differing(rule: &Checked, estimate: &Estimate, parts: &[Contribution], bla
     // A group that is too large to list its sensors has only its interval, whose ends nobody has measured.
     let low = of(values.first().copied().or(Some(interval.lo)));
     let high = of(values.last().copied().or(Some(interval.hi)));
-    let worst_excess = [&low, &high].into_iter().filter_map(|end| end.sight.excess()).reduce(f64::max);
+    let worst_excess = [&low, &high].into_iter().filter_map(|end| end.observation.excess()).reduce(f64::max);
 
-    let finding = match low.sight.cause {
-        cause if cause != high.sight.cause => of(None),
+    let finding = match low.observation.cause {
+        cause if cause != high.observation.cause => of(None),
         _ if values.is_empty() => of(estimate.value),
         // The reading that is nearer to the limit never overstates an excursion.
         Some(Cause::Above) => low,

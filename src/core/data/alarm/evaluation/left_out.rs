@@ -63,7 +63,7 @@ fn name_ignored<'a>(
 ) -> Finding {
     for probe in probes {
         let own = Observation { value: probe.value, unit: estimate.subject.unit.clone(), ..Observation::default() };
-        let own = compare(rule, own, estimate.is_difference()).sight;
+        let own = compare(rule, own, estimate.is_difference()).observation;
         if let Some(excess) = own.excess() {
             let text = describe(probe, own.value, own.unit.as_deref());
             finding.ignored.push(IgnoredProbe { key: key_of(probe), excess, text });
@@ -73,7 +73,7 @@ fn name_ignored<'a>(
     finding.ignored.sort_by(|a, b| b.excess.total_cmp(&a.excess));
     if !finding.ignored.is_empty() {
         let probes = first_few(finding.ignored.iter().map(|probe| probe.text.clone()));
-        finding.sight.detail = Some(Detail::left_out(&format!(", but still beyond the limit: {probes}")));
+        finding.observation.detail = Some(Detail::left_out(&format!(", but still beyond the limit: {probes}")));
     }
     finding
 }
@@ -81,7 +81,7 @@ fn name_ignored<'a>(
 /// The finding of `disagree` about a room whose used probes agree.
 fn of_disagreement(good: Finding, mut probes: Vec<&LeftOut>) -> Finding {
     probes.sort_by(|a, b| b.distance.partial_cmp(&a.distance).unwrap_or(Ordering::Equal));
-    let unit = good.sight.unit.as_deref();
+    let unit = good.observation.unit.as_deref();
     let naming = |is_selected: fn(&LeftOut) -> bool| {
         let selected = probes.iter().filter(|probe| is_selected(probe));
         let named = first_few(selected.map(|probe| describe(probe, probe.value, unit)));
@@ -90,9 +90,10 @@ fn of_disagreement(good: Finding, mut probes: Vec<&LeftOut>) -> Finding {
 
     // The room's value is good, and would look like the cause. So it comes last, for comparison.
     let without_value = |named: String| {
-        let others = good.sight.value.map(|value| format!("; the others show {}", gap::describe_mean(value, unit)));
+        let others =
+            good.observation.value.map(|value| format!("; the others show {}", gap::describe_mean(value, unit)));
         let detail = Detail::left_out(&format!(": {named}{}", others.unwrap_or_default()));
-        Observation { unit: good.sight.unit.clone(), detail: Some(detail), ..Observation::default() }
+        Observation { unit: good.observation.unit.clone(), detail: Some(detail), ..Observation::default() }
     };
     if let Some(named) = naming(rings) {
         return violation(without_value(named), Cause::Disagree, None);
@@ -104,7 +105,7 @@ fn of_disagreement(good: Finding, mut probes: Vec<&LeftOut>) -> Finding {
     // The probe for which the alarm has rung may have failed since, or have left its range.
     let unusable = naming(|probe| probe.value.is_none() || contradicts(probe));
     let detail = unusable.map(|named| Detail::left_out(&format!(": {named}")));
-    Finding { sight: Observation { detail, ..good.sight }, ..good }
+    Finding { observation: Observation { detail, ..good.observation }, ..good }
 }
 
 /// Whether a probe keeps `disagree` from ending.

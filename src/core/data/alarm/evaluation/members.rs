@@ -79,7 +79,7 @@ impl Members {
                 names,
                 own: best.own_finding(rule, scene),
                 is_between: compared.verdict == Verdict::Between,
-                compared: compared.sight,
+                compared: compared.observation,
                 // The sensors beside a reference are neither rejected nor used.
                 is_used: best.part.rejection().is_none() && (!best.input.reference || best.part.weight > 0.0),
             });
@@ -106,7 +106,7 @@ impl Members {
             Combination::Sum => {
                 let detail = Some(format!("without {}", self.without_value().next()?.describe()).into());
                 let finding = compare(rule, Observation { detail, ..partial_sum(inputs)? }, group.is_difference());
-                (finding.sight.cause == Some(Cause::Above)).then_some(finding)
+                (finding.observation.cause == Some(Cause::Above)).then_some(finding)
             }
         }
     }
@@ -132,12 +132,12 @@ impl Candidate<'_> {
 
         if self.has_value() {
             let is_difference = units::names_difference(self.key.channel.as_str());
-            let sight = compare(rule, scene.observation(self.key, self.reading), is_difference).sight;
-            let good = Finding::new(Verdict::Right, Observation { cause: None, limit: None, ..sight });
+            let observation = compare(rule, scene.observation(self.key, self.reading), is_difference).observation;
+            let good = Finding::new(Verdict::Right, Observation { cause: None, limit: None, ..observation });
             finding = good.measured_at(self.reading.time, false);
-        } else if finding.sight.cause != Some(Cause::CannotTell) {
+        } else if finding.observation.cause != Some(Cause::CannotTell) {
             let detail = self.part.reason.as_ref().map(|reason| format!("its value is rejected: {reason}").into());
-            let rejected = Observation { unit: finding.sight.unit, detail, ..Observation::default() };
+            let rejected = Observation { unit: finding.observation.unit, detail, ..Observation::default() };
             finding = violation(rejected, Cause::CannotTell, None).measured_at(self.reading.time, false);
         }
         if !is_stale {
@@ -161,13 +161,13 @@ fn of_value(rule: &Checked, input: &Estimate, value: Option<f64>) -> Finding {
 fn of_mean_input(rule: &Checked, probes: &[Candidate<'_>]) -> Finding {
     let input = probes[0].input;
     let mean = of_value(rule, input, if input.status == Status::Ok { input.value } else { None });
-    if mean.sight.is_beyond_limit() || input.status != Status::Ok {
+    if mean.observation.is_beyond_limit() || input.status != Status::Ok {
         return mean;
     }
 
     let left_out =
         probes.iter().filter(|it| it.has_value() && it.part.rejection().is_some_and(|why| why != Rejection::Copy));
-    left_out.map(|it| of_value(rule, input, it.part.value)).find(|it| it.sight.is_beyond_limit()).unwrap_or(mean)
+    left_out.map(|it| of_value(rule, input, it.part.value)).find(|it| it.observation.is_beyond_limit()).unwrap_or(mean)
 }
 
 /// The sum of the inputs that have a value. `None` if none has, or if their units do not convert.

@@ -24,7 +24,7 @@ fn seen(rule: Rule, readings: &[(Key, Reading)]) -> Vec<(String, Verdict, Option
     let scene = Scene { at: NOW, region: &region, rules: &rules, readings, gateways: &gateways, regions: &regions };
     let checked = Rule { name: "n".into(), ..rule }.check().unwrap();
     let found = evaluate(&[checked], &scene).into_iter();
-    found.map(|((_, about), finding)| (about.to_string(), finding.verdict, finding.sight.cause)).collect()
+    found.map(|((_, about), finding)| (about.to_string(), finding.verdict, finding.observation.cause)).collect()
 }
 
 fn one(text: &str, verdict: Verdict, cause: Option<Cause>) -> Vec<(String, Verdict, Option<Cause>)> {
@@ -78,7 +78,7 @@ fn a_value_that_is_back_before_the_next_look_is_found_by_rules_without_delay() {
     let found =
         excursions(AlarmIndex::new(&checked).with(&checked), &scene, Some(&mut scene.groups(&checked)), &changes)
             .into_iter();
-    let found: Vec<_> = found.map(|((at, _), finding)| (at, finding.sight.value)).collect();
+    let found: Vec<_> = found.map(|((at, _), finding)| (at, finding.observation.value)).collect();
     assert_eq!(found, [(0, Some(1.0)), (1, Some(1.0))]);
 }
 
@@ -144,7 +144,8 @@ fn a_difference_is_converted_by_scale_only() {
         let rule = Rule { name: "n".into(), below: Some(9.0), unit: Some(unit.into()), ..Rule::default() };
         let derived = Rule { group: Some("spread".into()), ..rule.clone() };
         let checked = [derived, Rule { sensor: Some("delta_t".into()), ..rule }].map(|rule| rule.check().unwrap());
-        let found: Vec<f64> = evaluate(&checked, &scene).values().filter_map(|finding| finding.sight.value).collect();
+        let found: Vec<f64> =
+            evaluate(&checked, &scene).values().filter_map(|finding| finding.observation.value).collect();
         assert!(found.len() == 2 && found.iter().all(|found| (found - value).abs() < 1e-9), "{found:?}");
         assert!((checked[0].limits_in(Some("°C"), true)[1].unwrap() - limit_in_celsius).abs() < 1e-9);
     }

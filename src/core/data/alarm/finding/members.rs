@@ -99,7 +99,7 @@ impl Member {
 
     /// Its name, and why it has no value.
     pub(crate) fn describe(&self) -> String {
-        let why = self.own.sight.detail.as_deref().unwrap_or("no value");
+        let why = self.own.observation.detail.as_deref().unwrap_or("no value");
         format!("{}: {why}", written(self.name())).chars().take(DETAIL_CHARS_MAX).collect()
     }
 }

@@ -101,13 +101,13 @@ impl Alarms {
                 None if has_appeared && violated.contains(&index) => end(alarm, Some(Ending::Replaced), now),
                 None if has_appeared => {
                     let is_kept = end(alarm, None, now);
-                    alarm.sight.cause = None;
+                    alarm.observation.cause = None;
                     is_kept
                 }
                 None if is_confirmed_gone && !is_required => end(alarm, Some(Ending::Gone), now),
                 None => {
                     alarm.missing.get_or_insert(now);
-                    let finding = Finding::missing(&alarm.sight);
+                    let finding = Finding::missing(&alarm.observation);
                     step(alarm, rule, finding, now, last)
                 }
             }
@@ -249,10 +249,10 @@ impl Alarms {
                 since: alarm.since,
                 rang: alarm.rang,
                 severity: alarm.severity,
-                sight: Observation { cause: Some(Cause::Overflow), ..Observation::default() },
+                observation: Observation { cause: Some(Cause::Overflow), ..Observation::default() },
                 ..Alarm::default()
             });
-            *summary.sight.value.get_or_insert(0.0) += alarm.sight.alarm_count();
+            *summary.observation.value.get_or_insert(0.0) += alarm.observation.alarm_count();
             summary.over = summary.over.max(alarm.over);
             summary.told.extend(alarm.unsent().map(|(to, _)| (to.clone(), Delivery::default())));
         }
@@ -268,7 +268,7 @@ impl Alarms {
     /// Adds to `found` the excursions that began and ended between two evaluations. Subjects with a firing alarm keep
     /// their finding in `found`, unless that alarm is only held.
     pub fn add_excursions(&self, rules: &[Checked], found: &mut Findings, excursions: Findings) {
-        let is_held = |alarm: &Alarm| alarm.basis.is_some() && alarm.sight.is_outdated();
+        let is_held = |alarm: &Alarm| alarm.basis.is_some() && alarm.observation.is_outdated();
         let firing = self.alarms.iter().filter(|alarm| alarm.is_firing() && !is_held(alarm));
         let firing: VecSet<_> = firing.map(|alarm| (alarm.rule.as_str(), &alarm.about)).collect();
         let mut names = BTreeMap::new();

@@ -149,7 +149,7 @@ impl Alarms {
     pub fn remove_members(&mut self, is_removed: impl Fn(&Key) -> bool, now: Wall) {
         let is_removed = |name: &String| About::key_of(name).is_some_and(|key| is_removed(&key));
         self.end_where(now, |alarm| {
-            let lacks_value = alarm.sight.is_outdated() || alarm.sight.cause == Some(Cause::CannotTell);
+            let lacks_value = alarm.observation.is_outdated() || alarm.observation.cause == Some(Cause::CannotTell);
             let is_gone = match &alarm.basis {
                 Some(basis) if basis.is_of_mean => false,
                 Some(Basis { sensors, .. }) => lacks_value && !sensors.is_empty() && sensors.keys().all(is_removed),
@@ -175,7 +175,7 @@ impl Group {
 
     /// The sign of the excess of a member that is on the group's side of the limits. Zero while the group is within them.
     fn side(&self) -> f64 {
-        match self.finding.sight.cause {
+        match self.finding.observation.cause {
             Some(Cause::Above) => 1.0,
             Some(Cause::Below) => -1.0,
             _ => 0.0,
@@ -201,7 +201,7 @@ impl Group {
         let Some(basis) = &self.basis else { return false };
         let is_worse = |probe: &Member| {
             let now = probe.excess();
-            let is_on_side = match alarm.sight.cause {
+            let is_on_side = match alarm.observation.cause {
                 Some(Cause::Above) => now > 0.0,
                 Some(Cause::Below) => now < 0.0,
                 _ => true,
@@ -226,7 +226,7 @@ impl Group {
     /// Whether the group's alarm stands for all members that have no value.
     fn reports_all_gaps(&self) -> bool {
         match self.members.combination {
-            Combination::Sum => self.finding.sight.cause != Some(Cause::Above),
+            Combination::Sum => self.finding.observation.cause != Some(Cause::Above),
             _ => self.members.all.iter().all(Member::lacks_value),
         }
     }
@@ -236,24 +236,25 @@ impl Group {
         let is_sum = self.members.combination == Combination::Sum;
         let is_misleading = match self.finding.verdict {
             Verdict::Right | Verdict::Between => true,
-            Verdict::Wrong => is_sum && self.finding.sight.cause == Some(Cause::Below),
+            Verdict::Wrong => is_sum && self.finding.observation.cause == Some(Cause::Below),
             Verdict::Unknown => false,
         };
         if !is_misleading {
             return None;
         }
 
-        let unit = self.finding.sight.unit.clone();
+        let unit = self.finding.observation.unit.clone();
         let failed_member = self.finding.failed_member;
         let mut needed = self.listed().filter(|(_, excess)| self.depends_on(*excess));
         if let Some(member) = self.members.without_value().find(|member| is_sum || self.is_held_for(member)) {
-            let sight = Observation { unit, detail: Some(member.describe().into()), ..member.own.sight.clone() };
-            return Some(Finding { sight, failed_member, ..member.own.clone() });
+            let observation =
+                Observation { unit, detail: Some(member.describe().into()), ..member.own.observation.clone() };
+            return Some(Finding { observation, failed_member, ..member.own.clone() });
         }
 
         let (expired, _) = needed.find(|(name, _)| self.members.get(name).is_none())?;
         let mut finding = Finding::missing(&Observation { unit, ..Observation::default() });
-        finding.sight.detail = Some(format!("{}: there is no reading", written(expired)).into());
+        finding.observation.detail = Some(format!("{}: there is no reading", written(expired)).into());
         Some(Finding { is_held: true, failed_member, ..finding })
     }
 
@@ -314,13 +315,13 @@ impl Group {
             self.follow_gaps(&mut basis);
         }
 
-        if !self.finding.sight.is_beyond_limit() || self.is_held {
+        if !self.finding.observation.is_beyond_limit() || self.is_held {
             let is_within = match combination {
                 Combination::Mean => self.is_held,
                 Combination::Sum => self.has_missing_member(),
                 Combination::Highest | Combination::Lowest => false,
             };
-            basis.was_within |= is_within && alarm.sight.is_beyond_limit();
+            basis.was_within |= is_within && alarm.observation.is_beyond_limit();
             basis.further = None;
             alarm.basis = Some(basis);
             return;
@@ -404,7 +405,7 @@ impl Group {
 /// Lets a firing alarm stand for a further excursion, which has to be acknowledged too.
 fn send_anew(alarm: &mut Alarm, since: Wall, member: Option<&Member>, now: Wall) {
     if let Some(member) = member {
-        alarm.sight.detail.get_or_insert_with(|| format!("now at {}", written(member.name())).into());
+        alarm.observation.detail.get_or_insert_with(|| format!("now at {}", written(member.name())).into());
     }
     alarm.since = since;
     alarm.seen = None;

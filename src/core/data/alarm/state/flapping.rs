@@ -111,7 +111,8 @@ impl Before {
 
     /// Whether an ended alarm is about a door, a leak or another sensor that shows only 0 and 1, or a group of such.
     fn is_switch(&self, alarm: &Alarm) -> bool {
-        let mut values = [&alarm.sight, alarm.violation()].into_iter().filter_map(|sight| sight.value);
+        let mut values =
+            [&alarm.observation, alarm.violation()].into_iter().filter_map(|observation| observation.value);
         self.switch_groups.contains(&alarm.about) || values.all(is_switch_value)
     }
 }
@@ -204,8 +205,8 @@ impl Flapping {
         first.hovers = false;
         first.held.clear();
         if let Some(unsent) = self.unsent.take() {
-            let left_out = first.sight.left_out().map(|probes| format!("{probes}; ")).unwrap_or_default();
-            first.sight.detail = Some((left_out + &unsent.describe()).into());
+            let left_out = first.observation.left_out().map(|probes| format!("{probes}; ")).unwrap_or_default();
+            first.observation.detail = Some((left_out + &unsent.describe()).into());
         }
         for alarm in released {
             // Only a value that has flapped was acknowledged.
@@ -285,7 +286,7 @@ impl Flapping {
 
         if before.has_just_ended(alarm) {
             first.over = first.over.max(alarm.over);
-            first.sight = alarm.sight.clone();
+            first.observation = alarm.observation.clone();
             let unsent = self.unsent.get_or_insert_default();
             unsent.count += 1;
             if alarm.violation().is_worse_than(&unsent.worst) {
@@ -305,13 +306,15 @@ impl Flapping {
 
         for index in 0..alarms.len() {
             let (earlier, [alarm, ..]) = alarms.split_at_mut(index) else { continue };
-            if !before.has_just_fired(alarm) || !alarm.sight.is_beyond_limit() || before.is_switch(alarm) {
+            if !before.has_just_fired(alarm) || !alarm.observation.is_beyond_limit() || before.is_switch(alarm) {
                 continue;
             }
 
-            let waiting = earlier.iter_mut().find(|earlier| earlier.hovers && earlier.sight.cause == alarm.sight.cause);
-            if !count(&mut self.past, now) || self.is_clearly_worse(alarm.sight.excess()) {
-                self.sent_excess = alarm.sight.excess();
+            let waiting = earlier
+                .iter_mut()
+                .find(|earlier| earlier.hovers && earlier.observation.cause == alarm.observation.cause);
+            if !count(&mut self.past, now) || self.is_clearly_worse(alarm.observation.excess()) {
+                self.sent_excess = alarm.observation.excess();
             } else if let Some(waiting) = waiting {
                 merge_past(waiting, alarm);
             } else {
@@ -339,10 +342,10 @@ impl Unsent {
 fn merge_past(waiting: &mut Alarm, alarm: &mut Alarm) {
     waiting.since = waiting.since.min(alarm.since);
     waiting.over = waiting.over.max(alarm.over);
-    if alarm.sight.is_worse_than(&waiting.sight) {
-        waiting.sight = alarm.sight.clone();
+    if alarm.observation.is_worse_than(&waiting.observation) {
+        waiting.observation = alarm.observation.clone();
     }
-    waiting.sight.detail = Some(Detail::SeveralTimes);
+    waiting.observation.detail = Some(Detail::SeveralTimes);
     alarm.told.retain(|to, _| !waiting.held.contains(to));
 }
 

@@ -62,7 +62,7 @@ fn what_cannot_be_told_is_never_quiet() {
     // The group has no sensors any more.
     alarms.advance(&rules, Findings::new(), at(10));
     assert_eq!(shown(&alarms), Some((State::Ringing, Some(1))));
-    assert_eq!(alarms.alarms[0].sight.cause, Some(Cause::CannotTell));
+    assert_eq!(alarms.alarms[0].observation.cause, Some(Cause::CannotTell));
     alarms.advance(&rules, found(Verdict::Between, Some(4.8)), at(11));
     assert_eq!(shown(&alarms), Some((State::Over, Some(1))), "no limit was crossed, so `until` does not apply");
 }
@@ -171,7 +171,7 @@ fn unsent_alarms_wait_for_weeks_and_those_without_room_are_counted() {
     alarms.alarms = vec![alarms.alarms[0].clone(); 1100];
     alarms.advance(&rules, found(Verdict::Right, Some(1.0)), at(30 * 24 * 60));
     let (summary, single) = alarms.alarms.split_first().unwrap();
-    assert_eq!((summary.sight.value, single.len()), (Some(512.0), 1100 - 512));
+    assert_eq!((summary.observation.value, single.len()), (Some(512.0), 1100 - 512));
     assert!(summary.told["duty"].news < summary.news);
 }
 
@@ -195,7 +195,10 @@ fn a_crossed_limit_replaces_an_acknowledged_alarm_without_a_value_at_once() {
     alarms.advance(&rules, found(Verdict::Wrong, Some(13.0)), at(11));
     let [old, new] = &alarms.alarms[..] else { panic!("{alarms:?}") };
     assert_eq!(old.ended, Some(Ending::Replaced));
-    assert_eq!((new.state, new.number, new.sight.cause, new.seen), (State::Ringing, Some(2), Some(Cause::Above), None));
+    assert_eq!(
+        (new.state, new.number, new.observation.cause, new.seen),
+        (State::Ringing, Some(2), Some(Cause::Above), None)
+    );
 }
 
 #[test]
@@ -208,8 +211,11 @@ fn an_alarm_that_loses_its_value_stays_acknowledged_and_says_so_once_after_the_d
     let steps = [(12, None), (13, Some(13.0)), (14, None), (24, None), (25, Some(13.0)), (26, None), (40, None)];
     let revisions = steps.map(|(minute, value)| {
         alarms.advance(&rules, found(Verdict::Wrong, value), at(minute));
-        let Alarm { sight, seen, news, .. } = &alarms.alarms[0];
-        assert_eq!((sight.cause, sight.is_outdated(), seen.is_some()), (Some(Cause::Above), value.is_none(), true));
+        let Alarm { observation, seen, news, .. } = &alarms.alarms[0];
+        assert_eq!(
+            (observation.cause, observation.is_outdated(), seen.is_some()),
+            (Some(Cause::Above), value.is_none(), true)
+        );
         *news
     });
     assert_eq!(revisions, [1, 1, 1, 2, 2, 2, 2]);
@@ -239,7 +245,7 @@ fn deliver(alarms: &mut Alarms) -> Vec<(String, State, Option<f64>)> {
         assert!(letters.len() <= 1, "{letters:?}");
         let notification = letters.pop()?;
         alarms.apply_receipts(&[notification.receipt(at(9), Ok(()))]);
-        Some((notification.id, notification.alarm.state, notification.alarm.sight.value))
+        Some((notification.id, notification.alarm.state, notification.alarm.observation.value))
     };
     std::iter::from_fn(next).collect()
 }
@@ -262,7 +268,7 @@ fn a_receiver_that_is_behind_gets_the_end_that_it_lacks_a_summary_and_the_newest
     let (mut alarms, there) = with_receiver(&rule);
     for (minute, value) in (0..).zip([6.0, 1.0, 7.0, 1.0, 30.0, 1.0, 8.0, 1.0, 14.0]) {
         let mut found = found(if value > 5.0 { Verdict::Wrong } else { Verdict::Right }, Some(value));
-        found.values_mut().for_each(|finding| finding.sight.limit = Some(5.0));
+        found.values_mut().for_each(|finding| finding.observation.limit = Some(5.0));
         alarms.advance(&checked(rule.clone()), found, at(minute));
         alarms.address(&there);
         if minute == 0 {
@@ -344,9 +350,9 @@ fn a_silence_that_began_long_ago_rings_at_once() {
     let silent =
         Rule { sensor: Some("gw-1:temp".into()), when: Some(When::Silent), group: None, above: None, ..warm() };
     let (rules, mut alarms) = (checked(silent), Alarms::default());
-    let sight = Observation { cause: Some(Cause::Silent), ..Observation::default() };
+    let observation = Observation { cause: Some(Cause::Silent), ..Observation::default() };
     let about = About { sensor: Some("gw-1:temp".into()), ..About::default() };
-    let finding = Finding { since: Some(at(0)), ..Finding::new(Verdict::Wrong, sight) };
+    let finding = Finding { since: Some(at(0)), ..Finding::new(Verdict::Wrong, observation) };
     alarms.advance(&rules, Findings::from([((0, about), finding)]), at(10));
     assert_eq!((shown(&alarms), alarms.alarms[0].since), (Some((State::Ringing, Some(1))), at(0)));
 }
@@ -355,8 +361,8 @@ fn a_silence_that_began_long_ago_rings_at_once() {
 fn alarms_without_room_ring_as_one_and_leave_room_for_other_rules() {
     let mut rules = checked(Rule { group: Some("*".into()), ..warm() });
     rules.extend(checked(Rule { name: "boiler".into(), group: Some("b*".into()), for_ms: 0, ..warm() }));
-    let sight = Observation { value: Some(6.0), cause: Some(Cause::Above), ..Observation::default() };
-    let finding = Finding::new(Verdict::Wrong, sight);
+    let observation = Observation { value: Some(6.0), cause: Some(Cause::Above), ..Observation::default() };
+    let finding = Finding::new(Verdict::Wrong, observation);
     let about = |n: usize| About { group: Some(format!("cold-{n}")), ..About::default() };
     let many: Findings = (0..ALARMS_MAX + 3).map(|n| ((0, about(n)), finding.clone())).collect();
     let mut alarms = Alarms::default();
@@ -368,7 +374,7 @@ fn alarms_without_room_ring_as_one_and_leave_room_for_other_rules() {
     assert_eq!(ringing.map(|alarm| alarm.rule.as_str()).collect::<Vec<_>>(), ["boiler"]);
     alarms.advance(&rules, more, at(10));
     let overflow = alarms.alarms.iter().find(|alarm| alarm.is_overflow()).unwrap();
-    assert_eq!((overflow.state, overflow.sight.value), (State::Ringing, Some(3.0)));
+    assert_eq!((overflow.state, overflow.observation.value), (State::Ringing, Some(3.0)));
 }
 
 #[test]
@@ -379,7 +385,7 @@ fn documents_read_back_what_they_say() {
     assert_eq!(serde_json::from_str::<Alarms>(&text).unwrap(), alarms, "{text}");
     let newer = text.replace("ringing", "snoozed").replace("\"above\"", "\"beyond\"");
     let read: Alarms = serde_json::from_str(&newer).unwrap();
-    assert_eq!((read.alarms[0].state, read.alarms[0].sight.cause), (State::Unknown, Some(Cause::Unknown)));
+    assert_eq!((read.alarms[0].state, read.alarms[0].observation.cause), (State::Unknown, Some(Cause::Unknown)));
 }
 
 #[test]

@@ -36,12 +36,12 @@ pub(super) fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wal
     let fault_since = alarm.new_fault.take().unwrap_or(if was_firing { now } else { Wall::default() });
     alarm.new_fault = finding.failed_member.and(Some(fault_since));
 
-    if was_firing && finding.verdict == Verdict::Right && alarm.sight.value.is_some() {
+    if was_firing && finding.verdict == Verdict::Right && alarm.observation.value.is_some() {
         if finding.is_held {
-            alarm.sight.mark_outdated(finding.sight.detail.as_deref());
+            alarm.observation.mark_outdated(finding.observation.detail.as_deref());
         } else if is_too_old(alarm, &finding) {
             let why = "a good value is from a broker's queue or a bridge's cache, and may be too old";
-            alarm.sight.mark_outdated(Some(why));
+            alarm.observation.mark_outdated(Some(why));
         }
     }
 
@@ -57,31 +57,33 @@ pub(super) fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wal
         Verdict::Unknown => {}
         Verdict::Right => {
             debug_assert!(!alarm.is_newer_than(&finding), "only newer evidence resolves an alarm");
-            resolve(alarm, finding.sight, finding.evidence, now);
+            resolve(alarm, finding.observation, finding.evidence, now);
             return true;
         }
         Verdict::Between => {
             // It still fires for the earlier cause.
-            let Observation { cause, limit, .. } = alarm.sight;
+            let Observation { cause, limit, .. } = alarm.observation;
             let not_back = rule.rule().until.map(|until| format!("not yet back at {until}").into());
-            let detail = not_back.or(finding.sight.detail);
-            alarm.sight = Observation { cause, limit, detail, ..finding.sight };
+            let detail = not_back.or(finding.observation.detail);
+            alarm.observation = Observation { cause, limit, detail, ..finding.observation };
             alarm.unsure = None;
         }
-        Verdict::Wrong if was_firing && !alarm.is_provisional() && finding.sight.cause != alarm.sight.cause => {
+        Verdict::Wrong
+            if was_firing && !alarm.is_provisional() && finding.observation.cause != alarm.observation.cause =>
+        {
             alarm.evidence = alarm.evidence.max(finding.evidence).min(Some(now));
-            if alarm.sight.cause != Some(Cause::CannotTell) {
+            if alarm.observation.cause != Some(Cause::CannotTell) {
                 note_lost_value(alarm, rule, &finding, now);
             }
         }
         Verdict::Wrong => {
             notify_if_confirmed(alarm, &finding, now);
 
-            alarm.was_beyond_limit |= alarm.sight.is_beyond_limit() && !finding.sight.is_beyond_limit();
-            if was_firing || next == State::Ringing || finding.sight.is_beyond_limit() {
+            alarm.was_beyond_limit |= alarm.observation.is_beyond_limit() && !finding.observation.is_beyond_limit();
+            if was_firing || next == State::Ringing || finding.observation.is_beyond_limit() {
                 alarm.unsure = None;
             }
-            alarm.sight = finding.sight;
+            alarm.observation = finding.observation;
             alarm.note_problems(rule, finding.problems, fault_since, now);
             if let Some(recent) = &finding.recent_problems {
                 alarm.retain_problems(recent);
@@ -157,11 +159,11 @@ pub(crate) fn repeat(alarm: &mut Alarm, rule: &Checked, now: Wall) {
 
 /// Notes when a pending alarm lost the value that was beyond its limit, and returns that time while there is none.
 fn value_lost_at(alarm: &mut Alarm, finding: &Finding, now: Wall) -> Option<Wall> {
-    if finding.sight.cause != Some(Cause::CannotTell) || finding.verdict != Verdict::Wrong {
+    if finding.observation.cause != Some(Cause::CannotTell) || finding.verdict != Verdict::Wrong {
         return None;
     }
-    if alarm.sight.is_beyond_limit() {
-        alarm.unsure = alarm.sight.cause.map(|cause| (cause, now));
+    if alarm.observation.is_beyond_limit() {
+        alarm.unsure = alarm.observation.cause.map(|cause| (cause, now));
     }
 
     let (_, lost) = alarm.unsure.as_mut()?;
@@ -195,9 +197,9 @@ pub(crate) fn fire(alarm: &mut Alarm, now: Wall, last: &mut u64) {
 /// A firing alarm keeps its cause and its acknowledgement when it loses its value. It says so after the rule's delay,
 /// and only once, so that a sensor with gaps does not page repeatedly.
 fn note_lost_value(alarm: &mut Alarm, rule: &Checked, finding: &Finding, now: Wall) {
-    let Some(cause) = alarm.sight.cause else { return };
+    let Some(cause) = alarm.observation.cause else { return };
     let (_, since) = *alarm.unsure.get_or_insert((cause, now));
-    alarm.sight.mark_outdated(finding.sight.detail.as_deref());
+    alarm.observation.mark_outdated(finding.observation.detail.as_deref());
     if !alarm.has_reported_gap && due(since, rule, finding, now) <= now {
         alarm.has_reported_gap = true;
         alarm.notify(now);
@@ -207,7 +209,7 @@ fn note_lost_value(alarm: &mut Alarm, rule: &Checked, finding: &Finding, now: Wa
 /// Ends a firing alarm with an all-clear.
 pub(crate) fn resolve(alarm: &mut Alarm, observation: Observation, evidence: Option<Wall>, now: Wall) {
     end(alarm, None, now);
-    alarm.sight = Observation { limit: alarm.sight.limit, ..observation };
+    alarm.observation = Observation { limit: alarm.observation.limit, ..observation };
     alarm.evidence = evidence.map(|time| time.min(now));
 }
 
@@ -230,7 +232,7 @@ pub(crate) fn end(alarm: &mut Alarm, ending: Option<Ending>, now: Wall) -> bool 
     }
     // A silenced alarm lists only receivers that were due before the silence. A delivery to them may be in flight.
     if !alarm.silenced || alarm.told.values().any(|delivery| !delivery.is_known()) {
-        alarm.last_wrong = Some(alarm.sight.clone());
+        alarm.last_wrong = Some(alarm.observation.clone());
     }
     alarm.notify(now);
     true

@@ -120,7 +120,7 @@ fn a_delivered_alarm_gets_its_end_although_the_backlog_is_merged() {
     fleet.world.failing.clear();
     fleet.world.run_until(SECONDS(40), |w| !w.told.is_empty());
     let sent = || fleet.world.told.iter().map(|(_, it)| &it.alarm);
-    assert!(sent().any(|alarm| alarm.sight.cause == Some(Cause::Overflow)));
+    assert!(sent().any(|alarm| alarm.observation.cause == Some(Cause::Overflow)));
     assert!(sent().any(|alarm| alarm.number == Some(1) && alarm.state == State::Over));
 }
 
@@ -193,7 +193,7 @@ fn an_alarm_that_is_ended_again_hides_no_excursion() {
     assert_eq!(fleet.states(25), [State::Over]);
     fleet.put_batch("gw-3", &[(30.0, 50), (1.0, 45)]);
     fleet.world.pass(SECONDS(15));
-    assert!(fleet.world.told.iter().any(|(_, it)| it.alarm.sight.value == Some(30.0)));
+    assert!(fleet.world.told.iter().any(|(_, it)| it.alarm.observation.value == Some(30.0)));
 }
 
 #[test]

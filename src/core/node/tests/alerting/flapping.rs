@@ -76,10 +76,10 @@ fn what_was_held_is_sent_as_one_message_after_15_minutes_on_one_side() {
 
         let sent = sent_for(&mut fleet, value, 2);
         assert_eq!(
-            (sent.len(), sent[0].state, sent[0].ended, sent[0].sight.value),
+            (sent.len(), sent[0].state, sent[0].ended, sent[0].observation.value),
             (messages, Over, ending, Some(4.5))
         );
-        assert_eq!(sent[0].sight.detail.as_deref(), Some("3 further alarms were held back, the worst with 6.5"));
+        assert_eq!(sent[0].observation.detail.as_deref(), Some("3 further alarms were held back, the worst with 6.5"));
     }
 }
 
@@ -140,7 +140,7 @@ fn uploads_of_a_flapping_value_are_sent_later_as_one_message() {
 
     let sent = sent_for(&mut fleet, 4.0, 13);
     assert!(
-        matches!(&sent[..], [past] if (past.ended, past.sight.value) == (Some(Ending::Past), Some(6.5))),
+        matches!(&sent[..], [past] if (past.ended, past.observation.value) == (Some(Ending::Past), Some(6.5))),
         "{sent:?}"
     );
 }

@@ -171,8 +171,8 @@ impl Room {
                 (State::Over, None) => "over",
                 (State::Over, Some(Ending::Gone)) => "unwatched",
                 (State::Over, Some(_)) => "replaced",
-                _ if alarm.sight.is_outdated() => "lost its value",
-                _ => alarm.sight.cause.unwrap().as_str(),
+                _ if alarm.observation.is_outdated() => "lost its value",
+                _ => alarm.observation.cause.unwrap().as_str(),
             };
             format!("{subject} {what}")
         });

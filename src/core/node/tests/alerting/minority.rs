@@ -119,7 +119,7 @@ fn an_excursion_that_nobody_could_be_notified_of_outlasts_a_crash_without_a_majo
     fleet.put("gw-3", 1.0);
     fleet.restart("gw-1");
     fleet.world.pass(SECONDS(15));
-    assert!(fleet.world.told.iter().any(|(_, notification)| notification.alarm.sight.value == Some(9.0)));
+    assert!(fleet.world.told.iter().any(|(_, notification)| notification.alarm.observation.value == Some(9.0)));
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn an_unconfirmed_alarm_that_one_receiver_has_is_still_sent_to_the_other() {
     fleet.world.pass(SECONDS(10));
     fleet.put("gw-1", 1.0);
     fleet.world.failing.clear();
-    let has_it = |it: &(String, Notification)| it.1.to == "manager" && it.1.alarm.sight.value == Some(9.0);
+    let has_it = |it: &(String, Notification)| it.1.to == "manager" && it.1.alarm.observation.value == Some(9.0);
     fleet.world.run_until(SECONDS(90), |world| world.told.iter().any(has_it));
 }
 
@@ -285,7 +285,7 @@ fn an_agreed_alarm_that_ended_without_a_majority_does_not_hide_the_next_excursio
     fleet.world.pass(SECONDS(10));
     fleet.world.failing.clear();
     fleet.world.pass(SECONDS(40));
-    assert!(fleet.world.told.iter().any(|(_, it)| it.alarm.sight.value == Some(99.0)));
+    assert!(fleet.world.told.iter().any(|(_, it)| it.alarm.observation.value == Some(99.0)));
 }
 
 #[test]
@@ -301,8 +301,13 @@ fn hundreds_of_unsent_excursions_outlast_restarts_without_a_majority() {
     }
     fleet.restart("gw-1");
     fleet.world.pass(SECONDS(30));
-    let starts = fleet.world.told.iter().map(|(_, it)| &it.alarm.sight).filter(|sight| sight.value != Some(1.0));
-    assert_eq!(starts.map(|sight| sight.alarm_count()).sum::<f64>(), 400.0);
+    let starts = fleet
+        .world
+        .told
+        .iter()
+        .map(|(_, it)| &it.alarm.observation)
+        .filter(|observation| observation.value != Some(1.0));
+    assert_eq!(starts.map(|observation| observation.alarm_count()).sum::<f64>(), 400.0);
 }
 
 #[test]

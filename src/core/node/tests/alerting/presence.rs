@@ -152,8 +152,8 @@ fn a_gateway_with_a_problem_fires_until_it_has_been_healthy_for_a_while() {
     let mut fleet = Fleet::new(SINGLE, gateways(When::Unhealthy));
     fleet.world.queue.push_back(("gw-1".into(), Event::Ailing { reasons: vec!["its disk is full".into()] }));
     fleet.world.pass(SECONDS(50));
-    let sight = fleet.world.told.remove(0).1.alarm.sight;
-    assert_eq!((sight.cause, sight.detail.as_deref()), (Some(Cause::Unhealthy), Some("its disk is full")));
+    let observation = fleet.world.told.remove(0).1.alarm.observation;
+    assert_eq!((observation.cause, observation.detail.as_deref()), (Some(Cause::Unhealthy), Some("its disk is full")));
     fleet.restart("gw-1");
     assert_eq!(fleet.states(110), []);
     assert_eq!(fleet.states(20), [State::Over]);
@@ -203,7 +203,7 @@ fn the_expiry_of_the_warm_sensor_of_a_group_is_no_all_clear() {
         let alarm = fleet.world.nodes["gw-1"].alarms().unwrap().alarms.iter().find(|it| it.is_firing()).unwrap();
         if channel == "door" {
             // Like a sensor's, the alarm of a maximum outlasts an acknowledgement while its member is still listed.
-            assert!(alarm.sight.is_outdated() && alarm.missing.is_none(), "{alarm:?}");
+            assert!(alarm.observation.is_outdated() && alarm.missing.is_none(), "{alarm:?}");
         } else {
             assert!(alarm.missing.is_some(), "{alarm:?}");
         }
@@ -226,7 +226,7 @@ fn the_all_clear_for_a_group_that_was_missing_has_no_cause() {
     fleet.world.pass(SECONDS(45));
     fleet.put("gw-1", 1.0);
     fleet.world.pass(SECONDS(10));
-    let causes: Vec<_> = fleet.world.told.iter().map(|(_, it)| it.alarm.sight.cause).collect();
+    let causes: Vec<_> = fleet.world.told.iter().map(|(_, it)| it.alarm.observation.cause).collect();
     assert_eq!(causes, [Some(Cause::CannotTell), None]);
 }
 

@@ -62,8 +62,8 @@ fn a_queued_excursion_is_sent_without_a_duration_if_it_may_have_lasted() {
 
             assert_eq!(fleet.world.told.len(), messages, "{for_ms} {queued_s} {peak}");
             for (_, Notification { alarm, .. }) in &fleet.world.told {
-                assert_eq!((alarm.ended, alarm.sight.value), (Some(Ending::Past), Some(peak)));
-                assert!(alarm.sight.is_undated());
+                assert_eq!((alarm.ended, alarm.observation.value), (Some(Ending::Past), Some(peak)));
+                assert!(alarm.observation.is_undated());
                 let outage = [arrival - SECONDS(queued_s.into()), arrival];
                 for (stated, bound) in [alarm.since, alarm.over.unwrap()].into_iter().zip(outage) {
                     assert!(stated.millis_after(bound).abs() < 2000, "{stated} is not {bound}");

@@ -175,7 +175,7 @@ fn collect(fleet: &mut Fleet, start: Wall, seconds: u64, messages: &mut Vec<Mess
         fleet.world.pass(left.min(SECONDS(1)));
         let after = fleet.world.now.wall.millis_after(start);
         let told = fleet.world.told.drain(..).map(|(_, notification)| notification.alarm);
-        messages.extend(told.map(|alarm| ((alarm.state, alarm.sight.cause, alarm.ended), after)));
+        messages.extend(told.map(|alarm| ((alarm.state, alarm.observation.cause, alarm.ended), after)));
     }
 }
 

@@ -83,7 +83,7 @@ fn alarms_of_requests(for_s: u64, requests: &[Request<'_>]) -> Vec<f64> {
         }
         fleet.world.pass(SECONDS(15));
         let first = fleet.world.told.iter().filter(|(_, it)| it.alarm.news == 1);
-        first.filter_map(|(_, it)| it.alarm.sight.value).collect::<Vec<_>>()
+        first.filter_map(|(_, it)| it.alarm.observation.value).collect::<Vec<_>>()
     });
     assert!(others.iter().all(|other| *other == first), "{first:?}, {others:?}");
     first
@@ -337,7 +337,7 @@ fn a_pending_alarm_that_fires_for_the_next_excursion_does_not_hide_the_first() {
     fleet.world.tamper = losing_entries(|_| false);
     fleet.put("gw-1", 9.0);
     fleet.world.pass(SECONDS(20));
-    let sent: Vec<_> = fleet.world.told.iter().map(|(_, it)| it.alarm.sight.value).collect();
+    let sent: Vec<_> = fleet.world.told.iter().map(|(_, it)| it.alarm.observation.value).collect();
     assert!(sent.contains(&Some(20.0)) && sent.contains(&Some(9.0)), "{sent:?}");
     assert_eq!(fleet.world.told.last().unwrap().1.alarm.state, State::Ringing);
 }
@@ -408,5 +408,5 @@ fn an_excursion_that_outlasts_the_handover_is_kept_until_its_alarm_is_committed(
         fleet.world.pass(SECONDS(seconds));
     }
     let firing = fleet.world.told.iter().filter(|(_, it)| it.alarm.state == State::Ringing);
-    assert_eq!(firing.map(|(_, it)| it.alarm.sight.value).collect::<Vec<_>>(), [Some(9.0), Some(8.0)]);
+    assert_eq!(firing.map(|(_, it)| it.alarm.observation.value).collect::<Vec<_>>(), [Some(9.0), Some(8.0)]);
 }

@@ -111,7 +111,7 @@ fn an_alarm_names_the_probe_that_got_warmer_and_holds_it() {
     room.step("3.5 4.2 4.9 8.6");
     let held = room.step("3.5 4.2 4.9 11.5").unwrap();
     assert_eq!((held.state, held.news), (State::Ringing, 1));
-    assert!(detail(&held.sight).ends_with("beyond the limit: gw:3/value at 11.5 °C (outlier)"), "{held:?}");
+    assert!(detail(&held.observation).ends_with("beyond the limit: gw:3/value at 11.5 °C (outlier)"), "{held:?}");
 }
 
 #[test]
@@ -121,8 +121,8 @@ fn an_all_clear_names_the_probe_that_stayed_warm_and_a_real_excursion_rings_anew
 
     let over = room.step("3.5 4.2 4.9 11.5").unwrap();
     assert_eq!((over.state, over.ended), (State::Over, None));
-    assert_eq!(detail(&over.sight), "left out, but still beyond the limit: gw:3/value at 11.5 °C (outlier)");
-    assert_eq!(Detail::from(detail(&over.sight).to_owned()), over.sight.detail.unwrap());
+    assert_eq!(detail(&over.observation), "left out, but still beyond the limit: gw:3/value at 11.5 °C (outlier)");
+    assert_eq!(Detail::from(detail(&over.observation).to_owned()), over.observation.detail.unwrap());
     assert_eq!(room.step("3.5 4.2 4.9 11.5"), None, "the limit ignores the probe");
 
     let again = room.step("6 6.2 6.4 11.5").unwrap();
@@ -133,12 +133,12 @@ fn an_all_clear_names_the_probe_that_stayed_warm_and_a_real_excursion_rings_anew
 fn an_all_clear_names_no_probe_that_is_within_the_limit_or_has_no_current_value() {
     for values in ["4 4.1 4.2 4.3", "4 4.1 4.2 -9", "4 4.1 4.2 failed", "4 4.1 4.2 4.9:drift"] {
         let finding = Room::with_limit().read(values).finding();
-        assert_eq!((finding.verdict, detail(&finding.sight)), (Verdict::Right, ""), "{values}");
+        assert_eq!((finding.verdict, detail(&finding.observation)), (Verdict::Right, ""), "{values}");
     }
 
     let mut room = Room::with_limit();
     room.read("4 4.1 4.2 11.5 4").now = room.now + Duration::from_secs(3600);
-    assert_eq!(detail(&room.read("4 4.1 4.2 - failed").finding().sight), "");
+    assert_eq!(detail(&room.read("4 4.1 4.2 - failed").finding().observation), "");
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn an_all_clear_names_the_three_worst_probes_in_the_unit_of_its_rule() {
     let finding = room.read("4 4 4 4 4 4 4 4 4 10:drift 30:spike 20:stuck 15:noise").finding();
     let expected = "left out, but still beyond the limit: gw:10/value at 86 °F (spike), gw:11/value at 68 °F (stuck), \
                     gw:12/value at 59 °F (noise) and 1 more";
-    assert_eq!((finding.verdict, detail(&finding.sight)), (Verdict::Right, expected));
+    assert_eq!((finding.verdict, detail(&finding.observation)), (Verdict::Right, expected));
 }
 
 #[test]
@@ -165,7 +165,7 @@ fn an_all_clear_that_was_held_back_still_names_the_probe() {
     room.now = room.now + Duration::from_secs(1000);
     room.step("3.5 4.2 4.9 11.5");
     let held = room.alarms.alarms.iter().find(|alarm| alarm.number == Some(4)).unwrap();
-    let text = held.sight.left_out().unwrap();
+    let text = held.observation.left_out().unwrap();
     assert!(text.contains("gw:3/value at 11.5 °C (outlier); 1 further alarm was held back"), "{text}");
 }
 
@@ -213,12 +213,12 @@ fn disagree_names_the_hot_probe_and_ends_only_when_it_is_back() {
     for last in ["40", "41:drift", "45:spike", "42:noise", "28:drift"] {
         let alarm = room.step(&format!("21 22.5 24 {last}")).unwrap();
         assert_eq!((alarm.state, alarm.news), (State::Ringing, 1), "{last}");
-        assert!(detail(&alarm.sight).starts_with("left out: gw:3/value at "), "{last}: {alarm:?}");
-        assert!(detail(&alarm.sight).ends_with("; the others show 22.5 °C"), "{last}: {alarm:?}");
+        assert!(detail(&alarm.observation).starts_with("left out: gw:3/value at "), "{last}: {alarm:?}");
+        assert!(detail(&alarm.observation).ends_with("; the others show 22.5 °C"), "{last}: {alarm:?}");
     }
 
     let over = room.step("21 22.5 24 23:drift").unwrap();
-    assert_eq!((over.state, detail(&over.sight)), (State::Over, ""));
+    assert_eq!((over.state, detail(&over.observation)), (State::Over, ""));
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn a_hot_probe_that_falls_silent_gives_no_all_clear_and_one_that_fails_is_named(
     for (last, expected) in [("failed", "gw:3/value (failed)"), ("150:range", "gw:3/value at 150 °C (range)")] {
         let mut room = Room::with_hot_probe();
         let over = (0..9).find_map(|_| room.step(&format!("21 22.5 24 {last}")).filter(|alarm| !alarm.is_on()));
-        assert_eq!(detail(&over.unwrap().sight), format!("left out: {expected}"));
+        assert_eq!(detail(&over.unwrap().observation), format!("left out: {expected}"));
     }
 }
 
@@ -268,6 +268,10 @@ fn of_a_probe_that_two_gateways_read_only_the_newest_reading_counts() {
         }
 
         let finding = room.finding();
-        assert_eq!((finding.verdict, detail(&finding.sight).matches("3/value").count()), (verdict, names), "{older}");
+        assert_eq!(
+            (finding.verdict, detail(&finding.observation).matches("3/value").count()),
+            (verdict, names),
+            "{older}"
+        );
     }
 }
