@@ -512,7 +512,7 @@ fn warnings(inputs: &Inputs<'_>, alarms: &Alarms, evaluation: &Looked) -> RuleWa
         list.insert(rule.rule().name.clone());
     }
 
-    let reached: VecSet<&String> = inputs.senders(alarms).iter().flat_map(|node| &alarms.said[node].sends).collect();
+    let reached: VecSet<&String> = inputs.senders(alarms).iter().flat_map(|node| &alarms.configs[node].sends).collect();
     let unreachable = evaluation.rules.iter().map(Checked::rule).filter_map(|rule| {
         let missing = rule.send.iter().chain(&rule.escalate).find(|name| !reached.contains(name)).cloned();
         Some((rule.name.clone(), missing.or_else(|| reached.is_empty().then(String::new))?))

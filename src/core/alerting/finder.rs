@@ -238,15 +238,15 @@ impl Finder {
 
     /// The rules that have a limit, as the leader applies them.
     fn rules_with_limits(&mut self, inputs: &Inputs<'_>) -> Vec<Checked> {
-        let Alarms { said: configs, units, .. } = inputs.committed;
+        let Alarms { configs, units, .. } = inputs.committed;
         let agreed = inputs.agreed_rules.clone();
-        let mut known = Alarms { said: configs.clone(), units: units.clone(), agreed, ..Alarms::default() };
+        let mut known = Alarms { configs: configs.clone(), units: units.clone(), agreed, ..Alarms::default() };
         if self.has_uncommitted_config {
             inputs.update_configs(&mut known);
-            self.has_uncommitted_config = known.said != *configs;
+            self.has_uncommitted_config = known.configs != *configs;
         }
 
-        known.said.entry(inputs.me().clone()).or_default().rules.clone_from(&inputs.params.alarms.rules);
+        known.configs.entry(inputs.me().clone()).or_default().rules.clone_from(&inputs.params.alarms.rules);
         known.rules().into_iter().filter(Checked::has_limit).collect()
     }
 

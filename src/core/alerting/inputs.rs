@@ -150,7 +150,7 @@ impl Inputs<'_> {
 
     /// The live gateways that have receivers, those of this region first.
     pub(super) fn senders(&self, alarms: &Alarms) -> Vec<NodeId> {
-        let living = alarms.said.iter().filter(|(node, config)| !config.sends.is_empty() && self.is_alive(node));
+        let living = alarms.configs.iter().filter(|(node, config)| !config.sends.is_empty() && self.is_alive(node));
         let mut senders: Vec<NodeId> = living.map(|(node, _)| node.clone()).collect();
         senders.sort_by_key(|node| self.cluster.is_remote(node));
         senders
@@ -160,7 +160,7 @@ impl Inputs<'_> {
     pub(super) fn add_rules(&self, table: &mut Alarms, region: &RegionId) {
         let names: VecSet<&str> = table.alarms.iter().map(|alarm| alarm.rule.as_str()).collect();
         table.agreed = self.rule_set.checked_alarms(region, |name| names.contains(name)).unwrap_or_default();
-        table.said.clone_from(&self.committed.said);
+        table.configs.clone_from(&self.committed.configs);
     }
 
     /// Applies the silences to the alarms of a region, and names the receivers that `is_due` accepts and their senders.
@@ -205,14 +205,14 @@ impl Inputs<'_> {
     pub(super) fn update_configs(&self, alarms: &mut Alarms) {
         for (node, mut config) in self.replica.system_values::<AlarmConfig>() {
             // A restart with the same rules is not a change, and overrides no other gateway's rules.
-            if let Some(known) = alarms.said.get(node).filter(|known| known.rules == config.rules) {
+            if let Some(known) = alarms.configs.get(node).filter(|known| known.rules == config.rules) {
                 config.since = known.since;
             }
-            alarms.said.insert(node.clone(), config);
+            alarms.configs.insert(node.clone(), config);
         }
         alarms.agreed.clone_from(&self.agreed_rules);
 
-        alarms.said.retain(|node, config| {
+        alarms.configs.retain(|node, config| {
             let is_empty = config.rules.is_empty() && config.sends.is_empty();
             !is_empty && (self.entry(node, system::ALARMS).is_some() || !self.is_removed(node))
         });

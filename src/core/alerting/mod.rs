@@ -388,7 +388,7 @@ impl Alerting {
     fn publish_config(&mut self, inputs: &Inputs<'_>) {
         let own = &inputs.params.alarms;
         let published = inputs.entry(inputs.me(), system::ALARMS);
-        let is_known = published.is_some() || inputs.accepted.said.contains_key(inputs.me());
+        let is_known = published.is_some() || inputs.accepted.configs.contains_key(inputs.me());
         if own.rules.is_empty() && own.sends.is_empty() && !is_known {
             return;
         }

@@ -462,7 +462,7 @@ impl Survey<'_> {
             return;
         }
 
-        let senders = alarms.said.iter().filter(|(_, config)| !config.sends.is_empty());
+        let senders = alarms.configs.iter().filter(|(_, config)| !config.sends.is_empty());
         let (remote, local): (Vec<_>, Vec<_>) = senders.partition(|(node, _)| inputs.cluster.is_remote(node));
         let remote_losses = self.lost_since.iter().filter(|(about, _)| is_remote(inputs, about));
         let newest_loss = remote_losses.map(|(_, since)| *since).max();

@@ -27,7 +27,7 @@ impl SharedBacklog {
     pub(super) fn new(committed: &Alarms) -> Self {
         let sent_since = unsent_resolutions(committed)
             .filter(|(_, receiver)| {
-                committed.said.values().filter(|config| config.sends.contains(*receiver)).count() > 1
+                committed.configs.values().filter(|config| config.sends.contains(*receiver)).count() > 1
             })
             .map(|(alarm, receiver)| ((alarm.rule.clone(), alarm.about.clone(), receiver.clone()), None))
             .collect();

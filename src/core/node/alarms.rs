@@ -59,9 +59,9 @@ impl Node {
     }
 
     fn with_rules_of_files(&self, agreed: Arc<[Checked]>) -> Vec<Checked> {
-        let said = self.alarms().map(|alarms| alarms.said.clone()).unwrap_or_default();
+        let configs = self.alarms().map(|alarms| alarms.configs.clone()).unwrap_or_default();
         let units = self.alarms().map(|alarms| alarms.units.clone()).unwrap_or_default();
-        Alarms { said, units, agreed, ..Alarms::default() }.rules()
+        Alarms { configs, units, agreed, ..Alarms::default() }.rules()
     }
 
     /// Whether the heartbeat is sent: the region has a leader and a recent checkpoint, and every firing alarm reaches

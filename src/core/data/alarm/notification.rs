@@ -129,7 +129,7 @@ impl Alarms {
 
     fn rules_of_files(&self) -> impl Iterator<Item = &Rule> {
         let mut newest: BTreeMap<&str, (Wall, &Rule)> = BTreeMap::new();
-        for AlarmConfig { since, rules, .. } in self.said.values() {
+        for AlarmConfig { since, rules, .. } in self.configs.values() {
             for rule in rules {
                 let existing = newest.entry(&rule.name).or_insert((*since, rule));
                 if existing.0 < *since {
@@ -201,7 +201,7 @@ impl Alarms {
             alarms.alarms.iter().filter(|alarm| alarm.is_firing()).map(|alarm| (&alarm.basis, alarm.missing))
         });
         ours.ne(theirs)
-            || self.said != document.said
+            || self.configs != document.configs
             || self.units != document.units
             || self.members != document.members
             || self.departed != document.departed
@@ -231,11 +231,11 @@ mod tests {
         Rule { name: "warm".into(), group: Some("cold".into()), above: Some(above), send, ..Rule::default() }
     }
 
-    fn said(since: u64, rules: Vec<Rule>, sends: &[&str]) -> AlarmConfig {
+    fn config(since: u64, rules: Vec<Rule>, sends: &[&str]) -> AlarmConfig {
         AlarmConfig { since: at(since), rules, sends: sends.iter().map(|name| (*name).to_owned()).collect() }
     }
 
-    fn ringing(said: [(&str, AlarmConfig); 2]) -> Alarms {
+    fn ringing(configs: [(&str, AlarmConfig); 2]) -> Alarms {
         let alarm = Alarm {
             rule: "warm".into(),
             about: About::default(),
@@ -250,19 +250,21 @@ mod tests {
             news_at: Some(at(0)),
             ..Alarm::default()
         };
-        let said = said.map(|(name, said)| (node(name), said)).into();
-        Alarms { last: 1, alarms: vec![alarm], said, ..Alarms::default() }
+        let configs = configs.map(|(name, config)| (node(name), config)).into();
+        Alarms { last: 1, alarms: vec![alarm], configs, ..Alarms::default() }
     }
 
     #[test]
     fn of_two_rules_with_one_name_the_one_that_was_read_last_counts() {
-        let alarms = ringing([("a", said(9, vec![rule(5.0, &[])], &[])), ("b", said(8, vec![rule(6.0, &[])], &[]))]);
+        let alarms =
+            ringing([("a", config(9, vec![rule(5.0, &[])], &[])), ("b", config(8, vec![rule(6.0, &[])], &[]))]);
         assert_eq!(alarms.rules().iter().map(|rule| rule.rule().above).collect::<Vec<_>>(), [Some(5.0)]);
     }
 
     #[test]
     fn one_gateway_sends_each_message_and_another_only_if_that_one_is_gone() {
-        let both = |rule| ringing([("a", said(1, vec![rule], &["duty"])), ("b", said(1, vec![], &["boss", "duty"]))]);
+        let both =
+            |rule| ringing([("a", config(1, vec![rule], &["duty"])), ("b", config(1, vec![], &["boss", "duty"]))]);
         let to = |alarms: &Alarms, name: &str| {
             let own = alarms.notifications("").filter(|notification| notification.by == node(name));
             own.map(|notification| notification.to).collect::<Vec<_>>()
@@ -292,7 +294,7 @@ mod tests {
     #[test]
     fn the_rule_that_counts_names_the_receivers_and_an_agreed_one_wins() {
         let both = ["anna", "bert"];
-        let (new, old) = (said(9, vec![rule(5.0, &["bert"])], &both), said(8, vec![rule(5.0, &["anna"])], &both));
+        let (new, old) = (config(9, vec![rule(5.0, &["bert"])], &both), config(8, vec![rule(5.0, &["anna"])], &both));
         let to = |agreed: Vec<Rule>| {
             let agreed = agreed.into_iter().map(|rule| rule.check().unwrap()).collect();
             let mut alarms = Alarms { agreed, ..ringing([("a", new.clone()), ("b", old.clone())]) };
@@ -305,7 +307,8 @@ mod tests {
 
     #[test]
     fn gateways_that_cannot_reach_a_receiver_take_turns() {
-        let mut alarms = ringing([("a", said(1, vec![rule(5.0, &[])], &["duty"])), ("b", said(1, vec![], &["duty"]))]);
+        let mut alarms =
+            ringing([("a", config(1, vec![rule(5.0, &[])], &["duty"])), ("b", config(1, vec![], &["duty"]))]);
         let mut reports = BTreeMap::new();
         let mut after_failure = |name: &str, second| {
             let failing =
@@ -322,7 +325,7 @@ mod tests {
 
     #[test]
     fn a_receiver_gets_what_still_rings_when_its_hours_begin() {
-        let mut alarms = ringing([("a", said(1, vec![rule(5.0, &[])], &["day"])), ("b", AlarmConfig::default())]);
+        let mut alarms = ringing([("a", config(1, vec![rule(5.0, &[])], &["day"])), ("b", AlarmConfig::default())]);
         let off = ReceiverStates { off_hours: ["day".to_owned()].into(), ..ReceiverStates::default() };
         alarms.route(&[node("a")], &[(node("a"), off)].into(), at(0));
         assert_eq!(alarms.notifications("").count(), 0);
@@ -332,7 +335,7 @@ mod tests {
 
     #[test]
     fn a_receiver_is_not_woken_outside_its_hours_after_its_gateway_was_away() {
-        let mut alarms = ringing([("a", said(1, vec![rule(5.0, &[])], &["day"])), ("b", AlarmConfig::default())]);
+        let mut alarms = ringing([("a", config(1, vec![rule(5.0, &[])], &["day"])), ("b", AlarmConfig::default())]);
         alarms.address(&[node("b")]);
         alarms.advance(&[], BTreeMap::new(), at(5));
         let off = ReceiverStates { off_hours: ["day".to_owned()].into(), ..ReceiverStates::default() };
@@ -342,7 +345,7 @@ mod tests {
 
     #[test]
     fn the_end_of_an_alarm_that_was_sent_unconfirmed_comes_outside_the_hours_too() {
-        let mut alarms = ringing([("a", said(1, vec![rule(5.0, &[])], &["day"])), ("b", AlarmConfig::default())]);
+        let mut alarms = ringing([("a", config(1, vec![rule(5.0, &[])], &["day"])), ("b", AlarmConfig::default())]);
         let alarm = Alarm { number: None, ..alarms.alarms[0].clone() };
         let region = RegionId::new("main").unwrap();
         alarms.merge_incident(&node("a"), &Incident::new(&region, "day", &Alarm { rang: Some(at(1)), ..alarm }), at(1));
@@ -356,7 +359,7 @@ mod tests {
     fn an_alarm_escalates_unless_it_is_delivered_and_acknowledged_in_time() {
         let escalates_at = |is_delivered: bool, is_acknowledged: bool| {
             let rule = Rule { escalate: vec!["boss".into()], escalate_after_ms: Some(900_000), ..rule(5.0, &[]) };
-            let mut alarms = ringing([("a", said(1, vec![rule], &["boss", "duty"])), ("b", AlarmConfig::default())]);
+            let mut alarms = ringing([("a", config(1, vec![rule], &["boss", "duty"])), ("b", AlarmConfig::default())]);
             alarms.address(&[node("a")]);
             let first = alarms.notifications("").next().unwrap();
             if is_delivered {
@@ -377,7 +380,7 @@ mod tests {
 
     #[test]
     fn an_acknowledged_alarm_is_not_sent_to_the_next_shift() {
-        let mut alarms = ringing([("a", said(1, vec![rule(5.0, &[])], &["day"])), ("b", AlarmConfig::default())]);
+        let mut alarms = ringing([("a", config(1, vec![rule(5.0, &[])], &["day"])), ("b", AlarmConfig::default())]);
         alarms.acknowledge(1, None, at(1));
         alarms.address(&[node("a")]);
         assert_eq!(alarms.notifications("").count(), 0);
@@ -385,9 +388,10 @@ mod tests {
 
     #[test]
     fn a_receiver_that_was_removed_is_not_undelivered() {
-        let mut alarms = ringing([("a", said(1, vec![rule(5.0, &[])], &["old"])), ("b", said(1, vec![], &["new"]))]);
+        let mut alarms =
+            ringing([("a", config(1, vec![rule(5.0, &[])], &["old"])), ("b", config(1, vec![], &["new"]))]);
         let mut undelivered = |sends: &[&str], second| {
-            alarms.said.insert(node("a"), said(1, vec![rule(5.0, &[])], sends));
+            alarms.configs.insert(node("a"), config(1, vec![rule(5.0, &[])], sends));
             alarms.route(&[node("a"), node("b")], &BTreeMap::new(), at(second));
             alarms.undelivered(at(second)).into_keys().cloned().collect::<Vec<_>>()
         };
@@ -398,7 +402,7 @@ mod tests {
 
     #[test]
     fn whom_nobody_can_tell_is_still_named() {
-        let mut alarms = ringing([("a", said(1, vec![rule(5.0, &["ghost"])], &[])), ("b", AlarmConfig::default())]);
+        let mut alarms = ringing([("a", config(1, vec![rule(5.0, &["ghost"])], &[])), ("b", AlarmConfig::default())]);
         alarms.address(&[node("a"), node("b")]);
         assert_eq!(alarms.alarms[0].told["ghost"].by, None);
     }

@@ -50,7 +50,7 @@ impl Alarms {
         }
 
         let mut alarms = std::mem::take(&mut self.alarms);
-        let senders = Senders::new(&self.said, alive, reports);
+        let senders = Senders::new(&self.configs, alive, reports);
         let rules = self.rules_by_name();
 
         for alarm in alarms.iter_mut().filter(|alarm| alarm.number.is_some()) {
@@ -97,14 +97,14 @@ impl Alarms {
         if !rule.send.is_empty() {
             return rule.send.clone();
         }
-        let all: VecSet<&String> = self.said.values().flat_map(|config| &config.sends).collect();
+        let all: VecSet<&String> = self.configs.values().flat_map(|config| &config.sends).collect();
         let first: Vec<String> = all.into_iter().filter(|name| !rule.escalate.contains(name)).cloned().collect();
         if first.is_empty() { rule.escalate.clone() } else { first }
     }
 
     /// Whether an unacknowledged alarm fires while no gateway has any receiver.
     pub(crate) fn fires_without_receivers(&self) -> bool {
-        self.said.values().all(|config| config.sends.is_empty()) && self.alarms.iter().any(Alarm::needs_attention)
+        self.configs.values().all(|config| config.sends.is_empty()) && self.alarms.iter().any(Alarm::needs_attention)
     }
 
     /// Whether a firing alarm cannot reach a receiver, and reaches no other.

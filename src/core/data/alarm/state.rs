@@ -58,8 +58,8 @@ pub struct Alarms {
     /// Pending and firing alarms, and ended ones with outstanding notifications.
     pub alarms: Vec<Alarm>,
     /// Each gateway's alarm configuration. Its rules apply until the gateway is forgotten.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub said: BTreeMap<NodeId, AlarmConfig>,
+    #[serde(rename = "said", skip_serializing_if = "BTreeMap::is_empty")]
+    pub configs: BTreeMap<NodeId, AlarmConfig>,
     /// Number of further violations that did not fit.
     #[serde(skip_serializing_if = "is_zero")]
     pub omitted: u64,

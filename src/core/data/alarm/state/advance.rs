@@ -60,7 +60,7 @@ impl Alarms {
     ) {
         let violations = found.iter().filter(|(_, finding)| finding.verdict == Verdict::Wrong);
         let violated: VecSet<usize> = violations.map(|((index, _), _)| *index).collect();
-        let receivers: BTreeSet<&String> = self.said.values().flat_map(|config| &config.sends).collect();
+        let receivers: BTreeSet<&String> = self.configs.values().flat_map(|config| &config.sends).collect();
 
         let last = &mut self.last;
         let mut replacements = Vec::new();

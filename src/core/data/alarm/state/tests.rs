@@ -234,8 +234,8 @@ fn in_one_region_of_several_only_what_belongs_there_is_missed() {
 /// Alarms whose one gateway can tell `duty`.
 fn with_receiver(rule: &Rule) -> (Alarms, [NodeId; 1]) {
     let node = NodeId::new("a").unwrap();
-    let said = AlarmConfig { rules: vec![rule.clone()], sends: ["duty".to_owned()].into(), ..AlarmConfig::default() };
-    (Alarms { said: [(node.clone(), said)].into(), ..Alarms::default() }, [node])
+    let config = AlarmConfig { rules: vec![rule.clone()], sends: ["duty".to_owned()].into(), ..AlarmConfig::default() };
+    (Alarms { configs: [(node.clone(), config)].into(), ..Alarms::default() }, [node])
 }
 
 /// Sends all that is due, one message at a time.

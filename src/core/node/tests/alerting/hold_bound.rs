@@ -25,7 +25,7 @@ impl Table {
         let sends = ["duty".to_owned(), "boss".to_owned()].into();
         let config =
             AlarmConfig { since: Wall::default(), rules: vec![Rule { send: vec!["duty".into()], ..rule }], sends };
-        let alarms = Alarms { said: [(name("gw-1"), config)].into(), ..Alarms::default() };
+        let alarms = Alarms { configs: [(name("gw-1"), config)].into(), ..Alarms::default() };
         Self { alarms, fusion: Rules::default(), silences: Vec::new(), now: Wall::from_millis(1_700_000_000_000) }
     }
 
