@@ -563,7 +563,7 @@ impl ScaleSim {
             }
             Effect::Notice(notice) => self.notify_observer(node, Activity::Notice(&notice)),
             Effect::Reply { request, reply } => self.replies.push((request, reply)),
-            Effect::Roster { .. } | Effect::Tell { .. } | Effect::Query { .. } => {}
+            Effect::Roster { .. } | Effect::Notify { .. } | Effect::Query { .. } => {}
             Effect::Stop { why: StopReason::Left } => self.kill(node),
             Effect::Stop { why } => panic!("n{node} stops in a simulation without faults: {why:?}"),
         }

@@ -132,16 +132,16 @@ pub(crate) enum SimEvent {
         done: Box<Done>,
     },
     /// A gateway sends an alarm notification.
-    Tell {
+    Notify {
         member: usize,
         incarnation: u32,
-        letter: Box<Notification>,
+        notification: Box<Notification>,
     },
     /// The gateway learns that the notification was sent.
-    Told {
+    Notified {
         member: usize,
         incarnation: u32,
-        letter: Box<Notification>,
+        notification: Box<Notification>,
     },
     /// A gateway leaves to restart.
     Leave {

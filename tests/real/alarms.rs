@@ -64,12 +64,12 @@ fn an_alarm_and_its_resolution_are_notified_once_despite_a_leader_crash() {
     c.ok(&["alarms", "--node", other]);
 
     c.ok(&["put", "cold/temp", "6.5", "--node", other]);
-    c.until("somebody is told", || (!received.lock().unwrap().is_empty()).then_some(()));
+    c.until("somebody is notified", || (!received.lock().unwrap().is_empty()).then_some(()));
     let first = received.lock().unwrap()[0].clone();
     let expected = [&first["number"], &first["state"], &first["value"], &first["limit"]];
     assert_eq!(expected, [&json!(1), &json!("ringing"), &json!(6.5), &json!(5.0)], "{first}");
     assert_eq!(first["sensor"], format!("{other}:cold/temp"));
-    c.until("all know that he was told", || {
+    c.until("all know of the delivery", || {
         let list = c.json(&["alarms", "--node", other]);
         list["alarms"][0]["told"][0]["at"].is_string().then_some(())
     });
@@ -80,7 +80,7 @@ fn an_alarm_and_its_resolution_are_notified_once_despite_a_leader_crash() {
 
     c.ok(&["cluster", "kill", &leader]);
     c.ok(&["put", "cold/temp", "3.0", "--node", other]);
-    c.until("its end is told", || (received.lock().unwrap().len() > 1).then_some(()));
+    c.until("its end is sent", || (received.lock().unwrap().len() > 1).then_some(()));
     c.until("nothing rings", || {
         c.json(&["alarms", "--node", other])["alarms"].as_array().unwrap().is_empty().then_some(())
     });
@@ -152,7 +152,7 @@ fn an_alarm_is_notified_without_a_majority_and_again_once_committed() {
         let message = received.lock().unwrap()[count - 1].clone();
         [message["state"].clone(), message["unconfirmed"].clone(), message["number"].clone()]
     };
-    assert_eq!(notified("one gateway tells alone", 1), [json!("ringing"), json!(true), Value::Null]);
+    assert_eq!(notified("one gateway notifies alone", 1), [json!("ringing"), json!(true), Value::Null]);
     c.ok(&["cluster", "restart", "gw-2"]);
     assert_eq!(notified("two agree on it", 2), [json!("ringing"), Value::Null, json!(1)]);
 }
@@ -259,7 +259,7 @@ fn a_watcher_gets_heartbeats_and_no_alarms_and_a_receiver_outside_its_hours_gets
     let c = watched_with(&duty, &more);
     c.until("heartbeats come", || (beats.lock().unwrap().len() > 3).then_some(()));
     c.ok(&["put", "cold/temp", "6.5"]);
-    c.until("somebody is told", || (!notified.lock().unwrap().is_empty()).then_some(()));
+    c.until("somebody is notified", || (!notified.lock().unwrap().is_empty()).then_some(()));
     let list: Value = serde_json::from_slice(&c.run(&["alarms", "-o", "json"]).stdout).unwrap();
     assert_eq!(list["alarms"][0]["told"].as_array().unwrap().len(), 1, "{list}");
     assert!(unwanted.lock().unwrap().is_empty() && beats.lock().unwrap().iter().all(Value::is_null));

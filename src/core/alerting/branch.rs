@@ -104,7 +104,7 @@ impl Branch {
 
         let mut undelivered = self.alarms.undelivered(now);
         undelivered.retain(|receiver, _| {
-            let mut deliveries = self.alarms.alarms.iter().filter_map(|alarm| alarm.told.get(*receiver));
+            let mut deliveries = self.alarms.alarms.iter().filter_map(|alarm| alarm.deliveries.get(*receiver));
             deliveries.any(|delivery| self.is_ours(inputs, delivery))
         });
         self.warnings = (!undelivered.is_empty()).then(|| RuleWarnings {
@@ -155,7 +155,7 @@ impl Branch {
             // A lost gateway gives the evidence only when it has restarted.
             let may_get_evidence = is_new && alarm.about.gateway.is_some();
             if has_evidence || may_get_evidence {
-                for (to, _) in alarm.told.iter().filter(|(_, delivery)| self.is_unsent(inputs, delivery)) {
+                for (to, _) in alarm.deliveries.iter().filter(|(_, delivery)| self.is_unsent(inputs, delivery)) {
                     let mut incident =
                         Incident { lacks_evidence: !has_evidence, ..Incident::unsent(region, to, alarm) };
                     incident.alarm.over = incident.alarm.over.or(restart_of_subject(inputs, alarm));

@@ -182,7 +182,7 @@ impl Dispatcher {
             if notification.unconfirmed && notification.alarm.is_firing() {
                 self.started_unconfirmed.push(notification.clone());
             }
-            cx.fx.push(Effect::Tell { letter: Box::new(notification) });
+            cx.fx.push(Effect::Notify { notification: Box::new(notification) });
         }
     }
 
@@ -219,7 +219,7 @@ impl Dispatcher {
         }
         self.unrecorded.insert(id);
         if self.unrecorded.len() <= PUBLISHED_AT_ONCE_MAX || self.in_flight.is_empty() {
-            facts.push(Fact::Publish { channel: system::TOLD, value: Value::of(&self.unrecorded_receipts()) });
+            facts.push(Fact::Publish { channel: system::RECEIPTS, value: Value::of(&self.unrecorded_receipts()) });
         }
     }
 
@@ -322,7 +322,7 @@ fn due(inputs: &Inputs<'_>, branch: Option<&Branch>, is_current: bool) -> (Vec<N
     let mut own = Vec::new();
     let mut remote = Vec::new();
     let requests = inputs.has_other_regions && inputs.leadership == Leadership::Own;
-    let mut deliveries = inputs.committed.alarms.iter().flat_map(|alarm| alarm.told.values());
+    let mut deliveries = inputs.committed.alarms.iter().flat_map(|alarm| alarm.deliveries.values());
     if branch.is_none() && !deliveries.any(|delivery| requests || delivery.by.as_ref() == Some(inputs.me())) {
         return (own, remote);
     }
@@ -381,8 +381,8 @@ fn request_remote(inputs: &Inputs<'_>, mut notifications: Vec<Notification>, fac
     ranked.sort_by_key(|(rank, _)| *rank);
 
     let first = ranked.into_iter().take(DELEGATED_MAX).map(|(_, notification)| notification);
-    let (unconfirmed, letters) = first.partition(|notification| notification.unconfirmed);
-    let mut request = Delegations { letters, unconfirmed };
+    let (unconfirmed, notifications) = first.partition(|notification| notification.unconfirmed);
+    let mut request = Delegations { notifications, unconfirmed };
 
     // Do not republish over a metered uplink if only the measured values have changed.
     if let Some(before) = inputs.replica.system::<Delegations>(inputs.me()) {
@@ -403,9 +403,9 @@ fn requested_of_us(inputs: &Inputs<'_>) -> Vec<Notification> {
     let mut requested = Vec::new();
 
     for (origin, request) in inputs.replica.system_values::<Delegations>() {
-        let region = request.letters.first().and_then(|notification| notification.region.as_ref());
+        let region = request.notifications.first().and_then(|notification| notification.region.as_ref());
         if !region.is_some_and(|region| is_superseded(inputs, origin, region)) {
-            requested.extend(request.letters);
+            requested.extend(request.notifications);
         }
         if inputs.is_alive(origin) {
             requested.extend(request.unconfirmed);

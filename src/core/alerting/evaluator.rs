@@ -433,7 +433,7 @@ fn ending(alarm: &Alarm, rule: &Checked, inputs: &Inputs<'_>, presence: &Presenc
     // The gateway's own region knows only of alarms that were sent, and begins its own. Both would be sent when the
     // silence ends.
     if alarm.silenced
-        && alarm.told.is_empty()
+        && alarm.deliveries.is_empty()
         && !rule.is_regional
         && presence.is_left_to_its_region(inputs, &alarm.about)
     {

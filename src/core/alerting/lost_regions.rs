@@ -50,8 +50,8 @@ fn collect_alarms(inputs: &Inputs<'_>, listed: &[(&NodeId, Incident)]) -> BTreeM
         let mut theirs = incident.to_alarm(writer);
         match alarms.iter_mut().find(|alarm| incident.is_about(alarm)) {
             Some(alarm) if alarm.rang == theirs.rang => {
-                theirs.told.append(&mut alarm.told);
-                alarm.told = theirs.told;
+                theirs.deliveries.append(&mut alarm.deliveries);
+                alarm.deliveries = theirs.deliveries;
                 alarm.seen = alarm.seen.max(theirs.seen);
             }
             Some(_) => {}

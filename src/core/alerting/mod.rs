@@ -290,7 +290,7 @@ impl Alerting {
     /// An entry that this gateway wrote before its start is back, from its disk or from a peer.
     pub(crate) fn recall(&mut self, channel: &Channel, value: &Value) {
         match channel.as_str() {
-            system::TOLD => self.dispatcher.recall(value.read().unwrap_or_default()),
+            system::RECEIPTS => self.dispatcher.recall(value.read().unwrap_or_default()),
             system::INCIDENTS => self.incidents.recall(value.read().unwrap_or_default()),
             system::MISSED => self.episode_log.recall(value.read().unwrap_or_default(), &mut self.finder),
             _ => {}

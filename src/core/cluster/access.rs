@@ -66,7 +66,7 @@ struct PendingChanges {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Fact {
     /// Send this to all peers but `except`.
-    Tell { message: RosterMessage, except: Option<LinkId> },
+    Broadcast { message: RosterMessage, except: Option<LinkId> },
     /// This gateway was removed from the cluster: its link ends.
     Removed { link: LinkId, node: NodeId },
     /// This link predates the closing of the cluster: replace it with an authenticated one.
@@ -362,7 +362,8 @@ impl Access {
             self.facts.extend(self.old.iter().map(|link| Fact::Replace { link: *link }));
         }
         for lines in chunks(changes) {
-            self.facts.push(Fact::Tell { message: RosterMessage { hub_time: None, fingerprint: None, lines }, except });
+            self.facts
+                .push(Fact::Broadcast { message: RosterMessage { hub_time: None, fingerprint: None, lines }, except });
         }
     }
 

@@ -39,8 +39,8 @@ pub enum Effect {
     SumUp { now: Wall },
     /// Do this work on another thread; answered by `Computed`.
     Compute { work: Work },
-    /// Send an alarm notification; answered by `Told`.
-    Tell { letter: Box<Notification> },
+    /// Send an alarm notification; answered by `Notified`.
+    Notify { notification: Box<Notification> },
     /// A query for this gateway has come, or the answer to one of its own.
     Query { message: Box<QueryMessage> },
     /// Answer a local client.

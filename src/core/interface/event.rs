@@ -53,8 +53,8 @@ pub enum Event {
     SummedUp { sums: Option<Sealed> },
     /// What a [`crate::interface::effect::Effect::Compute`] asked for.
     Computed { done: Box<Done> },
-    /// What a [`crate::interface::effect::Effect::Tell`] asked for is done, or was given up, and why.
-    Told { letter: Box<Notification>, outcome: Result<(), String> },
+    /// What a [`crate::interface::effect::Effect::Notify`] asked for is done, or was given up, and why.
+    Notified { notification: Box<Notification>, outcome: Result<(), String> },
     /// Readings of the local sensors.
     Sensed { readings: Vec<(Channel, Reading)> },
     /// This node's problems as the driver sees them, such as sources and disk. Empty if healthy.

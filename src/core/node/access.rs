@@ -72,7 +72,7 @@ impl Node {
         let any = !facts.is_empty();
         for fact in facts {
             match fact {
-                access::Fact::Tell { message, except } => {
+                access::Fact::Broadcast { message, except } => {
                     let peers = self.sessions.peers();
                     let links = peers.iter().filter_map(|peer| self.sessions.link_of(peer));
                     for link in links.filter(|link| Some(*link) != except).collect::<Vec<_>>() {

@@ -363,7 +363,7 @@ impl Node {
                 }
             }
             Event::Computed { done } => self.on_computed(cx, *done),
-            Event::Told { letter, outcome } => self.on_notified(cx, &letter, &outcome),
+            Event::Notified { notification, outcome } => self.on_notified(cx, &notification, &outcome),
             Event::Sensed { mut readings } => {
                 self.adjust_times(cx, &mut readings);
                 self.store_sensed(cx, &readings);

@@ -247,7 +247,7 @@ impl Node {
             }
             SystemValue::Reading(_) | SystemValue::Summary(_) | SystemValue::Health(_) => {}
             // The leader reads these when it evaluates alarms.
-            SystemValue::Alarms(_) | SystemValue::Told(_) | SystemValue::Tell(_) | SystemValue::Unknown => {}
+            SystemValue::Alarms(_) | SystemValue::Receipts(_) | SystemValue::Delegations(_) | SystemValue::Unknown => {}
             // Outputs read these when they send.
             SystemValue::Serving(_) => {}
             // Read on demand by nodes that request or grant a restart lease.

@@ -85,7 +85,8 @@ pub struct AlarmRow {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub changed_since_seen: bool,
     /// The receivers of its notifications.
-    pub told: Vec<ToldRow>,
+    #[serde(rename = "told")]
+    pub deliveries: Vec<DeliveryRow>,
     /// `info`, `warning` or `critical`.
     #[serde(default)]
     pub severity: Severity,
@@ -102,7 +103,8 @@ pub struct AlarmRow {
 
 /// A receiver of an alarm's notifications.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct ToldRow {
+#[serde(rename = "ToldRow")]
+pub struct DeliveryRow {
     /// The name in `[[send]]`.
     pub to: String,
     /// The gateway that sends the message. Null if none can.

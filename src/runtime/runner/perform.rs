@@ -182,7 +182,7 @@ impl Executor {
                 Effect::ReadBlock { chain, number } => self.history_worker.read(chain, number),
                 Effect::SumUp { now } => self.history_worker.sum_up(now),
                 Effect::Compute { work } => self.compute(work),
-                Effect::Tell { letter } => self.notify(letter),
+                Effect::Notify { notification } => self.notify(notification),
                 Effect::Query { message } => self.at_once.extend(self.shared.queries.deliver(&self.node, *message)),
                 Effect::Reply { request, reply } => {
                     let index = self.answers.binary_search_by_key(&request, |(request, _)| *request);
@@ -306,7 +306,7 @@ impl Executor {
             };
             tokio::select! {
                 outcome = sending => {
-                    let _ = shared.inputs.send(Input::Event(Event::Told { letter: notification, outcome })).await;
+                    let _ = shared.inputs.send(Input::Event(Event::Notified { notification, outcome })).await;
                 }
                 () = shared.stopped.cancelled() => {}
             }

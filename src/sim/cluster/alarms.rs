@@ -81,8 +81,7 @@ impl Cluster {
     /// Starts sending a gateway's notification.
     pub(super) fn send_notification(&mut self, m: usize, notification: Box<Notification>) {
         let wait = exponential(&mut self.rng, SENDING_US);
-        self.queue
-            .after(wait, SimEvent::Tell { member: m, incarnation: self.members[m].incarnation, letter: notification });
+        self.queue.after(wait, SimEvent::Notify { member: m, incarnation: self.members[m].incarnation, notification });
     }
 
     /// Delivers the notification. Its gateway gets the result a little later.
@@ -95,7 +94,7 @@ impl Cluster {
         }
         // In every other run the first sender stays alive but never reaches its receiver.
         if self.plan.seed % 2 == 1 && self.members[m].id.as_str().ends_with("gw-1") {
-            return self.step(m, Event::Told { letter: notification, outcome: Err("no route".to_owned()) });
+            return self.step(m, Event::Notified { notification, outcome: Err("no route".to_owned()) });
         }
 
         self.check_evidence(m, &notification);
@@ -116,7 +115,7 @@ impl Cluster {
         }
 
         let wait = exponential(&mut self.rng, SENDING_US);
-        self.queue.after(wait, SimEvent::Told { member: m, incarnation, letter: notification });
+        self.queue.after(wait, SimEvent::Notified { member: m, incarnation, notification });
     }
 
     /// Checks that a notification agrees with what has really happened (W2).
@@ -186,7 +185,7 @@ impl Cluster {
 
     pub(super) fn on_notified(&mut self, m: usize, incarnation: u32, notification: Box<Notification>) {
         if self.members[m].incarnation == incarnation {
-            self.step(m, Event::Told { letter: notification, outcome: Ok(()) });
+            self.step(m, Event::Notified { notification, outcome: Ok(()) });
         }
     }
 
@@ -198,7 +197,7 @@ impl Cluster {
 
         let alarms = &self.oracles.alarms;
         alarms
-            .untold()
+            .missing_notification()
             .or_else(|| self.wrong_alarm_state())
             .or_else(|| self.missed())
             .or_else(|| self.behind())

@@ -184,8 +184,8 @@ impl Cluster {
             | SimEvent::BlockRead { member, .. }
             | SimEvent::SumUp { member, .. }
             | SimEvent::Computed { member, .. }
-            | SimEvent::Tell { member, .. }
-            | SimEvent::Told { member, .. }
+            | SimEvent::Notify { member, .. }
+            | SimEvent::Notified { member, .. }
             | SimEvent::Leave { member, .. }
             | SimEvent::Query { member, .. }
             | SimEvent::Sense { member } => Some(*member),
@@ -293,8 +293,10 @@ impl Cluster {
                     self.step(member, Event::Computed { done });
                 }
             }
-            SimEvent::Tell { member, incarnation, letter } => self.on_notify(member, incarnation, letter),
-            SimEvent::Told { member, incarnation, letter } => self.on_notified(member, incarnation, letter),
+            SimEvent::Notify { member, incarnation, notification } => self.on_notify(member, incarnation, notification),
+            SimEvent::Notified { member, incarnation, notification } => {
+                self.on_notified(member, incarnation, notification)
+            }
             SimEvent::Leave { member, incarnation } => self.on_leave(member, incarnation),
             SimEvent::Query { member, message } => self.send_query(member, message),
             SimEvent::Output { member, incarnation } => self.on_output(member, incarnation),
@@ -412,7 +414,7 @@ impl Cluster {
                 self.queue.after(duration_us, SimEvent::Computed { member: m, incarnation, done });
             }
             Effect::Query { message } => self.on_query(m, *message),
-            Effect::Tell { letter } => self.send_notification(m, letter),
+            Effect::Notify { notification } => self.send_notification(m, notification),
             Effect::Reply { request, reply } => self.on_reply(m, request, reply),
             Effect::Changed { key, entry } => self.on_changed(m, &key, &entry),
             Effect::Roster { changes: _ } => {}

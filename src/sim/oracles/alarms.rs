@@ -40,7 +40,7 @@ pub(crate) struct Alarms {
     /// Who has sent each message first.
     sent: BTreeMap<(Number, String, u64), Process>,
     /// Pairs of an alarm and a receiver that was notified of it.
-    told: BTreeSet<(Number, String)>,
+    notified: BTreeSet<(Number, String)>,
     /// Rules with subjects, and the receivers whose last message about them was an unconfirmed firing alarm.
     unconfirmed: BTreeSet<(RegionId, (String, About), String)>,
     /// The unconfirmed firing alarms that receivers have got, each with its start.
@@ -80,7 +80,7 @@ impl Alarms {
                 let newest = self.acknowledged.entry(number.clone()).or_insert(index);
                 *newest = index.max(*newest);
             }
-            for (to, delivery) in &alarm.told {
+            for (to, delivery) in &alarm.deliveries {
                 let done = self.done.entry((number.clone(), to.clone())).or_insert((index, delivery.news));
                 let is_forgotten = index > done.0 && delivery.news < done.1;
                 let was_forgotten = index < done.0 && delivery.news > done.1;
@@ -117,7 +117,7 @@ impl Alarms {
     ) -> OracleResult {
         let number = (region.clone(), notification.alarm.number.unwrap_or_default());
         let first = self.sent.insert((number.clone(), notification.to.clone(), notification.alarm.news), by);
-        self.told.insert((number, notification.to.clone()));
+        self.notified.insert((number, notification.to.clone()));
         match first.filter(|first| !is_excused(*first)) {
             Some(first) => {
                 Err(format!("{first:?} and {by:?} both notified {} of alarm {}", notification.to, notification.id))
@@ -133,7 +133,7 @@ impl Alarms {
         if !notification.id.is_empty()
             && let Some(number) = alarm.number
         {
-            self.told.insert(((region.clone(), number), to.clone()));
+            self.notified.insert(((region.clone(), number), to.clone()));
         }
         if notification.unconfirmed && alarm.state == State::Ringing {
             self.unconfirmed_starts.insert((key.0.clone(), key.1.clone(), key.2.clone(), alarm.since));
@@ -179,11 +179,12 @@ impl Alarms {
     }
 
     fn is_known(&self, due: &(Number, String)) -> bool {
-        self.told.contains(due) || (self.done.contains_key(due) && (self.is_resumed(due) || self.is_summarized(due)))
+        self.notified.contains(due)
+            || (self.done.contains_key(due) && (self.is_resumed(due) || self.is_summarized(due)))
     }
 
     /// A receiver that was never notified of an alarm, although a committed document requires it.
-    pub(crate) fn untold(&self) -> Option<String> {
+    pub(crate) fn missing_notification(&self) -> Option<String> {
         let (number, to) =
             self.done.keys().find(|due| !self.is_known(due) && !self.is_held(due) && !self.is_withdrawn(due))?;
         Some(format!("{to} was never notified of alarm {number:?}"))
@@ -227,7 +228,7 @@ mod tests {
             seen: None,
             news: 1,
             news_at: None,
-            told: BTreeMap::from([("duty".into(), Delivery { news: notified, ..Delivery::default() })]),
+            deliveries: BTreeMap::from([("duty".into(), Delivery { news: notified, ..Delivery::default() })]),
             ..Alarm::default()
         }
     }
@@ -248,7 +249,7 @@ mod tests {
 
     #[test]
     fn an_unconfirmed_alarm_and_its_end_count_only_for_the_alarm_with_that_start() {
-        for (since, is_told) in [(Wall::default(), true), (Wall::from_millis(1), false)] {
+        for (since, is_notified) in [(Wall::default(), true), (Wall::from_millis(1), false)] {
             let mut alarms = Alarms::default();
             assert_eq!(alarms.committed(&saying(1, alarm("warm", 2))), Ok(()));
             for state in [State::Ringing, State::Over] {
@@ -258,7 +259,7 @@ mod tests {
                     Notification { by, region: None, id: String::new(), to: "duty".into(), unconfirmed: true, alarm };
                 alarms.on_received(&notification, &RegionId::new("main").unwrap());
             }
-            assert_eq!(alarms.untold().is_none(), is_told);
+            assert_eq!(alarms.missing_notification().is_none(), is_notified);
         }
     }
 
@@ -275,9 +276,9 @@ mod tests {
             let mut alarms = Alarms::default();
             assert_eq!(alarms.committed(&Document::seal(header)), Ok(()));
             if is_known {
-                alarms.told.insert(((RegionId::new("main").unwrap(), 7), "duty".into()));
+                alarms.notified.insert(((RegionId::new("main").unwrap(), 7), "duty".into()));
             }
-            assert_eq!(alarms.untold().is_none(), is_known && is_held);
+            assert_eq!(alarms.missing_notification().is_none(), is_known && is_held);
         }
     }
 
@@ -286,13 +287,13 @@ mod tests {
         let cases = [(true, false, true), (true, false, false), (true, true, true), (false, false, true)];
         for (is_acknowledged, is_listed, is_escalation) in cases {
             let mut later = Alarm { seen: is_acknowledged.then(Wall::default), ..alarm("warm", 0) };
-            later.told.retain(|_, _| is_listed);
+            later.deliveries.retain(|_, _| is_listed);
 
             let mut alarms = Alarms::default();
             alarms.escalation_receivers.extend(is_escalation.then(|| "duty".to_owned()));
             assert_eq!(alarms.committed(&saying(1, alarm("warm", 0))), Ok(()));
             assert_eq!(alarms.committed(&saying(2, later)), Ok(()));
-            assert_eq!(alarms.untold().is_none(), is_acknowledged && !is_listed && is_escalation);
+            assert_eq!(alarms.missing_notification().is_none(), is_acknowledged && !is_listed && is_escalation);
         }
     }
 
@@ -300,7 +301,7 @@ mod tests {
     fn a_message_that_comes_twice_or_never_is_detected() {
         let mut alarms = Alarms::default();
         assert_eq!(alarms.committed(&saying(1, alarm("warm", 0))), Ok(()));
-        assert!(alarms.untold().is_some());
+        assert!(alarms.missing_notification().is_some());
         let [main, other] = ["main", "other"].map(|region| RegionId::new(region).unwrap());
         let by = NodeId::new("a").unwrap();
         let notification = Notification {
@@ -312,9 +313,9 @@ mod tests {
             alarm: alarm("warm", 0),
         };
         assert_eq!(alarms.sent(&notification, &other, (0, 1), |_| false), Ok(()));
-        assert!(alarms.untold().is_some(), "that was another alarm 7");
+        assert!(alarms.missing_notification().is_some(), "that was another alarm 7");
         assert_eq!(alarms.sent(&notification, &main, (0, 1), |_| false), Ok(()));
-        assert_eq!(alarms.untold(), None);
+        assert_eq!(alarms.missing_notification(), None);
         assert_eq!(alarms.sent(&notification, &main, (0, 2), |first| first == (0, 1)), Ok(()));
         assert!(alarms.sent(&notification, &main, (0, 2), |_| false).is_err());
     }

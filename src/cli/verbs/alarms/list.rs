@@ -13,7 +13,7 @@ use crate::print::{output, time};
 use crate::verbs::status::refuse_lost_store;
 use sensorctl_core::alarm::about::Cause;
 use sensorctl_core::alarm::state::{Ending, State};
-use sensorctl_gateway::api::alarms::{AlarmRow, ToldRow, may_be_elsewhere, number_of};
+use sensorctl_gateway::api::alarms::{AlarmRow, DeliveryRow, may_be_elsewhere, number_of};
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::rules::SilenceRow;
 use sensorctl_gateway::config::did_you_mean;
@@ -170,8 +170,8 @@ const COLUMNS: &[Column<AlarmRow>] = &[
             since.map(|since| duration_ms((Timestamp::now().as_millisecond() - since.as_millisecond()).max(0) as u64)),
         )
     }),
-    text("sent", |row| match row.told.iter().filter_map(|told| told.at.as_deref()).max() {
-        _ if row.told.iter().any(|told| told.failed.is_some()) => "failed".to_owned(),
+    text("sent", |row| match row.deliveries.iter().filter_map(|delivery| delivery.at.as_deref()).max() {
+        _ if row.deliveries.iter().any(|delivery| delivery.failed.is_some()) => "failed".to_owned(),
         Some(at) => clock(at),
         None => NONE.to_owned(),
     }),
@@ -183,11 +183,11 @@ const COLUMNS: &[Column<AlarmRow>] = &[
         or_dash(row.observation.cause.map(|cause| format!("{}{limit}{detail}", cause.as_str())))
     })),
     wide(text("told", |row| {
-        row.told.iter().map(|delivery| describe_delivery(delivery, row.silenced)).collect::<Vec<_>>().join(", ")
+        row.deliveries.iter().map(|delivery| describe_delivery(delivery, row.silenced)).collect::<Vec<_>>().join(", ")
     })),
 ];
 
-fn describe_delivery(delivery: &ToldRow, is_silenced: bool) -> String {
+fn describe_delivery(delivery: &DeliveryRow, is_silenced: bool) -> String {
     let to = &delivery.to;
     match (&delivery.failed, &delivery.by) {
         (Some(why), _) => format!("{to}: {why}"),

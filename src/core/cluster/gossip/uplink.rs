@@ -261,7 +261,7 @@ impl Uplinks {
         } else {
             None
         };
-        let notified = if name == system::TOLD { regions_with_receipts(replica, key) } else { BTreeSet::new() };
+        let notified = if name == system::RECEIPTS { regions_with_receipts(replica, key) } else { BTreeSet::new() };
         let stale = claim.as_ref().map_or(0, count_stale);
         let top = claim.map(|claim| (claim.term, claim.outline.map_or(0, |outline| outline.layout)));
 
@@ -276,8 +276,8 @@ impl Uplinks {
             // and the end of a suspicion, without which it would declare a living gateway dead (M5).
             let is_urgent = match name {
                 _ if uplink.is_own => confirm || !policy(&key.channel).may_wait,
-                system::TELL => true,
-                system::TOLD => notified.contains(&uplink.site),
+                system::DELEGATIONS => true,
+                system::RECEIPTS => notified.contains(&uplink.site),
                 system::TOP => std::mem::replace(&mut uplink.top, top) != top || stale < uplink.stale,
                 system::NODE => uplink.suspected.remove(&key.origin),
                 _ if suspect.as_ref().is_some_and(|suspect| uplink.suspected.contains(suspect)) => true,

@@ -65,7 +65,7 @@ impl Report<'_> {
         alarm.evidence = alarm.evidence.max(Some(self.episode.until));
 
         if is_another && !self.episode.may_continue {
-            if alarm.silenced || receivers.iter().all(|to| alarm.told.get(to).is_some_and(Delivery::is_known)) {
+            if alarm.silenced || receivers.iter().all(|to| alarm.deliveries.get(to).is_some_and(Delivery::is_known)) {
                 alarm.since = self.episode.since;
             }
             alarm.observation = self.episode.peak.clone();
@@ -170,7 +170,7 @@ impl Alarms {
 
         alarm.silenced = is_silenced(&alarm, if is_undated { *since } else { fired }) && is_silenced(&alarm, *until);
         if !alarm.silenced {
-            alarm.told = receivers.into_iter().map(|to| (to, Delivery::default())).collect();
+            alarm.deliveries = receivers.into_iter().map(|to| (to, Delivery::default())).collect();
         }
         // Receivers get a subject's alarms in the order of this list.
         self.alarms.insert(pending.unwrap_or(self.alarms.len()), alarm);

@@ -57,7 +57,7 @@ impl Alarms {
             let is_in_period = receipt.since.is_some_and(|since| since <= alarm.since);
             if is_alike && is_in_period && alarm.is_missed_by(&receipt.to) {
                 let delivery = Delivery { news: alarm.news, at: Some(receipt.at), ..Delivery::default() };
-                alarm.told.insert(receipt.to.clone(), delivery);
+                alarm.deliveries.insert(receipt.to.clone(), delivery);
             }
         }
     }
@@ -66,12 +66,12 @@ impl Alarms {
 impl Alarm {
     /// Whether it has ended before one of its receivers heard of it.
     fn is_missed_by(&self, receiver: &str) -> bool {
-        !self.is_on() && self.told.get(receiver).is_some_and(|delivery| !delivery.is_known())
+        !self.is_on() && self.deliveries.get(receiver).is_some_and(|delivery| !delivery.is_known())
     }
 
     /// Whether one of its receivers also lacks the notification before the latest one.
     fn has_skipped_revision(&self, receiver: &str) -> bool {
-        self.told[receiver].news + 1 < self.news
+        self.deliveries[receiver].news + 1 < self.news
     }
 }
 
@@ -79,7 +79,7 @@ impl Alarm {
 pub(super) fn next_message(backlog: &[&Alarm], receiver: &str) -> Alarm {
     let oldest = backlog[0];
     let mut alarm = summary(backlog, receiver).unwrap_or_else(|| oldest.clone());
-    alarm.told.clear();
+    alarm.deliveries.clear();
 
     match alarm.last_wrong.take() {
         // The alarm has ended, but the receiver lacks its last firing notification. It gets that before the end.

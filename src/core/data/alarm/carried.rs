@@ -40,7 +40,7 @@ impl Alarms {
         fired.sort_by_key(|alarm| alarm.number);
 
         // Keep what each receiver has been sent, and drop the state of deliveries that were still in progress.
-        for delivery in fired.iter_mut().flat_map(|alarm| alarm.told.values_mut()) {
+        for delivery in fired.iter_mut().flat_map(|alarm| alarm.deliveries.values_mut()) {
             delivery.postpone();
         }
 

@@ -39,7 +39,7 @@ pub(crate) struct Incident {
 impl Incident {
     /// An incident that no document records. It has only the fields of `alarm` that a merge needs.
     pub(crate) fn new(region: &RegionId, receiver: &str, alarm: &Alarm) -> Self {
-        let alarm = Alarm { told: [].into(), last_wrong: None, over: None, missing: None, ..alarm.clone() };
+        let alarm = Alarm { deliveries: [].into(), last_wrong: None, over: None, missing: None, ..alarm.clone() };
         Self {
             region: region.clone(),
             receiver: receiver.to_owned(),
@@ -84,7 +84,7 @@ impl Incident {
         let (news, at) = if self.is_unanswered { (0, None) } else { (alarm.news, alarm.news_at.or(alarm.rang)) };
         if !self.receiver.is_empty() {
             let by = (!self.is_unanswered).then(|| writer.clone());
-            alarm.told.insert(self.receiver.clone(), Delivery { news, at, by, ..Delivery::default() });
+            alarm.deliveries.insert(self.receiver.clone(), Delivery { news, at, by, ..Delivery::default() });
         }
         alarm
     }

@@ -17,7 +17,7 @@ impl Alarms {
     /// Merges `theirs`. Returns the alarm if this table lacked it, and it fires now under the next number.
     pub(crate) fn merge(&mut self, theirs: Alarm, now: Wall) -> Option<&mut Alarm> {
         // An acknowledgement of an alarm that has ended meanwhile says nothing about the next one.
-        if theirs.told.is_empty()
+        if theirs.deliveries.is_empty()
             && let Some(ended) = self.alarms.iter_mut().find(|ours| !ours.is_on() && theirs.acknowledges(ours, now))
         {
             ended.take_acknowledgement(&theirs);
@@ -26,7 +26,7 @@ impl Alarms {
 
         let active = self.alarms.iter().position(|ours| ours.is_on() && ours.has_subject_of(&theirs));
         let firing = active.filter(|index| self.alarms[*index].is_firing());
-        let is_end_delivered = !theirs.told.is_empty() && theirs.unsent().next().is_none();
+        let is_end_delivered = !theirs.deliveries.is_empty() && theirs.unsent().next().is_none();
 
         match (theirs.state, active, firing) {
             (State::Waiting, None, _) => self.alarms.push(theirs),
@@ -49,9 +49,9 @@ impl Alarms {
     fn adopt_firing(&mut self, mut theirs: Alarm, pending: Option<usize>, now: Wall) -> Option<&mut Alarm> {
         let mut ended = self.alarms.iter_mut().rev().filter(|ours| !ours.is_on() && ours.has_subject_of(&theirs));
         if let Some(ours) = ended.find(|ours| ours.is_unsent_end_of(&theirs)) {
-            for (receiver, their) in theirs.told {
+            for (receiver, their) in theirs.deliveries {
                 let news = their.news.min(ours.news.saturating_sub(1));
-                let delivery = ours.told.entry(receiver).or_insert(Delivery { news, ..their });
+                let delivery = ours.deliveries.entry(receiver).or_insert(Delivery { news, ..their });
                 delivery.at = delivery.at.or(their.at);
             }
             if ours.seen.is_some() {
@@ -71,7 +71,7 @@ impl Alarms {
                 self.adopt_ended(theirs, pending, now);
                 return None;
             }
-            if theirs.told.is_empty() && !theirs.continues_as(&self.alarms[index], now) {
+            if theirs.deliveries.is_empty() && !theirs.continues_as(&self.alarms[index], now) {
                 return None;
             }
             self.alarms.remove(index);
@@ -84,8 +84,8 @@ impl Alarms {
         if theirs.ended == Some(Ending::Past)
             && let Some(ours) = self.alarms.iter_mut().find(|ours| ours.overlaps(&theirs))
         {
-            for receiver in theirs.told.into_keys() {
-                ours.told.entry(receiver).or_default();
+            for receiver in theirs.deliveries.into_keys() {
+                ours.deliveries.entry(receiver).or_default();
             }
         } else {
             self.insert(theirs, active, now);
@@ -104,7 +104,7 @@ impl Alarms {
 
 impl Alarm {
     fn is_known(&self) -> bool {
-        self.told.values().any(Delivery::is_known)
+        self.deliveries.values().any(Delivery::is_known)
     }
 
     /// Whether this alarm has fired for the condition of an ended one, at some of the same time.
@@ -119,8 +119,8 @@ impl Alarm {
     /// A receiver that has the start of a `later` alarm must not get the end of this one.
     fn skip_end_before(&mut self, later: &Self) {
         if self.over.is_some_and(|over| over < later.since) {
-            for (receiver, delivery) in &mut self.told {
-                if delivery.is_known() && later.told.get(receiver).is_some_and(Delivery::is_known) {
+            for (receiver, delivery) in &mut self.deliveries {
+                if delivery.is_known() && later.deliveries.get(receiver).is_some_and(Delivery::is_known) {
                     delivery.news = self.news;
                 }
             }
@@ -161,8 +161,10 @@ impl Alarm {
         let closes_nothing = self.ended == Some(Ending::Past) && theirs.is_known();
         let is_same = self.rang == theirs.rang && !closes_nothing;
         let ends_after_their_start = self.last_wrong.is_some() && self.over.is_some_and(|over| over >= theirs.since);
-        let all_lack_end =
-            theirs.told.keys().all(|to| self.told.get(to).map_or(is_same, |delivery| delivery.news < self.news));
+        let all_lack_end = theirs
+            .deliveries
+            .keys()
+            .all(|to| self.deliveries.get(to).map_or(is_same, |delivery| delivery.news < self.news));
 
         (is_same || ends_after_their_start) && all_lack_end
     }
@@ -185,8 +187,8 @@ impl Alarm {
         if is_same {
             self.raise_revision(theirs.news);
         }
-        for (receiver, their) in theirs.told {
-            let delivery = self.told.entry(receiver).or_default();
+        for (receiver, their) in theirs.deliveries {
+            let delivery = self.deliveries.entry(receiver).or_default();
             delivery.at = delivery.at.or(their.at);
             // This table sends its own start, since it may have sent an earlier end after the other side's start.
             if is_same && delivery.news > 0 {
@@ -196,7 +198,7 @@ impl Alarm {
 
         // A receiver gets the number of this alarm by one more message, unless somebody has acknowledged it.
         if self.seen.is_some() && !follows_end {
-            for delivery in self.told.values_mut().filter(|delivery| delivery.news == 0 && delivery.is_known()) {
+            for delivery in self.deliveries.values_mut().filter(|delivery| delivery.news == 0 && delivery.is_known()) {
                 delivery.news = self.news;
             }
         }
@@ -206,8 +208,10 @@ impl Alarm {
     fn unite_with_end(&mut self, theirs: Self, now: Wall) {
         if self.rang != theirs.rang {
             // That end may have come after our start.
-            self.is_unverified |=
-                theirs.told.keys().any(|to| self.told.get(to).is_some_and(|delivery| delivery.news == self.news));
+            self.is_unverified |= theirs
+                .deliveries
+                .keys()
+                .any(|to| self.deliveries.get(to).is_some_and(|delivery| delivery.news == self.news));
             return;
         }
 
@@ -222,8 +226,8 @@ impl Alarm {
             self.raise_revision(theirs.news - 1);
             resolve(self, theirs.observation, theirs.evidence, now);
             self.over = self.evidence.or(self.over);
-            for (receiver, their) in theirs.told {
-                self.told.insert(receiver, Delivery { news: self.news, ..their });
+            for (receiver, their) in theirs.deliveries {
+                self.deliveries.insert(receiver, Delivery { news: self.news, ..their });
             }
             return;
         }
@@ -239,7 +243,7 @@ impl Alarm {
     /// Skips the revisions that the other side has used: receivers drop a message whose revision they have.
     fn raise_revision(&mut self, used: u64) {
         let next = self.news.max(used);
-        for delivery in self.told.values_mut().filter(|delivery| delivery.news == self.news) {
+        for delivery in self.deliveries.values_mut().filter(|delivery| delivery.news == self.news) {
             delivery.news = next;
         }
         self.news = next;
@@ -256,11 +260,11 @@ mod tests {
     }
 
     /// An alarm that fired at `second`, with the revision that each receiver has.
-    fn firing(second: u64, told: &[(&str, u64)]) -> Alarm {
+    fn firing(second: u64, deliveries: &[(&str, u64)]) -> Alarm {
         let delivery = |news| Delivery { news, at: (news > 0).then_some(at(second)), ..Delivery::default() };
-        let told = told.iter().map(|(to, news)| ((*to).to_owned(), delivery(*news))).collect();
+        let deliveries = deliveries.iter().map(|(to, news)| ((*to).to_owned(), delivery(*news))).collect();
         let (since, rang) = (at(second), Some(at(second)));
-        Alarm { state: State::Ringing, number: Some(1), news: 1, since, rang, told, ..Alarm::default() }
+        Alarm { state: State::Ringing, number: Some(1), news: 1, since, rang, deliveries, ..Alarm::default() }
     }
 
     #[test]
@@ -275,7 +279,8 @@ mod tests {
                 for side in order.into_iter().chain(order) {
                     alarms.merge(sides[side].clone(), at(100));
                 }
-                let unsent = |it: &Alarm| Vec::from_iter(it.told.iter().map(|(to, it)| (to.clone(), it.news == 0)));
+                let unsent =
+                    |it: &Alarm| Vec::from_iter(it.deliveries.iter().map(|(to, it)| (to.clone(), it.news == 0)));
                 let result: Vec<_> = alarms.alarms.iter().map(|it| (it.state, it.seen, unsent(it))).collect();
                 let expected = [
                     (State::Over, None, vec![("a".to_owned(), true)]),
@@ -290,14 +295,14 @@ mod tests {
     fn an_end_at_one_receiver_is_not_sent_to_another_that_has_the_next_alarm() {
         let agreed = Alarm { episode: Some(1), seen: Some(at(2)), ..firing(1, &[("a", 1), ("b", 1)]) };
         let end = Alarm { state: State::Over, news: 2, evidence: Some(at(10)), seen: None, ..agreed.clone() };
-        let end = Alarm { told: firing(1, &[("b", 2)]).told, ..end };
+        let end = Alarm { deliveries: firing(1, &[("b", 2)]).deliveries, ..end };
         let next = Alarm { episode: Some(2), evidence: Some(at(15)), ..firing(15, &[("a", 1)]) };
         for sides in [[&end, &next], [&next, &end]] {
             let mut alarms = Alarms { alarms: vec![agreed.clone()], last: 1, ..Alarms::default() };
             for side in sides {
                 alarms.merge(side.clone(), at(100));
             }
-            assert!(!alarms.alarms.iter().any(|it| !it.is_on() && it.told["a"].news < it.news), "{alarms:?}");
+            assert!(!alarms.alarms.iter().any(|it| !it.is_on() && it.deliveries["a"].news < it.news), "{alarms:?}");
             assert!(alarms.alarms.iter().any(|it| it.is_on() && it.seen.is_none()), "{alarms:?}");
         }
     }
@@ -315,7 +320,7 @@ mod tests {
         let ended = Alarm { state: State::Over, over: Some(at(5)), news: 2, ..firing(1, &[("a", 1)]) };
         let mut alarms = Alarms { alarms: vec![ended, firing(10, &[("a", 0)])], ..Alarms::default() };
         alarms.merge(Alarm { seen: Some(at(15)), ..firing(10, &[("a", 1)]) }, at(20));
-        assert_eq!(alarms.alarms[1].told["a"].news, 0);
+        assert_eq!(alarms.alarms[1].deliveries["a"].news, 0);
     }
 
     #[test]

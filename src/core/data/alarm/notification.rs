@@ -58,7 +58,8 @@ impl ReceiverStates {
 #[serde(default)]
 pub struct Delegations {
     /// Notifications to send now.
-    pub letters: Vec<Notification>,
+    #[serde(rename = "letters")]
+    pub notifications: Vec<Notification>,
     /// Notifications from a region without a leader. Older versions, which would resend them forever, skip this field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unconfirmed: Vec<Notification>,
@@ -166,7 +167,7 @@ impl Alarms {
     pub(crate) fn notifications<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = Notification> + 'a {
         let mut notifications = Vec::new();
         for ((.., to), backlog) in self.backlogs() {
-            let Some(by) = backlog[0].told[to].by.clone() else { continue };
+            let Some(by) = backlog[0].deliveries[to].by.clone() else { continue };
             let alarm = backlog::next_message(&backlog, to);
             let Some(number) = alarm.number else { continue };
             let id = format!("{prefix}{number}");
@@ -181,7 +182,7 @@ impl Alarms {
     pub(crate) fn has_updates_for(&self, document: &Self) -> bool {
         let [ours, theirs] = [self, document].map(|alarms| {
             let fired = alarms.alarms.iter().filter(|alarm| alarm.number.is_some());
-            fired.map(|alarm| (alarm.number, alarm.news, &alarm.told, alarm.seen, alarm.silenced))
+            fired.map(|alarm| (alarm.number, alarm.news, &alarm.deliveries, alarm.seen, alarm.silenced))
         });
         ours.ne(theirs)
     }
@@ -315,8 +316,8 @@ mod tests {
                 [("duty".to_owned(), SendFailure { at: at(second), why: name.into(), is_bypassed: false })].into();
             reports.insert(node(name), ReceiverStates { failing, ..ReceiverStates::default() });
             alarms.route(&[node("a"), node("b")], &reports, at(second));
-            let told = &alarms.alarms[0].told["duty"];
-            (told.by.clone().unwrap().to_string(), told.failed.clone())
+            let delivery = &alarms.alarms[0].deliveries["duty"];
+            (delivery.by.clone().unwrap().to_string(), delivery.failed.clone())
         };
         assert_eq!(after_failure("a", 1), ("b".to_owned(), None));
         assert_eq!(after_failure("b", 2), ("a".to_owned(), Some("a".to_owned())));
@@ -401,9 +402,9 @@ mod tests {
     }
 
     #[test]
-    fn whom_nobody_can_tell_is_still_named() {
+    fn a_receiver_that_nobody_can_notify_is_still_named() {
         let mut alarms = ringing([("a", config(1, vec![rule(5.0, &["ghost"])], &[])), ("b", AlarmConfig::default())]);
         alarms.address(&[node("a"), node("b")]);
-        assert_eq!(alarms.alarms[0].told["ghost"].by, None);
+        assert_eq!(alarms.alarms[0].deliveries["ghost"].by, None);
     }
 }

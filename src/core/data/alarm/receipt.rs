@@ -68,10 +68,10 @@ impl Receipt {
 
         let delivery =
             Delivery { news: self.news, at: Some(self.at), failed: self.failed.clone(), ..Delivery::default() };
-        match alarm.told.get_mut(&self.to) {
+        match alarm.deliveries.get_mut(&self.to) {
             Some(due) => *due = Delivery { by: due.by.take(), ..delivery },
             None => {
-                alarm.told.insert(self.to.clone(), delivery);
+                alarm.deliveries.insert(self.to.clone(), delivery);
                 alarm.drop_repetitions();
             }
         }
@@ -80,7 +80,7 @@ impl Receipt {
 
     /// Whether its alarm has yet to record it.
     pub(crate) fn is_new_to(&self, alarm: &Alarm) -> bool {
-        match alarm.told.get(&self.to) {
+        match alarm.deliveries.get(&self.to) {
             Some(delivery) => delivery.news < self.news,
             // An acknowledgement has withdrawn an escalation that was under way. Its receiver is owed the end.
             None => alarm.seen.is_some(),

@@ -67,7 +67,7 @@ impl Alarms {
                 if alarm.seen.is_some() {
                     // An escalation that was not sent in time is withdrawn, so its receivers get no end either.
                     let is_escalation = |name: &String| rule.escalate.contains(name) && !first.contains(name);
-                    alarm.told.retain(|name, delivery| delivery.is_known() || !is_escalation(name));
+                    alarm.deliveries.retain(|name, delivery| delivery.is_known() || !is_escalation(name));
                 }
             }
 
@@ -76,8 +76,8 @@ impl Alarms {
             let Some((rule, first)) = rule else { continue };
             // After a hold an alarm can escalate at once, while the first receivers still get the end of the last one.
             let awaits_first =
-                first.iter().filter_map(|name| alarm.told.get(name)).any(|delivery| is_under_way(delivery, now));
-            for (name, delivery) in alarm.told.iter_mut().filter(|(name, _)| !first.contains(name)) {
+                first.iter().filter_map(|name| alarm.deliveries.get(name)).any(|delivery| is_under_way(delivery, now));
+            for (name, delivery) in alarm.deliveries.iter_mut().filter(|(name, _)| !first.contains(name)) {
                 let must_wait = if rule.escalate.contains(name) {
                     awaits_first && !delivery.is_known() && delivery.due == Some(now)
                 } else {
@@ -111,7 +111,7 @@ impl Alarms {
     pub(crate) fn reaches_nobody(&self, now: Wall) -> bool {
         self.alarms.iter().filter(|alarm| alarm.is_firing() && !alarm.silenced).any(|alarm| {
             let failed: Vec<&String> = undelivered(alarm, now).map(|(to, _)| to).collect();
-            let mut others = alarm.told.iter().filter(|(to, _)| !failed.contains(to));
+            let mut others = alarm.deliveries.iter().filter(|(to, _)| !failed.contains(to));
             // A merge may have brought the receipt of an earlier alarm, whose end the receiver has got since.
             !failed.is_empty()
                 && !others.any(|(_, delivery)| delivery.news > 0 || delivery.at.is_some_and(|at| at >= alarm.since))
@@ -160,7 +160,7 @@ fn update_escalation(alarm: &mut Alarm, rule: &Rule, now: Wall) -> bool {
     let from_now = rule.escalate_after_ms.map(|after| now + Duration::from_millis(after));
     // A running timer is kept, but never ends later than a new one would.
     alarm.escalates = alarm.escalates.or(from_now).min(from_now);
-    let is_nobody_on_duty = alarm.told.is_empty();
+    let is_nobody_on_duty = alarm.deliveries.is_empty();
     is_nobody_on_duty || alarm.escalates.is_some_and(|at| at <= now) || undelivered(alarm, now).next().is_some()
 }
 
@@ -207,7 +207,7 @@ impl<'a> Senders<'a> {
     fn add_receivers(&self, alarm: &mut Alarm, receivers: &[String], is_due: impl Fn(&Alarm, &str) -> bool) {
         for name in receivers {
             if !self.is_off_hours(name) && is_due(alarm, name) {
-                alarm.told.entry(name.clone()).or_default();
+                alarm.deliveries.entry(name.clone()).or_default();
             }
         }
     }
@@ -217,7 +217,7 @@ impl<'a> Senders<'a> {
         let is_firing = alarm.is_firing();
         let held: Vec<String> = alarm.held.iter().filter(|to| alarm.is_held_from(to)).cloned().collect();
 
-        for (name, delivery) in alarm.told.iter_mut().filter(|(_, delivery)| delivery.news < alarm.news) {
+        for (name, delivery) in alarm.deliveries.iter_mut().filter(|(_, delivery)| delivery.news < alarm.news) {
             let is_off_hours = self.is_off_hours(name);
             let awaits_hours = is_off_hours && (is_firing || !delivery.is_known());
             let is_silenced = is_firing && alarm.silenced;

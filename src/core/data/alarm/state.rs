@@ -135,8 +135,8 @@ pub struct Alarm {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub news_at: Option<Wall>,
     /// Delivery state per receiver, by `[[send]]` name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub told: BTreeMap<String, Delivery>,
+    #[serde(default, rename = "told", skip_serializing_if = "BTreeMap::is_empty")]
+    pub deliveries: BTreeMap<String, Delivery>,
     /// The severity that its rule had when it fired. Alertmanager identifies an alert by it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub severity: Option<Severity>,
@@ -176,7 +176,7 @@ pub struct Alarm {
     /// The id under which a gateway has listed its episode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub episode: Option<u64>,
-    /// Whether another table has told its receivers something, and no evaluation has confirmed its condition since. It
+    /// Whether another table has notified its receivers, and no evaluation has confirmed its condition since. It
     /// is sent again when one does.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unverified: bool,
@@ -311,7 +311,7 @@ impl Alarm {
 
     /// The receivers that lack its latest notification.
     pub(crate) fn unsent(&self) -> impl Iterator<Item = (&String, &Delivery)> {
-        self.told.iter().filter(|(_, delivery)| delivery.news < self.news)
+        self.deliveries.iter().filter(|(_, delivery)| delivery.news < self.news)
     }
 
     /// What stands for its number while no document has one. It is the same on all gateways.
@@ -403,13 +403,13 @@ impl Alarm {
 
     /// Whether the notification that a receiver would get next is held back.
     pub(super) fn is_held_from(&self, to: &str) -> bool {
-        self.held.contains(to) && self.told.get(to).is_some_and(|delivery| delivery.news + 1 == self.news)
+        self.held.contains(to) && self.deliveries.get(to).is_some_and(|delivery| delivery.news + 1 == self.news)
     }
 
     /// Whether all its receivers know its condition, whether or not they have its end.
     pub(crate) fn is_delivered(&self) -> bool {
         let needed = self.news.saturating_sub(u64::from(self.last_wrong.is_some())).max(1);
-        !self.told.is_empty() && self.told.values().all(|delivery| delivery.news >= needed)
+        !self.deliveries.is_empty() && self.deliveries.values().all(|delivery| delivery.news >= needed)
     }
 
     /// Drops the repetitions that are due to receivers which have the alarm, since it is acknowledged.
@@ -422,7 +422,7 @@ impl Alarm {
         let lost = if self.has_reported_gap { self.unsure.map(|(_, since)| since) } else { None };
         let changed = resumed.max(lost);
 
-        for delivery in self.told.values_mut().filter(|delivery| delivery.news < last_firing) {
+        for delivery in self.deliveries.values_mut().filter(|delivery| delivery.news < last_firing) {
             // A receiver that another table has notified may have got the end of an earlier alarm since.
             let has_alarm = if is_on { delivery.news > 0 } else { delivery.is_known() };
             if has_alarm && !is_later(changed, delivery.at) {
@@ -446,7 +446,7 @@ impl Alarms {
 
     /// The firing alarms by their handles, and whether each is acknowledged.
     pub(crate) fn firing_handles(&self) -> Vec<(u32, bool)> {
-        let firing = self.alarms.iter().filter(|alarm| alarm.is_firing() && !alarm.told.is_empty());
+        let firing = self.alarms.iter().filter(|alarm| alarm.is_firing() && !alarm.deliveries.is_empty());
         firing.map(|alarm| (alarm.handle() as u32, alarm.seen.is_some())).collect()
     }
 

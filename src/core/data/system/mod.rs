@@ -390,9 +390,9 @@ pub const HISTORY: &str = "@history";
 /// Channel of [`AlarmConfig`].
 pub const ALARMS: &str = "@alarms";
 /// Channel of [`Receipts`].
-pub(crate) const TOLD: &str = "@told";
+pub(crate) const RECEIPTS: &str = "@told";
 /// Channel of [`Delegations`].
-pub const TELL: &str = "@tell";
+pub const DELEGATIONS: &str = "@tell";
 /// Channel of the episodes that the writer has found.
 pub(crate) const MISSED: &str = "@missed";
 /// Channel of the writer's incidents: what it has sent, and what it has found without a leader.
@@ -488,9 +488,9 @@ pub enum SystemValue {
     /// `@alarms`.
     Alarms(AlarmConfig),
     /// `@told`.
-    Told(Receipts),
+    Receipts(Receipts),
     /// `@tell`.
-    Tell(Delegations),
+    Delegations(Delegations),
     /// `@waiting`.
     Waiting(Waiting),
     /// `@shared-tree`.
@@ -547,8 +547,8 @@ fn parse_any(channel: &Channel, value: &Value) -> Result<SystemValue, ValueError
         HEALTH => SystemValue::Health(value.read().map_err(json)?),
         HISTORY => SystemValue::History(value.read().map_err(json)?),
         ALARMS => SystemValue::Alarms(value.read().map_err(json)?),
-        TOLD => SystemValue::Told(value.read().map_err(json)?),
-        TELL => SystemValue::Tell(value.read().map_err(json)?),
+        RECEIPTS => SystemValue::Receipts(value.read().map_err(json)?),
+        DELEGATIONS => SystemValue::Delegations(value.read().map_err(json)?),
         WAITING => SystemValue::Waiting(value.read().map_err(json)?),
         SHARED_TREE => SystemValue::SharedTree(value.read().map_err(json)?),
         TURN => SystemValue::Turn(value.read().map_err(json)?),

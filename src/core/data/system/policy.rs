@@ -4,8 +4,8 @@ use crate::data::ledger::rules_report;
 use crate::data::signature::SIGNED;
 use crate::data::state::entry::Scope;
 use crate::data::system::{
-    ALARMS, BORDER, CHECKPOINT, FORGET, FORGET_CHANNEL, HEALTH, HISTORY, INCIDENTS, LEADER, MISSED, NODE, OUTPUT,
-    SUMMARY, SUSPECT, TELL, TEST_ENTRY, TOLD, TOP, TURN, UPGRADE, UPLINK, VOTERS, WAITING,
+    ALARMS, BORDER, CHECKPOINT, DELEGATIONS, FORGET, FORGET_CHANNEL, HEALTH, HISTORY, INCIDENTS, LEADER, MISSED, NODE,
+    OUTPUT, RECEIPTS, SUMMARY, SUSPECT, TEST_ENTRY, TOP, TURN, UPGRADE, UPLINK, VOTERS, WAITING,
 };
 use crate::id::Channel;
 
@@ -43,7 +43,7 @@ fn of_system_channel(name: &str) -> Policy {
         SUSPECT => Policy { reaches_sites: true, suits_shared_tree: true, ..PLAIN },
         LEADER | VOTERS | TOP => EVERYWHERE,
         // A gateway's alarm rules apply in all regions, and regions send notifications on each other's behalf.
-        ALARMS | TOLD | TELL | rules_report::CHANNEL => EVERYWHERE,
+        ALARMS | RECEIPTS | DELEGATIONS | rules_report::CHANNEL => EVERYWHERE,
         HEALTH => Policy { may_wait: true, ..EVERYWHERE },
         FORGET | FORGET_CHANNEL => Policy { is_stored: true, ..EVERYWHERE },
         // Every region publishes these with each checkpoint.

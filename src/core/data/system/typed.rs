@@ -32,8 +32,8 @@ system_channels! {
     Health => system::HEALTH,
     LagReport => system::HISTORY,
     LeaderClaim => system::LEADER,
-    Delegations => system::TELL,
-    Receipts => system::TOLD,
+    Delegations => system::DELEGATIONS,
+    Receipts => system::RECEIPTS,
     // A part of the report, which is cheaper to decode.
     ReceiverStates => rules_report::CHANNEL,
     RulesReport => rules_report::CHANNEL,

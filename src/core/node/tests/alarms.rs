@@ -25,9 +25,10 @@ fn regions(names: &[&str], rule: Rule) -> World {
 
 /// The notifications sent: the alarm, and the number of its message.
 fn notified(world: &World) -> Vec<(String, u64)> {
-    let mut told: Vec<_> = world.told.iter().map(|(_, letter)| (letter.id.clone(), letter.alarm.news)).collect();
-    told.sort();
-    told
+    let mut notified: Vec<_> =
+        world.notified.iter().map(|(_, notification)| (notification.id.clone(), notification.alarm.news)).collect();
+    notified.sort();
+    notified
 }
 
 #[test]
@@ -36,17 +37,18 @@ fn a_region_delegates_notifications_without_confusing_alarm_numbers() {
     let mut world = regions(&["a", "b"], rule);
     for (node, value) in [("a", 9.0), ("b", 9.0), ("a", 3.0), ("b", 3.0)] {
         let readings = vec![(Channel::new("temp").unwrap(), Reading::new(value, world.now.wall))];
-        let before = world.told.len();
+        let before = world.notified.len();
         world.ask(node, Command::Put { readings, ack: Ack::Memory });
-        world.run_until(SECONDS(60), |w| w.told.len() > before);
+        world.run_until(SECONDS(60), |w| w.notified.len() > before);
     }
     let is_over = |w: &World, node: &str| w.nodes[node].alarms().is_some_and(|alarms| alarms.alarms.is_empty());
     world.run_until(SECONDS(60), |w| is_over(w, "a") && is_over(w, "b"));
     let expected = [("a:1", 1), ("a:1", 2), ("b:1", 1), ("b:1", 2)];
     assert_eq!(notified(&world), expected.map(|(id, news)| (id.to_owned(), news)));
-    assert!(world.told.iter().all(|(by, _)| by == "a"), "only a has a way to tell somebody");
-    let asks =
-        |w: &World| w.nodes["b"].replica().of_channel(system::TELL).any(|(_, e)| e.value.as_str().contains("duty"));
+    assert!(world.notified.iter().all(|(by, _)| by == "a"), "only a has a way to notify somebody");
+    let asks = |w: &World| {
+        w.nodes["b"].replica().of_channel(system::DELEGATIONS).any(|(_, e)| e.value.as_str().contains("duty"))
+    };
     world.run_until(SECONDS(60), |w| !asks(w));
 }
 
@@ -56,15 +58,15 @@ fn another_region_notifies_of_a_regions_loss_and_return() {
     for names in [["a", "b"].as_slice(), &["a", "b", "c"]] {
         let mut world = regions(names, rule());
         world.kill("b");
-        world.run_until(SECONDS(60), |w| !w.told.is_empty());
-        let (by, letter) = world.told[0].clone();
+        world.run_until(SECONDS(60), |w| !w.notified.is_empty());
+        let (by, notification) = world.notified[0].clone();
         assert_eq!(
-            (by.as_str(), letter.id.as_str(), letter.alarm.about.other_region.as_deref()),
+            (by.as_str(), notification.id.as_str(), notification.alarm.about.other_region.as_deref()),
             ("a", "a:1", Some("b"))
         );
         let voters = names.iter().map(|home| (RegionId::new(home).unwrap(), vec![name(home)])).collect();
         world.restart_in("b", "b", &voters);
-        world.run_until(SECONDS(60), |w| w.told.len() > 1);
+        world.run_until(SECONDS(60), |w| w.notified.len() > 1);
         assert_eq!(notified(&world), [("a:1".to_owned(), 1), ("a:1".to_owned(), 2)]);
     }
 }
@@ -86,15 +88,16 @@ fn notifications_are_sent_without_a_majority_and_again_with_one() {
     world.kill("gw-3");
     let readings = vec![(Channel::new("temp").unwrap(), Reading::new(9.0, world.now.wall))];
     world.ask("gw-1", Command::Put { readings, ack: Ack::Memory });
-    world.run_until(SECONDS(60), |w| !w.told.is_empty());
+    world.run_until(SECONDS(60), |w| !w.notified.is_empty());
     let shown = world.nodes["gw-1"].alarms().unwrap().alarms[0].clone();
     assert_eq!((shown.rule.as_str(), shown.number), ("warm", None));
     let later = world.now.mono + SECONDS(60);
     world.run_until(SECONDS(61), |w| w.now.mono >= later);
     world.restart_in("gw-2", "main", &voters);
-    world.run_until(SECONDS(60), |w| w.told.len() > 1);
-    let told: Vec<_> = world.told.iter().map(|(_, letter)| (letter.unconfirmed, letter.id.as_str())).collect();
-    assert_eq!(told, [(true, ""), (false, "1")]);
+    world.run_until(SECONDS(60), |w| w.notified.len() > 1);
+    let notified: Vec<_> =
+        world.notified.iter().map(|(_, notification)| (notification.unconfirmed, notification.id.as_str())).collect();
+    assert_eq!(notified, [(true, ""), (false, "1")]);
 }
 
 #[test]
@@ -111,15 +114,17 @@ fn of_more_messages_than_an_entry_can_name_each_is_sent_once_and_noted() {
     let readings = (0..300).map(reading).collect();
     world.ask("a", Command::Put { readings, ack: Ack::Memory });
     let is_valid =
-        |w: &World| w.nodes["a"].replica().of_channel(system::TOLD).all(|(_, entry)| entry.value.check().is_ok());
+        |w: &World| w.nodes["a"].replica().of_channel(system::RECEIPTS).all(|(_, entry)| entry.value.check().is_ok());
     let is_noted = |w: &World| {
         assert!(is_valid(w), "others refuse an entry that is too long");
         let alarms = w.nodes["a"].alarms().map(|alarms| alarms.alarms.as_slice()).unwrap_or_default();
         alarms.len() == 300
-            && alarms.iter().all(|alarm| alarm.told.len() == 3 && alarm.told.values().all(|told| told.at.is_some()))
+            && alarms.iter().all(|alarm| {
+                alarm.deliveries.len() == 3 && alarm.deliveries.values().all(|delivery| delivery.at.is_some())
+            })
     };
     world.run_until(SECONDS(120), is_noted);
-    assert_eq!(world.told.len(), 900);
+    assert_eq!(world.notified.len(), 900);
 }
 
 #[test]
@@ -132,8 +137,8 @@ fn a_subsecond_excursion_fires_and_resolves() {
         let readings = vec![(Channel::new("door").unwrap(), Reading::new(value, world.now.wall))];
         world.ask("a", Command::Put { readings, ack: Ack::Memory });
     }
-    world.run_until(SECONDS(60), |w| w.told.len() == 2);
-    let values: Vec<_> = world.told.iter().map(|(_, letter)| letter.alarm.observation.value).collect();
+    world.run_until(SECONDS(60), |w| w.notified.len() == 2);
+    let values: Vec<_> = world.notified.iter().map(|(_, notification)| notification.alarm.observation.value).collect();
     assert_eq!(values, [Some(1.0), Some(0.0)]);
 }
 

@@ -105,13 +105,13 @@ impl Fleet {
     /// Runs for `seconds`, and returns the alarm states that the receiver has got since the last call.
     fn states(&mut self, seconds: u64) -> Vec<State> {
         self.world.pass(SECONDS(seconds));
-        self.world.told.drain(..).map(|(_, notification)| notification.alarm.state).collect()
+        self.world.notified.drain(..).map(|(_, notification)| notification.alarm.state).collect()
     }
 
     /// Like `states`, with the cause and the ending of each notification.
     fn causes(&mut self, seconds: u64) -> Vec<(Option<Cause>, Option<Ending>)> {
         self.world.pass(SECONDS(seconds));
-        self.world.told.drain(..).map(|(_, it)| (it.alarm.observation.cause, it.alarm.ended)).collect()
+        self.world.notified.drain(..).map(|(_, it)| (it.alarm.observation.cause, it.alarm.ended)).collect()
     }
 
     /// Leaves `gw-1` alone, until it evaluates the rules itself.

@@ -77,7 +77,7 @@ fn an_alarm_of_a_former_epoch_ends_with_the_first_good_reading() {
     put(&mut world, 1.0);
     world.insist("hub1", &Command::RecoverRegion { region: region("a") });
     world.pass(SECONDS(40));
-    let sent: Vec<_> = world.told.iter().map(|(_, it)| (it.alarm.state, it.alarm.observation.value)).collect();
+    let sent: Vec<_> = world.notified.iter().map(|(_, it)| (it.alarm.state, it.alarm.observation.value)).collect();
     assert_eq!(sent, [(State::Ringing, Some(9.0)), (State::Over, Some(1.0))]);
 }
 
@@ -199,7 +199,8 @@ fn a_hub_without_its_store_sends_the_alarms_of_its_sites_and_knows_those_that_we
     let readings = vec![(Channel::new("temp").unwrap(), Reading::new(9.0, world.now.wall))];
     world.ask("a1", Command::Put { readings, ack: Ack::Memory });
     world.pass(SECONDS(30));
-    let sent: Vec<_> = world.told.iter().map(|(by, letter)| (by.as_str(), letter.id.as_str())).collect();
+    let sent: Vec<_> =
+        world.notified.iter().map(|(by, notification)| (by.as_str(), notification.id.as_str())).collect();
     assert_eq!(sent, [("hub1", "a:1")]);
 }
 
@@ -338,7 +339,7 @@ fn a_restored_hub_does_not_miss_the_rooms_of_its_sites() {
         });
         restore(&mut world, roster, &checkpoint, 100);
         world.pass(SECONDS(120));
-        assert_eq!(world.told.len(), alarms);
+        assert_eq!(world.notified.len(), alarms);
     }
 }
 

@@ -132,10 +132,10 @@ fn a_site_is_not_lost_because_its_hub_gateway_is() {
     let (_, silent) = uplinks(&world, "a").remove(0);
     world.nodes.remove(&silent);
     world.pass(SECONDS(150));
-    assert_eq!(world.told, []);
+    assert_eq!(world.notified, []);
     world.kill("a1");
-    world.run_until(SECONDS(30), |w| !w.told.is_empty());
-    assert_eq!(world.told[0].1.id, "main:1");
+    world.run_until(SECONDS(30), |w| !w.notified.is_empty());
+    assert_eq!(world.notified[0].1.id, "main:1");
 }
 
 #[test]
@@ -177,7 +177,9 @@ fn alarms_and_writers_that_wait_go_at_once() {
     world.run_until(SECONDS(1), |w| matches!(w.reply(request), Some(Reply::Put { .. })));
     assert_eq!(held(&world, "gw-1", "b1"), Some(1.0));
     put(&mut world, "a3", 9.0, Ack::Memory);
-    world.run_until(SECONDS(3), |w| w.told.iter().any(|(by, letter)| by == "gw-1" && letter.id.starts_with("a:")));
+    world.run_until(SECONDS(3), |w| {
+        w.notified.iter().any(|(by, notification)| by == "gw-1" && notification.id.starts_with("a:"))
+    });
     assert_eq!(held(&world, "gw-1", "a3"), Some(9.0));
 }
 
@@ -327,7 +329,7 @@ fn a_filtered_site_sends_at_once_gets_no_readings_and_is_missed_soon() {
         None,
         "it has no copy at the hub unless that is set"
     );
-    assert_eq!(world.told, []);
+    assert_eq!(world.notified, []);
     world.nodes.remove("b1");
     world.run_until(SECONDS(20), |w| w.nodes["gw-3"].liveness_of(&name("b1")) == Some(Liveness::Dead));
 }
@@ -336,7 +338,7 @@ fn a_filtered_site_sends_at_once_gets_no_readings_and_is_missed_soon() {
 fn a_site_is_unfiltered_while_one_of_its_gateways_lacks_the_setting() {
     let mut world = filtered(World::empty(), &[("a", 3)], |node| node != "a3");
     assert!(gets_readings_of_the_hub(&mut world, "a1") && gets_readings_of_the_hub(&mut world, "a3"));
-    assert_eq!(world.told, []);
+    assert_eq!(world.notified, []);
 }
 
 #[test]

@@ -313,7 +313,7 @@ fn stopping_all_gateways_sends_no_alarm() {
             kill(&mut world, &next);
         }
 
-        assert_eq!(world.told, []);
+        assert_eq!(world.notified, []);
     }
 }
 
@@ -331,13 +331,13 @@ fn a_notification_that_a_stopping_leader_is_sending_is_sent_once_and_an_unfinish
         stop(&mut world, "gw-1");
         world.pass(MILLIS(200));
         if is_finished {
-            let letter = Box::new(world.hanging.take().unwrap().1.remove(0));
-            world.queue.push_back(("gw-1".into(), Event::Told { letter, outcome: Ok(()) }));
+            let notification = Box::new(world.hanging.take().unwrap().1.remove(0));
+            world.queue.push_back(("gw-1".into(), Event::Notified { notification, outcome: Ok(()) }));
             world.drain();
         }
         world.pass(SECONDS(10));
 
-        assert_eq!(world.told.len(), usize::from(!is_finished));
+        assert_eq!(world.notified.len(), usize::from(!is_finished));
     }
 }
 

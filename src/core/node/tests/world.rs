@@ -36,7 +36,7 @@ pub(super) struct World {
     pub replies: Vec<(String, RequestId, Reply)>,
     pub notices: Vec<(String, Notice)>,
     /// Messages about alarms, and who sent them.
-    pub told: Vec<(String, Notification)>,
+    pub notified: Vec<(String, Notification)>,
     /// Receivers that refuse all messages.
     pub failing: BTreeSet<String>,
     /// The node whose messages to receivers get no answer, and those messages.
@@ -141,7 +141,7 @@ impl World {
             asked: 0,
             replies: Vec::new(),
             notices: Vec::new(),
-            told: Vec::new(),
+            notified: Vec::new(),
             failing: BTreeSet::new(),
             hanging: None,
             queried: Vec::new(),
@@ -338,16 +338,16 @@ impl World {
             Effect::Notice(notice) => self.notices.push((node.to_owned(), notice)),
             Effect::Changed { .. } | Effect::Roster { .. } => {}
             Effect::Query { message } => self.queried.push((node.to_owned(), *message)),
-            Effect::Tell { letter } => {
+            Effect::Notify { notification } => {
                 if let Some((_, unanswered)) = self.hanging.as_mut().filter(|(hanging, _)| hanging == node) {
-                    return unanswered.push(*letter);
+                    return unanswered.push(*notification);
                 }
-                if self.failing.contains(&letter.to) {
+                if self.failing.contains(&notification.to) {
                     let outcome = Err("refused".to_owned());
-                    return self.queue.push_back((node.to_owned(), Event::Told { letter, outcome }));
+                    return self.queue.push_back((node.to_owned(), Event::Notified { notification, outcome }));
                 }
-                self.told.push((node.to_owned(), (*letter).clone()));
-                self.queue.push_back((node.to_owned(), Event::Told { letter, outcome: Ok(()) }));
+                self.notified.push((node.to_owned(), (*notification).clone()));
+                self.queue.push_back((node.to_owned(), Event::Notified { notification, outcome: Ok(()) }));
             }
             Effect::Stop { .. } => self.kill(node),
         }

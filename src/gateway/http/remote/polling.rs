@@ -24,7 +24,7 @@ use sensorctl_core::time::Now;
 use sensorctl_core::view::{MemberView, View};
 
 /// A site sends these at once. They change when an alarm fires, ends or is acknowledged, also without a leader.
-const CHANNELS: [&str; 4] = [system::NODE, system::LEADER, system::TELL, rules_report::CHANNEL];
+const CHANNELS: [&str; 4] = [system::NODE, system::LEADER, system::DELEGATIONS, rules_report::CHANNEL];
 /// A site that has been silent for longer has missed the keepalive of a metered uplink (M3).
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Time for the next gateway of a region, after the first has timed out.

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::api::alarms::{AlarmList, AlarmRow, ToldRow, id_of, number_of};
+use crate::api::alarms::{AlarmList, AlarmRow, DeliveryRow, id_of, number_of};
 use crate::api::endpoints;
 use crate::api::request::Call;
 use crate::api::rfc3339;
@@ -229,7 +229,7 @@ fn due(alarm: &Alarm, rules: &[Checked]) -> Option<String> {
 
 fn row(alarm: &Alarm, region: &RegionId, is_alone: bool, unconfirmed: bool) -> AlarmRow {
     let number = alarm.number.or_else(|| (alarm.state == Ring::Ringing).then(|| alarm.handle()));
-    let deliveries = alarm.told.iter().map(|(to, delivery)| ToldRow {
+    let deliveries = alarm.deliveries.iter().map(|(to, delivery)| DeliveryRow {
         to: to.clone(),
         by: delivery.by.as_ref().map(ToString::to_string),
         at: delivery.at.map(rfc3339),
@@ -250,7 +250,7 @@ fn row(alarm: &Alarm, region: &RegionId, is_alone: bool, unconfirmed: bool) -> A
         over: alarm.over.map(rfc3339),
         seen: alarm.seen.map(rfc3339),
         changed_since_seen: alarm.state == Ring::Ringing && alarm.seen.is_some() && alarm.seen <= alarm.missing,
-        told: deliveries.collect(),
+        deliveries: deliveries.collect(),
         severity: alarm.severity.unwrap_or_default(),
         silenced: alarm.silenced,
         unconfirmed,

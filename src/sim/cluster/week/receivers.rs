@@ -72,7 +72,7 @@ impl Cluster {
         let now = self.queue.now();
         let Notification { to, alarm, .. } = &*notification;
         if self.is_down(to) {
-            return self.step(m, Event::Told { letter: notification, outcome: Err("no route".to_owned()) });
+            return self.step(m, Event::Notified { notification, outcome: Err("no route".to_owned()) });
         }
 
         let region = notification.region.clone().unwrap_or_else(|| self.members[m].params.region.clone());
@@ -114,7 +114,7 @@ impl Cluster {
 
         self.queue.after(
             SECOND / 100,
-            SimEvent::Told { member: m, incarnation: self.members[m].incarnation, letter: notification },
+            SimEvent::Notified { member: m, incarnation: self.members[m].incarnation, notification },
         );
     }
 

@@ -159,7 +159,7 @@ fn gateways_are_lost_or_there() {
 }
 
 #[test]
-fn of_a_lost_region_the_first_other_one_tells() {
+fn a_lost_region_is_reported_by_the_first_other_one() {
     let rule = |name: &str| Rule { region: Some(name.into()), when: Some(When::Lost), ..Rule::default() };
     assert_eq!(seen(rule("bremen"), &[]), one("bremen", Verdict::Wrong, Some(Cause::Lost)));
     assert_eq!(seen(rule("ulm"), &[]), one("ulm", Verdict::Right, None));

@@ -254,7 +254,7 @@ impl Alarms {
             });
             *summary.observation.value.get_or_insert(0.0) += alarm.observation.alarm_count();
             summary.over = summary.over.max(alarm.over);
-            summary.told.extend(alarm.unsent().map(|(to, _)| (to.clone(), Delivery::default())));
+            summary.deliveries.extend(alarm.unsent().map(|(to, _)| (to.clone(), Delivery::default())));
         }
 
         for mut summary in summaries.into_values() {

@@ -258,7 +258,7 @@ impl Flapping {
 
     /// Whether an alarm must not wait behind the all-clear of `first`.
     fn is_urgent(&self, alarm: &Alarm, first: &Alarm, rule: Option<&Rule>, before: &Before, now: Wall) -> bool {
-        // Nobody is told of a silenced alarm, so it cannot replace `first`: the receivers would never get an all-clear.
+        // Nobody is notified of a silenced alarm, so it cannot replace `first`: the receivers would never get an all-clear.
         if alarm.silenced && alarm.ended.is_none() {
             return false;
         }
@@ -282,7 +282,7 @@ impl Flapping {
         }
         alarm.hovers = false;
         alarm.held.clear();
-        alarm.told.retain(|to, delivery| delivery.is_known() || !first.held.contains(to));
+        alarm.deliveries.retain(|to, delivery| delivery.is_known() || !first.held.contains(to));
 
         if before.has_just_ended(alarm) {
             first.over = first.over.max(alarm.over);
@@ -318,7 +318,7 @@ impl Flapping {
             } else if let Some(waiting) = waiting {
                 merge_past(waiting, alarm);
             } else {
-                alarm.held = alarm.told.keys().cloned().collect();
+                alarm.held = alarm.deliveries.keys().cloned().collect();
                 alarm.hovers = !alarm.held.is_empty();
             }
         }
@@ -346,7 +346,7 @@ fn merge_past(waiting: &mut Alarm, alarm: &mut Alarm) {
         waiting.observation = alarm.observation.clone();
     }
     waiting.observation.detail = Some(Detail::SeveralTimes);
-    alarm.told.retain(|to, _| !waiting.held.contains(to));
+    alarm.deliveries.retain(|to, _| !waiting.held.contains(to));
 }
 
 /// Adds an end to the recent ones. Returns true if they are too many.

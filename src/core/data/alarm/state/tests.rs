@@ -56,7 +56,7 @@ fn an_alarm_waits_rings_and_is_over() {
 }
 
 #[test]
-fn what_cannot_be_told_is_never_quiet() {
+fn cannot_tell_is_never_quiet() {
     let (rules, mut alarms) = (checked(warm()), Alarms::default());
     alarms.advance(&rules, found(Verdict::Wrong, None), at(0));
     // The group has no sensors any more.
@@ -172,7 +172,7 @@ fn unsent_alarms_wait_for_weeks_and_those_without_room_are_counted() {
     alarms.advance(&rules, found(Verdict::Right, Some(1.0)), at(30 * 24 * 60));
     let (summary, single) = alarms.alarms.split_first().unwrap();
     assert_eq!((summary.observation.value, single.len()), (Some(512.0), 1100 - 512));
-    assert!(summary.told["duty"].news < summary.news);
+    assert!(summary.deliveries["duty"].news < summary.news);
 }
 
 #[test]
@@ -241,9 +241,9 @@ fn with_receiver(rule: &Rule) -> (Alarms, [NodeId; 1]) {
 /// Sends all that is due, one message at a time.
 fn deliver(alarms: &mut Alarms) -> Vec<(String, State, Option<f64>)> {
     let next = || {
-        let mut letters: Vec<_> = alarms.notifications("").collect();
-        assert!(letters.len() <= 1, "{letters:?}");
-        let notification = letters.pop()?;
+        let mut notifications: Vec<_> = alarms.notifications("").collect();
+        assert!(notifications.len() <= 1, "{notifications:?}");
+        let notification = notifications.pop()?;
         alarms.apply_receipts(&[notification.receipt(at(9), Ok(()))]);
         Some((notification.id, notification.alarm.state, notification.alarm.observation.value))
     };
@@ -313,7 +313,7 @@ fn an_alarm_that_was_due_before_a_silence_is_sent_with_its_end() {
 }
 
 #[test]
-fn it_is_told_again_until_somebody_has_seen_it() {
+fn an_alarm_is_repeated_until_it_is_acknowledged() {
     let (rules, mut alarms) = (checked(Rule { repeat_ms: Some(60 * MINUTE), ..warm() }), Alarms::default());
     let go = |alarms: &mut Alarms, minute| {
         alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(minute));
@@ -325,19 +325,19 @@ fn it_is_told_again_until_somebody_has_seen_it() {
 }
 
 #[test]
-fn an_end_is_kept_until_it_is_told_and_a_new_alarm_has_a_number_of_its_own() {
+fn an_end_is_kept_until_it_is_delivered_and_a_new_alarm_has_a_number_of_its_own() {
     let (rules, mut alarms) = (checked(Rule { for_ms: 0, ..warm() }), Alarms::default());
     alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(0));
-    alarms.alarms[0].told.insert("duty".into(), Delivery::default());
+    alarms.alarms[0].deliveries.insert("duty".into(), Delivery::default());
     alarms.advance(&rules, found(Verdict::Right, Some(3.0)), at(1));
     alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(2));
     let states = |alarms: &Alarms| alarms.alarms.iter().map(|alarm| (alarm.state, alarm.number)).collect::<Vec<_>>();
     assert_eq!(states(&alarms), [(State::Over, Some(1)), (State::Ringing, Some(2))]);
-    alarms.alarms[0].told.insert("duty".into(), Delivery { news: 2, ..Delivery::default() });
+    alarms.alarms[0].deliveries.insert("duty".into(), Delivery { news: 2, ..Delivery::default() });
     alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(3));
     assert_eq!(states(&alarms), [(State::Ringing, Some(2))]);
     // No gateway has this receiver.
-    alarms.alarms[0].told.insert("nobody".into(), Delivery::default());
+    alarms.alarms[0].deliveries.insert("nobody".into(), Delivery::default());
     alarms.advance(&rules, found(Verdict::Right, Some(3.0)), at(4));
     alarms.advance(&rules, found(Verdict::Right, Some(3.0)), at(123));
     assert_eq!(states(&alarms), [(State::Over, Some(2))]);

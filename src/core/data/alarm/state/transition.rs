@@ -137,7 +137,7 @@ fn notify_if_confirmed(alarm: &mut Alarm, finding: &Finding, now: Wall) {
 
     if alarm.is_unverified && !alarm.is_newer_than(finding) {
         alarm.is_unverified = false;
-        if alarm.seen.is_none() && alarm.told.values().any(Delivery::is_known) {
+        if alarm.seen.is_none() && alarm.deliveries.values().any(Delivery::is_known) {
             alarm.notify(now);
         }
     }
@@ -226,12 +226,12 @@ pub(crate) fn end(alarm: &mut Alarm, ending: Option<Ending>, now: Wall) -> bool 
 
     if alarm.silenced {
         // Repeats that the silence held back are dropped.
-        for delivery in alarm.told.values_mut().filter(|delivery| delivery.is_known()) {
+        for delivery in alarm.deliveries.values_mut().filter(|delivery| delivery.is_known()) {
             delivery.news = alarm.news;
         }
     }
     // A silenced alarm lists only receivers that were due before the silence. A delivery to them may be in flight.
-    if !alarm.silenced || alarm.told.values().any(|delivery| !delivery.is_known()) {
+    if !alarm.silenced || alarm.deliveries.values().any(|delivery| !delivery.is_known()) {
         alarm.last_wrong = Some(alarm.observation.clone());
     }
     alarm.notify(now);

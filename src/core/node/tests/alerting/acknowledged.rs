@@ -125,7 +125,7 @@ fn an_all_clear_and_a_new_excursion_during_the_cut_are_sent() {
 }
 
 #[test]
-fn a_manager_who_was_told_before_the_acknowledgement_gets_the_all_clear() {
+fn a_manager_who_was_notified_before_the_acknowledgement_gets_the_all_clear() {
     for ends_during_cut in [false, true] {
         let mut fleet = cut_off_site(&["gw-1"], warm());
         assert_eq!(fleet.received(50), ["boss Ringing", "duty Ringing"]);
@@ -220,8 +220,8 @@ fn an_escalation_that_is_under_way_at_the_acknowledgement_gets_its_all_clear() {
         fleet.world.pass(SECONDS(3));
 
         let (_, mut unanswered) = fleet.world.hanging.take().unwrap();
-        let letter = Box::new(unanswered.pop().unwrap());
-        fleet.world.queue.push_back(("gw-1".into(), Event::Told { letter, outcome: Ok(()) }));
+        let notification = Box::new(unanswered.pop().unwrap());
+        fleet.world.queue.push_back(("gw-1".into(), Event::Notified { notification, outcome: Ok(()) }));
         assert_eq!(fleet.received(5), NOTHING);
         fleet.put(node, 1.0);
         assert_eq!(fleet.received(10), ["boss Over", "duty Over"], "{node}");

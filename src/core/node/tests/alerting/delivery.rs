@@ -58,7 +58,7 @@ fn a_sender_lists_what_rings_at_its_receiver_also_while_the_site_is_dead() {
         fleet.world.kill("shop-1");
         fleet.restart("gw-1");
         fleet.world.pass(SECONDS(20));
-        assert_eq!(open(&fleet).iter().map(|it| &it.id).collect::<Vec<_>>(), [&fleet.world.told[0].1.id]);
+        assert_eq!(open(&fleet).iter().map(|it| &it.id).collect::<Vec<_>>(), [&fleet.world.notified[0].1.id]);
         fleet.restart("shop-1");
         fleet.put(node, 1.0);
         fleet.world.run_until(SECONDS(30), |world| world.nodes["gw-1"].open_notifications("duty").is_empty());
@@ -118,8 +118,8 @@ fn a_delivered_alarm_gets_its_end_although_the_backlog_is_merged() {
         fleet.excursions("gw-1", 400);
     }
     fleet.world.failing.clear();
-    fleet.world.run_until(SECONDS(40), |w| !w.told.is_empty());
-    let sent = || fleet.world.told.iter().map(|(_, it)| &it.alarm);
+    fleet.world.run_until(SECONDS(40), |w| !w.notified.is_empty());
+    let sent = || fleet.world.notified.iter().map(|(_, it)| &it.alarm);
     assert!(sent().any(|alarm| alarm.observation.cause == Some(Cause::Overflow)));
     assert!(sent().any(|alarm| alarm.number == Some(1) && alarm.state == State::Over));
 }
@@ -132,7 +132,7 @@ fn an_alarm_escalates_at_once_if_its_receivers_are_outside_their_hours() {
     fleet.world.pass(SECONDS(5));
     fleet.put("gw-1", 9.0);
     fleet.world.pass(SECONDS(10));
-    assert_eq!(fleet.world.told.iter().map(|(_, it)| it.to.as_str()).collect::<Vec<_>>(), ["boss"]);
+    assert_eq!(fleet.world.notified.iter().map(|(_, it)| it.to.as_str()).collect::<Vec<_>>(), ["boss"]);
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn a_receiver_that_refuses_delays_neither_another_nor_the_escalation() {
         fleet.world.failing.insert(failing.to_owned());
         fleet.put("gw-1", 9.0);
         fleet.world.pass(SECONDS(30));
-        let receivers = fleet.world.told.iter().map(|(_, it)| it.to.as_str());
+        let receivers = fleet.world.notified.iter().map(|(_, it)| it.to.as_str());
         assert_eq!(receivers.filter(|name| *name != "pager").collect::<Vec<_>>(), expected);
     }
 }
@@ -176,7 +176,10 @@ fn fleet_with_an_overtaken_alarm() -> Fleet {
     fleet.put("gw-3", 1.0);
     assert_eq!(fleet.states(10), [State::Ringing, State::Over]);
     let (sender, mut unanswered) = fleet.world.hanging.take().unwrap();
-    fleet.world.queue.push_back((sender, Event::Told { letter: Box::new(unanswered.remove(0)), outcome: Ok(()) }));
+    fleet
+        .world
+        .queue
+        .push_back((sender, Event::Notified { notification: Box::new(unanswered.remove(0)), outcome: Ok(()) }));
     fleet
 }
 
@@ -193,7 +196,7 @@ fn an_alarm_that_is_ended_again_hides_no_excursion() {
     assert_eq!(fleet.states(25), [State::Over]);
     fleet.put_batch("gw-3", &[(30.0, 50), (1.0, 45)]);
     fleet.world.pass(SECONDS(15));
-    assert!(fleet.world.told.iter().any(|(_, it)| it.alarm.observation.value == Some(30.0)));
+    assert!(fleet.world.notified.iter().any(|(_, it)| it.alarm.observation.value == Some(30.0)));
 }
 
 #[test]
@@ -201,7 +204,7 @@ fn the_end_comes_outside_the_hours_although_the_site_has_missed_the_receipt() {
     let mut fleet = Fleet::new(SITES, warm());
     fleet.world.tamper = Box::new(|_, to, message| (to != "shop-1").then_some(message));
     fleet.put("shop-1", 9.0);
-    fleet.world.run_until(SECONDS(10), |world| !world.told.is_empty());
+    fleet.world.run_until(SECONDS(10), |world| !world.notified.is_empty());
     fleet.world.kill("shop-1");
     fleet.world.tamper = Box::new(|_, _, message| Some(message));
     fleet.world.ask("gw-1", Command::OffHours { receivers: ["duty".to_owned()].into() });
@@ -216,14 +219,17 @@ fn the_end_comes_outside_the_hours_although_the_site_has_missed_the_receipt() {
 #[test]
 fn an_alarm_that_arrives_just_after_the_hours_gets_its_end_although_the_receipt_is_lost() {
     let mut fleet = Fleet::new(SITES, warm());
-    fleet.world.tamper = losing_entries(|entry| entry.channel.as_str() == system::TOLD);
+    fleet.world.tamper = losing_entries(|entry| entry.channel.as_str() == system::RECEIPTS);
     fleet.world.hanging = Some(("gw-1".to_owned(), Vec::new()));
     fleet.put("shop-1", 9.0);
     fleet.world.run_until(SECONDS(10), |world| world.hanging.as_ref().is_some_and(|(_, sent)| !sent.is_empty()));
     fleet.world.ask("gw-1", Command::OffHours { receivers: ["duty".to_owned()].into() });
     fleet.world.pass(SECONDS(10));
     let (sender, mut unanswered) = fleet.world.hanging.take().unwrap();
-    fleet.world.queue.push_back((sender, Event::Told { letter: Box::new(unanswered.remove(0)), outcome: Ok(()) }));
+    fleet
+        .world
+        .queue
+        .push_back((sender, Event::Notified { notification: Box::new(unanswered.remove(0)), outcome: Ok(()) }));
     fleet.put("shop-1", 1.0);
     assert_eq!(fleet.states(20), [State::Over]);
 }

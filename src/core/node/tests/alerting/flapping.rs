@@ -27,7 +27,7 @@ fn sent_for(fleet: &mut Fleet, value: f64, minutes: usize) -> Vec<Alarm> {
         fleet.put("gw-1", value);
         fleet.world.pass(SECONDS(60));
     }
-    fleet.world.told.drain(..).map(|(_, notification)| notification.alarm).collect()
+    fleet.world.notified.drain(..).map(|(_, notification)| notification.alarm).collect()
 }
 
 #[test]
@@ -154,7 +154,8 @@ fn a_held_alarm_reaches_its_first_receivers_before_it_escalates() {
 
     fleet.put("gw-1", 5.1);
     fleet.world.pass(SECONDS(20));
-    let sent: Vec<_> = fleet.world.told.iter().map(|(_, message)| (message.to.as_str(), message.alarm.state)).collect();
+    let sent: Vec<_> =
+        fleet.world.notified.iter().map(|(_, message)| (message.to.as_str(), message.alarm.state)).collect();
     assert_eq!(sent, [("duty", Over), ("duty", Ringing), ("boss", Ringing)]);
 }
 

@@ -43,7 +43,7 @@ fn a_fault_is_sent_with_its_reason_only_if_it_outlasts_the_next_poll() {
             assert_eq!(fleet.states(60), []);
             fail(&mut fleet, retry_s);
             fleet.world.pass(SECONDS(seconds + 25));
-            assert!(fleet.world.told[0].1.alarm.observation.detail.as_ref().unwrap().ends_with("checksum error"));
+            assert!(fleet.world.notified[0].1.alarm.observation.detail.as_ref().unwrap().ends_with("checksum error"));
         }
     }
 }
@@ -143,7 +143,7 @@ fn a_further_problem_is_named_although_the_first_is_long() {
     let mut detail = |problems: &[&str]| {
         report(&mut fleet, problems);
         fleet.world.pass(SECONDS(60));
-        fleet.world.told.last().unwrap().1.alarm.observation.detail.as_deref().unwrap().to_owned()
+        fleet.world.notified.last().unwrap().1.alarm.observation.detail.as_deref().unwrap().to_owned()
     };
     assert_eq!(detail(&[&long]), long);
     let both = detail(&[&long, "its disk is full"]);

@@ -108,7 +108,7 @@ fn a_hold_ends_once_its_alarms_have_rung_for_long_enough_in_total() {
                 let [duty, boss] = ["duty", "boss"].map(|receiver| rings_at(&sent, receiver));
 
                 if boss.is_some() && heard != ringing && duty.is_none_or(|_| duty > boss) {
-                    return Err(format!("the escalated receiver is told first in phase {phase}"));
+                    return Err(format!("the escalated receiver is notified first in phase {phase}"));
                 }
                 if duty.is_some() {
                     if boss.is_none() && escalate_s.is_some_and(|seconds| unheard_s >= seconds) {

@@ -21,7 +21,7 @@ impl Fleet {
     pub(super) fn received(&mut self, seconds: u64) -> Vec<String> {
         self.world.pass(SECONDS(seconds));
         let mut all: Vec<_> =
-            self.world.told.drain(..).map(|(_, it)| format!("{} {:?}", it.to, it.alarm.state)).collect();
+            self.world.notified.drain(..).map(|(_, it)| format!("{} {:?}", it.to, it.alarm.state)).collect();
         all.sort();
         all
     }
@@ -39,8 +39,8 @@ fn the_alarm_of_a_dead_site_repeats_escalates_and_ends_when_the_site_is_back() {
     assert_eq!(fleet.received(50), ["boss Ringing", "duty Ringing"]);
     fleet.restart("shop-1");
     fleet.world.pass(SECONDS(20));
-    assert!(fleet.world.told.len() <= 2, "the site may send what is overdue at once: {:?}", fleet.world.told);
-    fleet.world.told.clear();
+    assert!(fleet.world.notified.len() <= 2, "the site may send what is overdue at once: {:?}", fleet.world.notified);
+    fleet.world.notified.clear();
     fleet.put("shop-1", 1.0);
     assert_eq!(fleet.received(300), ["boss Over", "duty Over"]);
 }

@@ -18,10 +18,10 @@ fn hub_and_shop() -> Fleet {
 /// Runs for `seconds`, and asserts that both receivers get exactly these messages.
 fn assert_both_get(fleet: &mut Fleet, seconds: u64, expected: &[(&str, State)]) {
     fleet.world.pass(SECONDS(seconds));
-    let told = std::mem::take(&mut fleet.world.told);
+    let notified = std::mem::take(&mut fleet.world.notified);
 
     for receiver in ["duty", "staff"] {
-        let alarms = told.iter().filter(|(_, it)| it.to == receiver).map(|(_, it)| &it.alarm);
+        let alarms = notified.iter().filter(|(_, it)| it.to == receiver).map(|(_, it)| &it.alarm);
         let mut got: Vec<_> = alarms.map(|alarm| (alarm.about.gateway.as_deref().unwrap(), alarm.state)).collect();
         got.sort_by_key(|(gateway, _)| *gateway);
         assert_eq!(got, expected, "{receiver}");
@@ -60,6 +60,7 @@ fn a_survivor_that_is_cut_off_from_the_hub_notifies_its_own_receiver() {
     }
     fleet.world.pass(SECONDS(70));
 
-    let lost: BTreeSet<_> = fleet.world.told.iter().filter_map(|(_, it)| it.alarm.about.gateway.as_deref()).collect();
+    let lost: BTreeSet<_> =
+        fleet.world.notified.iter().filter_map(|(_, it)| it.alarm.about.gateway.as_deref()).collect();
     assert!(lost.contains("shop-1") && lost.contains("shop-2"), "{lost:?}");
 }

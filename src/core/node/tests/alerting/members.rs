@@ -164,7 +164,7 @@ impl Room {
             self.fleet.world.pass(SECONDS(5));
         }
 
-        let messages = self.fleet.world.told.drain(..).map(|(_, Notification { alarm, .. })| {
+        let messages = self.fleet.world.notified.drain(..).map(|(_, Notification { alarm, .. })| {
             let channel = alarm.about.sensor_key().map(|key| key.channel.written().into_owned());
             let subject = channel.as_deref().and_then(|channel| channel.split('/').next()).unwrap_or("room");
             let what = match (alarm.state, alarm.ended) {

@@ -16,9 +16,9 @@ fn a_lost_majority_does_not_resolve_a_silent_sensor() {
 fn an_unsent_alarm_is_sent_after_a_restart_without_a_majority() {
     let mut fleet = Fleet::new(FLAT, warm());
     fleet.put("gw-1", 9.0);
-    fleet.world.run_until(SECONDS(10), |w| !w.told.is_empty());
+    fleet.world.run_until(SECONDS(10), |w| !w.notified.is_empty());
     // No receipt has been recorded yet, so this is equivalent to a failed attempt.
-    fleet.world.told.clear();
+    fleet.world.notified.clear();
     fleet.power_cut(0);
     fleet.restart("gw-1");
     assert_eq!(fleet.states(30), [State::Ringing]);
@@ -119,7 +119,7 @@ fn an_excursion_that_nobody_could_be_notified_of_outlasts_a_crash_without_a_majo
     fleet.put("gw-3", 1.0);
     fleet.restart("gw-1");
     fleet.world.pass(SECONDS(15));
-    assert!(fleet.world.told.iter().any(|(_, notification)| notification.alarm.observation.value == Some(9.0)));
+    assert!(fleet.world.notified.iter().any(|(_, notification)| notification.alarm.observation.value == Some(9.0)));
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn an_unconfirmed_alarm_that_one_receiver_has_is_still_sent_to_the_other() {
     fleet.put("gw-1", 1.0);
     fleet.world.failing.clear();
     let has_it = |it: &(String, Notification)| it.1.to == "manager" && it.1.alarm.observation.value == Some(9.0);
-    fleet.world.run_until(SECONDS(90), |world| world.told.iter().any(has_it));
+    fleet.world.run_until(SECONDS(90), |world| world.notified.iter().any(has_it));
 }
 
 #[test]
@@ -263,9 +263,9 @@ fn an_alarm_that_fires_again_after_an_unconfirmed_end_is_a_new_unacknowledged_me
     THREE.iter().for_each(|node| fleet.restart(node));
     fleet.put("gw-1", 9.0);
     fleet.world.pass(SECONDS(20));
-    let messages: Vec<_> = fleet.world.told.iter().map(|(_, it)| (it.alarm.state, it.alarm.news)).collect();
+    let messages: Vec<_> = fleet.world.notified.iter().map(|(_, it)| (it.alarm.state, it.alarm.news)).collect();
     assert_eq!(messages, [(State::Over, 2), (State::Ringing, 1)]);
-    assert_eq!((fleet.world.told[1].1.alarm.number, fleet.world.told[1].1.alarm.seen), (Some(2), None));
+    assert_eq!((fleet.world.notified[1].1.alarm.number, fleet.world.notified[1].1.alarm.seen), (Some(2), None));
 }
 
 #[test]
@@ -285,7 +285,7 @@ fn an_agreed_alarm_that_ended_without_a_majority_does_not_hide_the_next_excursio
     fleet.world.pass(SECONDS(10));
     fleet.world.failing.clear();
     fleet.world.pass(SECONDS(40));
-    assert!(fleet.world.told.iter().any(|(_, it)| it.alarm.observation.value == Some(99.0)));
+    assert!(fleet.world.notified.iter().any(|(_, it)| it.alarm.observation.value == Some(99.0)));
 }
 
 #[test]
@@ -303,7 +303,7 @@ fn hundreds_of_unsent_excursions_outlast_restarts_without_a_majority() {
     fleet.world.pass(SECONDS(30));
     let starts = fleet
         .world
-        .told
+        .notified
         .iter()
         .map(|(_, it)| &it.alarm.observation)
         .filter(|observation| observation.value != Some(1.0));

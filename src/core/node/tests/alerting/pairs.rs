@@ -14,13 +14,13 @@ fn report(fleet: &mut Fleet, first: Reading, second: f64) -> Vec<Option<Cause>> 
     fleet.world.pass(SECONDS(7));
     fleet.put_reading("gw-2", "temp", Reading { time: fleet.world.now.wall, ..good(second) });
     fleet.world.pass(SECONDS(7));
-    fleet.world.told.iter().map(|(_, it)| it.alarm.observation.cause).collect()
+    fleet.world.notified.iter().map(|(_, it)| it.alarm.observation.cause).collect()
 }
 
 fn begin(rule: Rule, value: f64) -> Fleet {
     let mut fleet = pair(rule);
     report(&mut fleet, good(value), value);
-    fleet.world.told.clear();
+    fleet.world.notified.clear();
     fleet
 }
 
@@ -55,7 +55,7 @@ fn one_spike_does_not_send_a_ringing_alarm_again() {
     assert_eq!(report(&mut fleet, good(9.0), 9.0), []);
     assert_eq!(report(&mut fleet, spike(-40.0), 9.0), []);
     assert_eq!(report(&mut fleet, good(-40.0), 9.0), [Some(Cause::Above)]);
-    assert!(fleet.world.told[0].1.alarm.observation.is_outdated());
+    assert!(fleet.world.notified[0].1.alarm.observation.is_outdated());
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn an_acknowledged_alarm_of_probes_that_differ_ends_when_both_are_back() {
             report(&mut fleet, good(low), high);
         }
         fleet.world.ask(&fleet.world.leader().unwrap(), Command::SeeAlarm { number: 1 });
-        fleet.world.told.drain(..).next_back().map(|(_, it)| (it.alarm.state, it.alarm.observation.value))
+        fleet.world.notified.drain(..).next_back().map(|(_, it)| (it.alarm.state, it.alarm.observation.value))
     };
     assert_eq!(show(10.5, 14.3), Some((State::Ringing, Some(10.5))));
     assert_eq!(show(0.5, 4.8), None);
@@ -90,7 +90,7 @@ fn cannot_tell_has_the_values_of_the_probes() {
     let mut fleet = begin(warm(), -20.0);
     assert_eq!(report(&mut fleet, good(8.0), -20.0), [Some(Cause::CannotTell)]);
     assert_eq!(
-        fleet.world.told[0].1.alarm.observation.detail.as_deref(),
+        fleet.world.notified[0].1.alarm.observation.detail.as_deref(),
         Some("the sensors differ: gw-1:temp: 8 °C; gw-2:temp: -20 °C")
     );
 }

@@ -27,7 +27,7 @@ fn a_site_that_does_not_return_from_a_power_cut_is_lost() {
         fleet.restart("gw-1");
         fleet.restart("yard-1");
         fleet.world.pass(SECONDS(90));
-        let lost: Vec<_> = fleet.world.told.iter().map(|(_, it)| it.alarm.about.to_string()).collect();
+        let lost: Vec<_> = fleet.world.notified.iter().map(|(_, it)| it.alarm.about.to_string()).collect();
         assert!(lost.len() == 1 && lost[0].starts_with("shop"), "{lost:?}");
     }
 }
@@ -57,7 +57,7 @@ fn a_site_that_was_cut_off_does_not_report_the_others_through_their_receiver() {
         fleet.world.pass(SECONDS(50));
         fleet.world.tamper = losing_entries(|_| false);
         fleet.world.pass(SECONDS(120));
-        let lost: Vec<_> = fleet.world.told.iter().map(|(_, it)| it.alarm.about.to_string()).collect();
+        let lost: Vec<_> = fleet.world.notified.iter().map(|(_, it)| it.alarm.about.to_string()).collect();
         assert!(lost.len() == 2 && lost.iter().all(|about| about.starts_with("shop")), "{lost:?}");
     }
 }
@@ -78,7 +78,7 @@ fn a_site_does_not_report_the_hub_through_a_sender_that_it_loses_a_moment_later(
         }
         fleet.world.tamper = losing_entries(|_| false);
         fleet.world.pass(SECONDS(120));
-        let lost: Vec<_> = fleet.world.told.iter().map(|(_, it)| it.alarm.about.to_string()).collect();
+        let lost: Vec<_> = fleet.world.notified.iter().map(|(_, it)| it.alarm.about.to_string()).collect();
         assert!(lost.len() == 2 && lost.iter().all(|about| about.starts_with("shop")), "{delay} s: {lost:?}");
     }
 }
@@ -152,7 +152,7 @@ fn a_gateway_with_a_problem_fires_until_it_has_been_healthy_for_a_while() {
     let mut fleet = Fleet::new(SINGLE, gateways(When::Unhealthy));
     fleet.world.queue.push_back(("gw-1".into(), Event::Ailing { reasons: vec!["its disk is full".into()] }));
     fleet.world.pass(SECONDS(50));
-    let observation = fleet.world.told.remove(0).1.alarm.observation;
+    let observation = fleet.world.notified.remove(0).1.alarm.observation;
     assert_eq!((observation.cause, observation.detail.as_deref()), (Some(Cause::Unhealthy), Some("its disk is full")));
     fleet.restart("gw-1");
     assert_eq!(fleet.states(110), []);
@@ -197,7 +197,7 @@ fn the_expiry_of_the_warm_sensor_of_a_group_is_no_all_clear() {
             fleet.world.pass(SECONDS(10));
             // The alarm about the group that was missing at first may be replaced.
             assert!(
-                fleet.world.told.drain(..).all(|(_, it)| it.alarm.state != State::Over || it.alarm.ended.is_some())
+                fleet.world.notified.drain(..).all(|(_, it)| it.alarm.state != State::Over || it.alarm.ended.is_some())
             );
         }
         let alarm = fleet.world.nodes["gw-1"].alarms().unwrap().alarms.iter().find(|it| it.is_firing()).unwrap();
@@ -226,7 +226,7 @@ fn the_all_clear_for_a_group_that_was_missing_has_no_cause() {
     fleet.world.pass(SECONDS(45));
     fleet.put("gw-1", 1.0);
     fleet.world.pass(SECONDS(10));
-    let causes: Vec<_> = fleet.world.told.iter().map(|(_, it)| it.alarm.observation.cause).collect();
+    let causes: Vec<_> = fleet.world.notified.iter().map(|(_, it)| it.alarm.observation.cause).collect();
     assert_eq!(causes, [Some(Cause::CannotTell), None]);
 }
 
@@ -295,7 +295,7 @@ fn a_region_is_not_back_when_its_gateway_runs_in_another() {
     let [_, lost_region] = lost_rules();
     let mut fleet = Fleet::new(SITES, lost_region);
     fleet.world.kill("shop-1");
-    fleet.world.run_until(SECONDS(60), |w| !w.told.is_empty());
+    fleet.world.run_until(SECONDS(60), |w| !w.notified.is_empty());
     assert_eq!(fleet.states(0), [State::Ringing]);
     fleet.world.start_in("shop-1", "yard", &fleet.voters, 9);
     assert_eq!(fleet.states(200), []);
@@ -308,7 +308,7 @@ fn a_reading_of_a_clock_that_has_jumped_ahead_does_not_count_as_current_for_hour
     fleet.put_reading(follower, "temp", Reading::new(1.0, fleet.world.now.wall + SECONDS(3 * 3600)));
     fleet.world.pass(SECONDS(60));
     // The follower takes its leader for dead for a moment, and sends an unconfirmed alarm too.
-    fleet.world.told.retain(|(_, notification)| !notification.unconfirmed);
+    fleet.world.notified.retain(|(_, notification)| !notification.unconfirmed);
     assert_eq!(fleet.states(0), [State::Ringing]);
 }
 
@@ -328,7 +328,7 @@ fn the_readings_of_a_sites_dead_observer_raise_no_alarm_in_the_hub() {
     fleet.world.pass(RETAIN);
 
     let about_observer =
-        fleet.world.told.iter().filter(|(_, message)| message.alarm.about.sensor.as_deref() == Some("shop-2:temp"));
+        fleet.world.notified.iter().filter(|(_, message)| message.alarm.about.sensor.as_deref() == Some("shop-2:temp"));
     let regions: BTreeSet<_> = about_observer.map(|(_, message)| message.region.clone()).collect();
     assert_eq!(regions, [Some(region("shop"))].into());
 }
@@ -357,7 +357,7 @@ fn a_dead_hub_is_reported_once_although_the_first_site_has_no_other_link() {
         chain.world.pass(SECONDS(60));
         chain.world.kill("hub1");
         chain.world.pass(SECONDS(60));
-        let lost: Vec<_> = chain.world.told.iter().map(|(_, it)| it.alarm.about.to_string()).collect();
+        let lost: Vec<_> = chain.world.notified.iter().map(|(_, it)| it.alarm.about.to_string()).collect();
         assert_eq!(lost, ["hub"]);
     }
 }

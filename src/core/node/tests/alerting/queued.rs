@@ -60,8 +60,8 @@ fn a_queued_excursion_is_sent_without_a_duration_if_it_may_have_lasted() {
             let arrival = fleet.world.now.wall;
             fleet.world.pass(SECONDS(50));
 
-            assert_eq!(fleet.world.told.len(), messages, "{for_ms} {queued_s} {peak}");
-            for (_, Notification { alarm, .. }) in &fleet.world.told {
+            assert_eq!(fleet.world.notified.len(), messages, "{for_ms} {queued_s} {peak}");
+            for (_, Notification { alarm, .. }) in &fleet.world.notified {
                 assert_eq!((alarm.ended, alarm.observation.value), (Some(Ending::Past), Some(peak)));
                 assert!(alarm.observation.is_undated());
                 let outage = [arrival - SECONDS(queued_s.into()), arrival];

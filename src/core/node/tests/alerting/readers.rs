@@ -174,8 +174,8 @@ fn collect(fleet: &mut Fleet, start: Wall, seconds: u64, messages: &mut Vec<Mess
         let left = Duration::from_millis(end.millis_after(fleet.world.now.wall).unsigned_abs());
         fleet.world.pass(left.min(SECONDS(1)));
         let after = fleet.world.now.wall.millis_after(start);
-        let told = fleet.world.told.drain(..).map(|(_, notification)| notification.alarm);
-        messages.extend(told.map(|alarm| ((alarm.state, alarm.observation.cause, alarm.ended), after)));
+        let notified = fleet.world.notified.drain(..).map(|(_, notification)| notification.alarm);
+        messages.extend(notified.map(|alarm| ((alarm.state, alarm.observation.cause, alarm.ended), after)));
     }
 }
 

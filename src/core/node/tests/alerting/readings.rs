@@ -31,7 +31,8 @@ fn late_readings_give_one_notification_about_the_past() {
     fleet.world.pass(SECONDS(20));
     fleet.restart("gw-1");
     fleet.world.pass(SECONDS(20));
-    let sent: Vec<_> = fleet.world.told.iter().map(|(_, it)| (it.alarm.ended, it.alarm.since, it.alarm.over)).collect();
+    let sent: Vec<_> =
+        fleet.world.notified.iter().map(|(_, it)| (it.alarm.ended, it.alarm.since, it.alarm.over)).collect();
     assert_eq!(sent, [(Some(Ending::Past), now - SECONDS(4 * 3600), Some(now - SECONDS(3600)))]);
 }
 
@@ -82,7 +83,7 @@ fn alarms_of_requests(for_s: u64, requests: &[Request<'_>]) -> Vec<f64> {
             fleet.put_batch(node, values);
         }
         fleet.world.pass(SECONDS(15));
-        let first = fleet.world.told.iter().filter(|(_, it)| it.alarm.news == 1);
+        let first = fleet.world.notified.iter().filter(|(_, it)| it.alarm.news == 1);
         first.filter_map(|(_, it)| it.alarm.observation.value).collect::<Vec<_>>()
     });
     assert!(others.iter().all(|other| *other == first), "{first:?}, {others:?}");
@@ -244,8 +245,8 @@ fn two_alarms_become_one_once_their_sensors_are_known_to_be_one_probe() {
         let reading = Reading { device: Some(device.into()), ..Reading::new(9.0, fleet.world.now.wall) };
         fleet.put_reading(node, "temp", reading);
         fleet.world.pass(SECONDS(5));
-        let told = fleet.world.told.drain(..);
-        told.map(|(_, it)| (it.alarm.about.to_string(), it.alarm.ended)).collect::<Vec<_>>()
+        let notified = fleet.world.notified.drain(..);
+        notified.map(|(_, it)| (it.alarm.about.to_string(), it.alarm.ended)).collect::<Vec<_>>()
     };
     assert_eq!(read("gw-3", "probe"), [("gw-3:temp".to_owned(), None)]);
     assert_eq!(read("gw-2", "another"), [("gw-2:temp".to_owned(), None)]);
@@ -337,9 +338,9 @@ fn a_pending_alarm_that_fires_for_the_next_excursion_does_not_hide_the_first() {
     fleet.world.tamper = losing_entries(|_| false);
     fleet.put("gw-1", 9.0);
     fleet.world.pass(SECONDS(20));
-    let sent: Vec<_> = fleet.world.told.iter().map(|(_, it)| it.alarm.observation.value).collect();
+    let sent: Vec<_> = fleet.world.notified.iter().map(|(_, it)| it.alarm.observation.value).collect();
     assert!(sent.contains(&Some(20.0)) && sent.contains(&Some(9.0)), "{sent:?}");
-    assert_eq!(fleet.world.told.last().unwrap().1.alarm.state, State::Ringing);
+    assert_eq!(fleet.world.notified.last().unwrap().1.alarm.state, State::Ringing);
 }
 
 #[test]
@@ -355,7 +356,7 @@ fn an_alarm_that_fires_on_through_the_next_excursion_keeps_its_start_until_its_r
         fleet.world.pass(SECONDS(3));
         fleet.world.failing.clear();
         fleet.world.pass(SECONDS(40));
-        let since = fleet.world.told.last().unwrap().1.alarm.since;
+        let since = fleet.world.notified.last().unwrap().1.alarm.since;
         assert_eq!(since, if is_delivered { second } else { first });
     }
 }
@@ -407,6 +408,6 @@ fn an_excursion_that_outlasts_the_handover_is_kept_until_its_alarm_is_committed(
         fleet.put_reading("gw-1", channel, Reading::new(value, fleet.world.now.wall));
         fleet.world.pass(SECONDS(seconds));
     }
-    let firing = fleet.world.told.iter().filter(|(_, it)| it.alarm.state == State::Ringing);
+    let firing = fleet.world.notified.iter().filter(|(_, it)| it.alarm.state == State::Ringing);
     assert_eq!(firing.map(|(_, it)| it.alarm.observation.value).collect::<Vec<_>>(), [Some(9.0), Some(8.0)]);
 }

@@ -125,7 +125,7 @@ fn an_excursion_that_ends_during_a_long_downtime_is_notified_if_it_has_lasted() 
             let mut logger = Logger::new(Rule { for_ms: 20_000, ..rule.clone() });
             logger.read(&[1.0; 5]);
             // A group that a rule names is missing until its first reading.
-            logger.fleet.world.told.clear();
+            logger.fleet.world.notified.clear();
             logger.read(&[9.0; 12]);
             logger.fleet.world.kill("gw-1");
             logger.fleet.world.pass(SECONDS(38 - delay_s));
@@ -164,7 +164,7 @@ fn notified_around_downtime(
             fleet.put(node, value(second));
         }
         fleet.world.pass(SECONDS(1));
-        notified.extend(fleet.world.told.drain(..).map(|(_, it)| (second, it.alarm.state, it.alarm.ended)));
+        notified.extend(fleet.world.notified.drain(..).map(|(_, it)| (second, it.alarm.state, it.alarm.ended)));
     }
     notified
 }
@@ -219,7 +219,7 @@ fn an_excursion_of_a_group_that_goes_on_is_not_merged_with_an_earlier_one_in_the
     let now = fleet.world.now.wall;
     fleet.put_batch("gw-1", &[(9.0, 65), (9.0, 45), (1.0, 40), (9.0, 35), (9.0, 12), (9.0, 0)]);
     fleet.world.pass(SECONDS(15));
-    let mut times: Vec<_> = fleet.world.told.iter().map(|(_, it)| (it.alarm.since, it.alarm.over)).collect();
+    let mut times: Vec<_> = fleet.world.notified.iter().map(|(_, it)| (it.alarm.since, it.alarm.over)).collect();
     times.sort();
     assert_eq!(times, [(now - SECONDS(65), Some(now - SECONDS(40))), (now - SECONDS(35), None)]);
 }

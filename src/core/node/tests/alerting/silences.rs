@@ -28,8 +28,8 @@ impl Fleet {
     /// Like `states`, with the subjects, in alphabetical order.
     fn subjects(&mut self, seconds: u64) -> Vec<String> {
         self.world.pass(SECONDS(seconds));
-        let told = self.world.told.drain(..);
-        let mut all: Vec<_> = told.map(|(_, it)| format!("{} {:?}", it.alarm.about, it.alarm.state)).collect();
+        let notified = self.world.notified.drain(..);
+        let mut all: Vec<_> = notified.map(|(_, it)| format!("{} {:?}", it.alarm.about, it.alarm.state)).collect();
         all.sort();
         all
     }

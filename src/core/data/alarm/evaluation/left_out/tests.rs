@@ -157,7 +157,7 @@ fn an_all_clear_that_was_held_back_still_names_the_probe() {
     for _ in 0..5 {
         room.step("10 10.5 11 11.5");
         for alarm in &mut room.alarms.alarms {
-            alarm.told.entry("duty".into()).or_default().news = 1;
+            alarm.deliveries.entry("duty".into()).or_default().news = 1;
         }
         room.step("3.5 4.2 4.9 11.5");
     }
