@@ -64,8 +64,9 @@ pub fn groups_of_reading<'a>(
     let given =
         if is_first { None } else { rules.sensor(region, node, channel).and_then(|rule| rule.kind).map(Kind::fused) };
     let measures = move |unit: &'a str| if is_first { unit } else { measures(unit) };
-    let kind =
-        move |name: &str, unit: Option<&str>| if is_first { None } else { given.or_else(|| Kind::told(name, unit)) };
+    let kind = move |name: &str, unit: Option<&str>| {
+        if is_first { None } else { given.or_else(|| Kind::inferred(name, unit)) }
+    };
 
     let own = (is_first || !is_of_machine(channel, reading)).then(|| {
         let quantity = if is_first { quantity(channel) } else { channel.as_str() };

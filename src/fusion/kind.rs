@@ -50,7 +50,7 @@ impl Kind {
     ///
     /// The last known word of the name decides: `door/temperature` and `smoke_battery` are amounts. A unit that
     /// contradicts the word overrules it.
-    pub fn told(channel: &str, unit: Option<&str>) -> Option<Self> {
+    pub fn inferred(channel: &str, unit: Option<&str>) -> Option<Self> {
         let unit = unit.map(str::trim).filter(|unit| !unit.is_empty());
         let measures = unit.map(|unit| units::find(unit).map_or("", |unit| unit.measures));
         let hint = || channel.rsplit('/').find_map(hint);
@@ -220,8 +220,8 @@ mod tests {
         ];
 
         for (kind, channel, unit) in kinds {
-            let told = Kind::told(channel, Some(unit)).map_or("by values", Kind::as_str);
-            assert_eq!(told, kind, "{channel} {unit}");
+            let inferred = Kind::inferred(channel, Some(unit)).map_or("by values", Kind::as_str);
+            assert_eq!(inferred, kind, "{channel} {unit}");
         }
 
         assert_eq!((Kind::by_values([0.0, 1.0]), Kind::by_values([0.0, 2.0])), (Kind::State, Kind::Amount));

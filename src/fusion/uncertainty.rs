@@ -214,10 +214,10 @@ mod tests {
 
     #[test]
     fn an_unstated_sigma_is_at_least_the_median_of_stated_ones() {
-        let mut said = silent(&[20.0, 20.0, 20.0, 20.0], 0.0);
-        said[0].sigma = Some(0.5);
-        said[1].sigma = Some(0.3);
-        let weighted = weigh(&said, &[]);
+        let mut stating = silent(&[20.0, 20.0, 20.0, 20.0], 0.0);
+        stating[0].sigma = Some(0.5);
+        stating[1].sigma = Some(0.3);
+        let weighted = weigh(&stating, &[]);
         assert_eq!(weighted.data.iter().map(|d| d.sigma).collect::<Vec<_>>(), [0.5, 0.3, 0.4, 0.4]);
         assert_eq!((weighted.part, weighted.student), (vec![true; 4], None));
     }

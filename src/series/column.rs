@@ -366,7 +366,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_column_comes_back_and_is_as_long_as_it_said(numbers in numbers()) {
+        fn a_column_comes_back_and_has_its_predicted_length(numbers in numbers()) {
             let column = Column::of(&numbers);
             let mut bits = Writer::default();
             column.put(&mut bits);

@@ -30,7 +30,7 @@ impl fmt::Debug for Trace {
 
 impl Trace {
     /// A trace that also gives every line to `text`.
-    pub fn told(text: Listener) -> Self {
+    pub fn with_listener(text: Listener) -> Self {
         Self { text: Some(text), ..Self::default() }
     }
 

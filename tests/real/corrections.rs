@@ -141,8 +141,8 @@ fn a_backup_restores_the_history_of_all_gateways_onto_empty_disks() {
     for node in ["gw-1", "gw-2", "gw-3"] {
         let until = ["--until", "2025-01-01T00:00Z"];
         c.until("the past is back", || (values(&c, node, "gw-2:level", &until) == [1.0, 2.0, 3.0]).then_some(()));
-        let said = c.fails(4, &["get", "gw-2:level", "--since", "1h", "--node", node]);
-        assert!(said.contains("the lost disk of gw-2"), "{said}");
+        let error = c.fails(4, &["get", "gw-2:level", "--since", "1h", "--node", node]);
+        assert!(error.contains("the lost disk of gw-2"), "{error}");
     }
 }
 

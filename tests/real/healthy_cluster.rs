@@ -194,7 +194,7 @@ fn a_rolling_upgrade_goes_on_committing_and_whoever_speaks_another_version_is_re
 fn nodes_of_one_process_are_a_cluster_and_end_with_it() {
     let c = Cluster::prepare();
     let mut command = c.command(&["cluster", "start", "--in-process", "--config", &c.file()]);
-    let output = c.file() + ".said";
+    let output = c.file() + ".output";
     let mut process = command.stdout(std::fs::File::create(&output).unwrap()).spawn().unwrap();
     // Wait for the welcome message: an earlier Ctrl-C would interrupt the start.
     c.until("it greets", || std::fs::read_to_string(&output).unwrap().contains("is healthy").then_some(()));

@@ -307,8 +307,8 @@ fn a_failed_setup_reports_why_and_changes_nothing() {
 /// The folder of the gateway that `init` has started on the image's machine. The image takes its API address.
 fn init_on(image: &mut Image) -> PathBuf {
     let output = image.machine.run(&["init", "greenhouse", "--address", "127.0.0.1", "--port", &port()]);
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert!(output.status.success() && said.contains("after a reboot; `sudo sensorctl setup --adopt`"), "{said}");
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success() && stderr.contains("after a reboot; `sudo sensorctl setup --adopt`"), "{stderr}");
     let folder = image.machine.0.path().join("clusters/greenhouse/nodes/gw-1");
     let settings: toml::Table = fs::read_to_string(folder.join("node.toml")).unwrap().parse().unwrap();
     image.api = settings["node"]["api"].as_str().unwrap().to_owned();

@@ -36,7 +36,7 @@ impl Node {
             GroupId::Top => true,
             GroupId::Region(region) => *region == self.params.region,
         };
-        if !is_ours || !message.is_said_by(&sender) {
+        if !is_ours || !message.is_from(&sender) {
             let why = format!("{} from {} is not of its group or not its own", message.type_name(), sender.node);
             return cx.notice(Notice::Rejected { link, why });
         }

@@ -309,7 +309,7 @@ fn hello_is_always_the_first_message_on_a_link() {
 fn a_copy_that_started_at_the_same_clock_mark_is_refused_and_never_takes_over_a_link() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| w.committed("gw-1") >= Some(Index(1)));
-    let hellos = world.said.iter().filter(|(node, _)| node == "gw-2");
+    let hellos = world.messages.iter().filter(|(node, _)| node == "gw-2");
     let last = hellos
         .filter_map(
             |(_, m)| if let Message::Session(SessionMessage::Hello(hello)) = m { Some(hello.clone()) } else { None },
@@ -364,13 +364,13 @@ fn nodes_of_two_releases_work_together_while_they_have_a_version_in_common_and_e
     world.run_until(SECONDS(20), |w| THREE.iter().all(|node| w.committed(node) >= Some(Index(2))));
     world.start_speaking("gw-4", &THREE, 4, (2, 2));
     let words = "gw-4 speaks protocol versions 2 to 2, gw-1 speaks 1 to 1: upgrade the older of them";
-    let told = |w: &World| {
+    let has_refused = |w: &World| {
         let refused =
             |m: &Message| matches!(m, Message::Session(SessionMessage::Error(error)) if error.message == words);
-        w.said.iter().any(|(node, message)| node == "gw-1" && refused(message))
+        w.messages.iter().any(|(node, message)| node == "gw-1" && refused(message))
     };
-    world.run_until(SECONDS(20), |w| told(w) && w.committed("gw-4") >= Some(Index(2)));
-    assert!(told(&world), "the older one refuses in words");
+    world.run_until(SECONDS(20), |w| has_refused(w) && w.committed("gw-4") >= Some(Index(2)));
+    assert!(has_refused(&world), "the older one refuses in words");
     assert!(world.committed("gw-4") >= Some(Index(2)), "those that speak 2 as well take it in");
 }
 
@@ -396,19 +396,19 @@ fn refusing_differences(names: &'static [&str]) -> Box<Tamper> {
 fn messages_of_one_checkpoint(world: &mut World) -> Vec<Message> {
     let leader = world.leader().unwrap();
     let next = world.committed(&leader).unwrap().next();
-    world.said.clear();
+    world.messages.clear();
     let due = world.now.mono + SECONDS(5) + Duration::from_millis(200);
-    world.run_until(SECONDS(6), |w| w.committed(&leader) >= Some(next) && w.said.len() > 20);
+    world.run_until(SECONDS(6), |w| w.committed(&leader) >= Some(next) && w.messages.len() > 20);
     assert!(world.now.mono < due, "no second attempt an election timeout later was needed");
-    world.said.drain(..).map(|(_, message)| message).collect()
+    world.messages.drain(..).map(|(_, message)| message).collect()
 }
 
 #[test]
 fn voters_get_a_difference_and_the_full_document_if_they_refuse_it() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| THREE.iter().all(|node| w.committed(node) >= Some(Index(2))));
-    let proposals = |said: Vec<Message>| {
-        let whole = said.iter().filter_map(|message| match message {
+    let proposals = |messages: Vec<Message>| {
+        let whole = messages.iter().filter_map(|message| match message {
             Message::Agreement(AgreementMessage::CheckpointPropose(propose)) => {
                 Some(propose.difference.is_empty() && propose.document.len() > MALFORMED.len())
             }
@@ -418,8 +418,8 @@ fn voters_get_a_difference_and_the_full_document_if_they_refuse_it() {
     };
     assert_eq!(proposals(messages_of_one_checkpoint(&mut world)), [false, false]);
     world.tamper = refusing_differences(&THREE);
-    let told = proposals(messages_of_one_checkpoint(&mut world));
-    assert_eq!(told.iter().filter(|whole| **whole).count(), 2, "{told:?}");
+    let are_whole = proposals(messages_of_one_checkpoint(&mut world));
+    assert_eq!(are_whole.iter().filter(|whole| **whole).count(), 2, "{are_whole:?}");
     world.tamper = Box::new(|_, _, message| Some(message));
     assert_eq!(proposals(messages_of_one_checkpoint(&mut world)), [false, false]);
 }
@@ -430,7 +430,7 @@ fn an_observer_is_sent_the_difference_and_the_whole_if_that_does_not_fit() {
     world.start("gw-4", &THREE, 4);
     world.run_until(SECONDS(30), |w| w.committed("gw-4") >= Some(Index(3)));
     let bodies = |w: &World| {
-        let sent = w.said.iter().filter_map(|(_, message)| match message {
+        let sent = w.messages.iter().filter_map(|(_, message)| match message {
             Message::Content(ContentMessage::CheckpointBody(chunk)) if chunk.content == Content::Document => {
                 Some(chunk.base.is_some())
             }
@@ -439,7 +439,7 @@ fn an_observer_is_sent_the_difference_and_the_whole_if_that_does_not_fit() {
         sent.collect::<Vec<bool>>()
     };
     let held = world.committed("gw-4").unwrap();
-    world.said.clear();
+    world.messages.clear();
     world.run_until(SECONDS(7), |w| w.committed("gw-4") > Some(held));
     assert_eq!(bodies(&world), [true]);
     world.tamper = Box::new(|_, _, message| match message {
@@ -449,7 +449,7 @@ fn an_observer_is_sent_the_difference_and_the_whole_if_that_does_not_fit() {
         }
         other => Some(other),
     });
-    world.said.clear();
+    world.messages.clear();
     world.run_until(SECONDS(7), |w| w.committed("gw-4") > Some(held.next()));
     assert_eq!(bodies(&world), [true, false], "what does not make the document is asked for whole, at once");
 }

@@ -98,7 +98,7 @@ fn millis_of_float(count: f64) -> Option<i64> {
     Some(if millis > whole { (count * 1000.0) as i64 } else { millis })
 }
 
-fn tells_state(key: &str) -> bool {
+fn describes_state(key: &str) -> bool {
     columns::words(key).split(' ').any(|word| STATE_WORDS.split(' ').any(|known| known == word))
 }
 
@@ -181,7 +181,7 @@ impl<'a> Metric<'a> {
 
     /// See [`Series::sensor`].
     fn sensor(&self) -> String {
-        let naming_tags = Vec::from_iter(self.tags.iter().filter(|(key, _)| !tells_state(key)));
+        let naming_tags = Vec::from_iter(self.tags.iter().filter(|(key, _)| !describes_state(key)));
         let all = serde_json::to_vec(&(&self.name, naming_tags)).expect("texts are JSON");
         Hash::of(&all).to_string()[..ID_DIGITS].to_owned()
     }

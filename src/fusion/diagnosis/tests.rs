@@ -150,9 +150,9 @@ fn a_boiler_that_was_near_85_degrees_reaches_them() {
 
 #[test]
 fn configured_limits_are_within_what_can_be() {
-    let mut told = TestSensor::warm(Limits { min: Some(19.5), max: Some(20.5), ..LIMITS });
-    assert_eq!([19.5, 20.5, 19.49, 20.51].map(|value| told.measures(value).is_some()), [false, false, true, true]);
-    let why = [19.25, 60.0].map(|value| told.judged(value, None).unwrap().why);
+    let mut limited = TestSensor::warm(Limits { min: Some(19.5), max: Some(20.5), ..LIMITS });
+    assert_eq!([19.5, 20.5, 19.49, 20.51].map(|value| limited.measures(value).is_some()), [false, false, true, true]);
+    let why = [19.25, 60.0].map(|value| limited.judged(value, None).unwrap().why);
     assert_eq!(why[0], "19.25 °C is below this sensor's minimum of 19.5 °C");
     assert_eq!(why[1], "60 °C is above this sensor's maximum of 20.5 °C");
 }

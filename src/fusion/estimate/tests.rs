@@ -71,7 +71,7 @@ fn fuse_unstated(values: &[f64]) -> Estimate {
 fn fuse_unstated_in(unit: Option<&str>, terms: Terms, values: &[f64]) -> Estimate {
     let members = values.iter().enumerate().map(|(i, value)| Member { sigma: None, ..member(i, *value) }).collect();
     let subject = Subject { unit: unit.map(str::to_owned), ..subject() };
-    estimate(subject, &of(members), &terms.of(Kind::told("x", unit), unit), NOW)
+    estimate(subject, &of(members), &terms.of(Kind::inferred("x", unit), unit), NOW)
 }
 
 #[test]
@@ -501,7 +501,7 @@ fn the_params_of_a_document_are_all_that_is_needed() {
 }
 
 #[test]
-fn the_unnamed_are_counted_the_span_is_told_and_parts_are_weighed() {
+fn the_unnamed_are_counted_the_span_is_stated_and_parts_are_weighed() {
     let mut members: Vec<Member> = (0..30).map(|i| member(i, 20.0)).collect();
     members[..20].iter_mut().for_each(|m| m.fault = Some("drift".into()));
     let found = estimate(subject(), &of(members), &terms(), NOW).naming(16);

@@ -97,7 +97,7 @@ impl Rules {
     /// What kind of quantity a sensor measures: from its rule, else from a group that it is in, else from its name
     /// and unit. The default is an amount.
     pub fn kind(&self, region: &RegionId, node: &NodeId, channel: &Channel, unit: Option<&str>) -> Kind {
-        self.kind_by_rule(region, node, channel).or_else(|| Kind::told(channel.as_str(), unit)).unwrap_or_default()
+        self.kind_by_rule(region, node, channel).or_else(|| Kind::inferred(channel.as_str(), unit)).unwrap_or_default()
     }
 
     /// The kind that a sensor's rule or one of its groups sets.

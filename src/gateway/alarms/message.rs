@@ -212,8 +212,8 @@ impl Message {
         };
         let link = acknowledge.or(context.public_page).map(str::to_owned);
         // A good value alone would hide a probe that is left out.
-        let is_told_by_value = observation.value.is_some() && observation.left_out().is_none();
-        let title = if is_told_by_value { headline(&notification.id, region, alarm, names) } else { text.clone() };
+        let is_explained_by_value = observation.value.is_some() && observation.left_out().is_none();
+        let title = if is_explained_by_value { headline(&notification.id, region, alarm, names) } else { text.clone() };
         Self { text, title, when, link, key, rule: alarm.rule.clone(), severity, kind, fields }
     }
 

@@ -347,15 +347,15 @@ impl Recorder for Task {
 
     fn on_readings(&mut self, progress: &ChainProgress, tally: Tally) {
         self.sender.delivery().on_progress(progress);
-        self.sender.node.metrics().count_told_readings("taken", tally.accepted);
-        self.sender.node.metrics().count_told_readings("refused", tally.skipped);
+        self.sender.node.metrics().count_sent_readings("taken", tally.accepted);
+        self.sender.node.metrics().count_sent_readings("refused", tally.skipped);
         self.count(&tally);
     }
 
     fn on_estimates(&mut self, index: Index, tally: Tally) {
         self.sender.delivery().on_taken(index);
-        self.sender.node.metrics().count_told_estimates("taken", tally.accepted);
-        self.sender.node.metrics().count_told_estimates("refused", tally.skipped);
+        self.sender.node.metrics().count_sent_estimates("taken", tally.accepted);
+        self.sender.node.metrics().count_sent_estimates("refused", tally.skipped);
         self.count(&tally);
     }
 }

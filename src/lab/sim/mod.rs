@@ -272,7 +272,7 @@ fn fault_named(name: &str) -> Result<Fault, CliError> {
 /// Runs a plan, and shows either its trace or a spinner: they would overwrite each other on the terminal.
 fn run_with_progress(plan: &Plan, is_traced: bool) -> RunReport {
     let trace = if is_traced {
-        Trace::told(Box::new(|line| {
+        Trace::with_listener(Box::new(|line| {
             let _ = writeln!(anstream::stderr(), "{line}");
         }))
     } else {

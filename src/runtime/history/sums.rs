@@ -76,7 +76,7 @@ impl History {
         let may_be_switch = match kind {
             Quantity::State => true,
             Quantity::Alarm => unit.is_none(),
-            Quantity::Amount => Quantity::told(channel.as_str(), unit).is_none(),
+            Quantity::Amount => Quantity::inferred(channel.as_str(), unit).is_none(),
             Quantity::Direction | Quantity::Counter | Quantity::Sum => false,
         };
 

@@ -151,12 +151,12 @@ impl Metrics {
     }
 
     /// Counts estimates that a database accepted or refused.
-    pub fn count_told_estimates(&self, outcome: &'static str, count: usize) {
+    pub fn count_sent_estimates(&self, outcome: &'static str, count: usize) {
         self.sent_estimates.get_or_create(&[("outcome", outcome)]).inc_by(count as u64);
     }
 
     /// Counts readings that a database accepted or refused.
-    pub fn count_told_readings(&self, outcome: &'static str, count: usize) {
+    pub fn count_sent_readings(&self, outcome: &'static str, count: usize) {
         self.sent_readings.get_or_create(&[("outcome", outcome)]).inc_by(count as u64);
     }
 

@@ -27,14 +27,14 @@ fn at(second: u64) -> Wall {
 }
 
 /// The value that holds in each second of the second hour.
-fn held(said: &Samples) -> Vec<f64> {
+fn held(samples: &Samples) -> Vec<f64> {
     let holding =
-        |second| said.iter().rfind(|(at, ..)| *at <= second).filter(|(at, _, good)| *good && second < at + TTL);
+        |second| samples.iter().rfind(|(at, ..)| *at <= second).filter(|(at, _, good)| *good && second < at + TTL);
     (HOUR..2 * HOUR).filter_map(holding).map(|(_, value, _)| *value).collect()
 }
 
 /// The second hour from samples, from minutes and from hours. `written` gives a value its unit.
-fn summed_up(said: &Samples, kind: Kind, written: impl Fn(u64, f64) -> (f64, &'static str)) -> [Row; 3] {
+fn summed_up(samples: &Samples, kind: Kind, written: impl Fn(u64, f64) -> (f64, &'static str)) -> [Row; 3] {
     let sample = |&(second, value, good): &(u64, f64, bool)| {
         let ((value, unit), quality) = (written(second, value), if good { Quality::Good } else { Quality::Uncertain });
         Sample {
@@ -48,7 +48,7 @@ fn summed_up(said: &Samples, kind: Kind, written: impl Fn(u64, f64) -> (f64, &'s
         }
     };
     let (samples, profile): (Vec<Sample>, _) =
-        (said.iter().map(sample).collect(), Profile { ttl_ms: TTL * 1000, kind, ..Profile::default() });
+        (samples.iter().map(sample).collect(), Profile { ttl_ms: TTL * 1000, kind, ..Profile::default() });
     let minutes = rows_by(&samples, Span::Minute, profile);
     let hours = coarser_by(&minutes, Span::Hour, profile);
     [samples.iter().map(Row::from).collect(), minutes, hours].map(|rows: Vec<Row>| {
@@ -64,9 +64,9 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn a_mean_is_that_of_the_good_values_by_time_whatever_their_unit(said in sample_values((0..4000).prop_map(f64::from))) {
-        let (held, within) = (held(&said), || said.iter().filter(|(at, ..)| *at >= HOUR));
-        for row in summed_up(&said, Kind::Amount, |at, watts| if at % 7 == 0 { (watts / 1000.0, "kW") } else { (watts, "W") }) {
+    fn a_mean_is_that_of_the_good_values_by_time_whatever_their_unit(samples in sample_values((0..4000).prop_map(f64::from))) {
+        let (held, within) = (held(&samples), || samples.iter().filter(|(at, ..)| *at >= HOUR));
+        for row in summed_up(&samples, Kind::Amount, |at, watts| if at % 7 == 0 { (watts / 1000.0, "kW") } else { (watts, "W") }) {
             prop_assert_eq!(row.missing as usize, within().filter(|(.., good)| !good).count());
             prop_assert_eq!(row.values.is_some(), !held.is_empty());
             let Some(values) = row.values else { continue };
@@ -80,18 +80,18 @@ proptest! {
     }
 
     #[test]
-    fn a_switch_is_on_for_its_share_of_the_time(said in sample_values((0..2).prop_map(f64::from))) {
-        let held = held(&said);
-        for values in summed_up(&said, Kind::State, |_, value| (value, "")).into_iter().filter_map(|row| row.values) {
+    fn a_switch_is_on_for_its_share_of_the_time(samples in sample_values((0..2).prop_map(f64::from))) {
+        let held = held(&samples);
+        for values in summed_up(&samples, Kind::State, |_, value| (value, "")).into_iter().filter_map(|row| row.values) {
             prop_assert!((values.mean - held.iter().sum::<f64>() / held.len() as f64).abs() < 0.001);
         }
     }
 
     #[test]
-    fn directions_are_added_as_vectors(said in sample_values((-60..60).prop_map(|degrees| f64::from(degrees).rem_euclid(360.0)))) {
-        let sum = |part: fn(f64) -> f64| held(&said).iter().map(|degrees| part(degrees.to_radians())).sum::<f64>();
+    fn directions_are_added_as_vectors(samples in sample_values((-60..60).prop_map(|degrees| f64::from(degrees).rem_euclid(360.0)))) {
+        let sum = |part: fn(f64) -> f64| held(&samples).iter().map(|degrees| part(degrees.to_radians())).sum::<f64>();
         let mean = sum(f64::sin).atan2(sum(f64::cos)).to_degrees();
-        for values in summed_up(&said, Kind::Amount, |_, value| (value, "°")).into_iter().filter_map(|row| row.values) {
+        for values in summed_up(&samples, Kind::Amount, |_, value| (value, "°")).into_iter().filter_map(|row| row.values) {
             prop_assert!((0.0..360.0).contains(&values.mean));
             prop_assert!(((values.mean - mean + 180.0).rem_euclid(360.0) - 180.0).abs() < 0.1, "{} {mean}", values.mean);
         }
@@ -99,13 +99,13 @@ proptest! {
 
     #[test]
     fn a_counter_increases_by_all_its_steps_also_across_resets(steps in sample_values((0..50).prop_map(f64::from))) {
-        let (mut said, mut counted, mut increase) = (Samples::new(), 1000.0, 0.0);
+        let (mut samples, mut counted, mut increase) = (Samples::new(), 1000.0, 0.0);
         for (at, step, _) in steps {
             counted = if at % 5 == 0 && counted > 100.0 { step } else { counted + step };
-            increase += if at >= HOUR && !said.is_empty() { step } else { 0.0 };
-            said.push((at, counted, true));
+            increase += if at >= HOUR && !samples.is_empty() { step } else { 0.0 };
+            samples.push((at, counted, true));
         }
-        for row in summed_up(&said, Kind::Counter, |_, value| (value, "kWh")) {
+        for row in summed_up(&samples, Kind::Counter, |_, value| (value, "kWh")) {
             prop_assert_eq!(row.increase().unwrap_or(0.0), increase);
         }
     }

@@ -133,7 +133,7 @@ impl Cluster {
     pub(super) fn on_notice(&mut self, m: usize, notice: &Notice) {
         let member = &self.members[m];
         let actor = Actor { voter: &member.voter, store: member.disk.store() };
-        let answer = self.oracles.told(actor, notice);
+        let answer = self.oracles.on_notice(actor, notice);
 
         match notice {
             Notice::BecameLeader { .. } => self.elections += 1,

@@ -339,7 +339,7 @@ impl Cluster {
         if let Some((event, correction)) = input {
             // A gateway notices only with an event that its clock has been set, and corrects no more from that one on.
             let corrected = correction.filter(|_| node.corrects_reading_times()).and_then(|rule| rule.apply(&event));
-            self.oracles.history.told(at, &member.id, corrected.as_ref().unwrap_or(&event));
+            self.oracles.history.on_event(at, &member.id, corrected.as_ref().unwrap_or(&event));
         }
 
         let cut = self.mid_step_crash(fx.len());

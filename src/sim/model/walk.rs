@@ -465,7 +465,7 @@ impl<'a> Walk<'a> {
         let packet = &self.registry.packets[sent as usize];
         let durable = self.durable(state, node_index);
         let Some(message) = message_in(&packet.payload) else { return Ok(()) };
-        if !message.is_said_by(&self.registry.voters[node_index as usize]) {
+        if !message.is_from(&self.registry.voters[node_index as usize]) {
             return Err(format!("a relay changes an answer of n{node_index} to {message:?}"));
         }
 

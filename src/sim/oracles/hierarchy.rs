@@ -20,14 +20,14 @@ const ANNOUNCED_MAX: usize = 200_000;
 #[derive(Debug, Default)]
 pub struct Hierarchy {
     leading: BTreeMap<Voter, GroupId>,
-    said: BTreeSet<u64>,
+    announced: BTreeSet<u64>,
     announced_age: VecDeque<u64>,
     documents: BTreeMap<Hash, Document>,
 }
 
 impl Hierarchy {
     /// A gateway emits a notice: it has become leader of its region, or is not leader any more.
-    pub(crate) fn told(&mut self, voter: &Voter, notice: &Notice) {
+    pub(crate) fn on_notice(&mut self, voter: &Voter, notice: &Notice) {
         match notice {
             Notice::BecameLeader { group, .. } if *group != GroupId::Top => {
                 self.leading.insert(voter.clone(), group.clone());
@@ -56,15 +56,15 @@ impl Hierarchy {
     }
 
     /// A voter gives an answer at the top.
-    pub(crate) fn said(&mut self, message: &Carried) {
+    pub(crate) fn on_answer(&mut self, message: &Carried) {
         let fingerprint = fingerprint(message);
-        if self.said.insert(fingerprint) {
+        if self.announced.insert(fingerprint) {
             self.announced_age.push_back(fingerprint);
         }
         if self.announced_age.len() > ANNOUNCED_MAX
             && let Some(old) = self.announced_age.pop_front()
         {
-            self.said.remove(&old);
+            self.announced.remove(&old);
         }
     }
 
@@ -73,7 +73,7 @@ impl Hierarchy {
     /// # Errors
     /// If the voter has never given this answer.
     pub(crate) fn passed_on(&self, relay: &Voter, message: &Carried) -> OracleResult {
-        if self.said.contains(&fingerprint(message)) {
+        if self.announced.contains(&fingerprint(message)) {
             Ok(())
         } else {
             Err(format!("{} relays an answer that the voter never gave: {message:?}", relay.node))
@@ -164,9 +164,9 @@ mod tests {
     fn a_top_campaign_by_a_non_leader_is_detected() {
         let (mut oracle, a) = (Hierarchy::default(), voter("a", 1));
         assert!(oracle.speaks(&GroupId::Top, &a).is_err());
-        oracle.told(&a, &Notice::BecameLeader { group: main_group(), term: Term(1) });
+        oracle.on_notice(&a, &Notice::BecameLeader { group: main_group(), term: Term(1) });
         assert_eq!(oracle.speaks(&GroupId::Top, &a), Ok(()));
-        oracle.told(&a, &Notice::SteppedDown { group: main_group(), term: Term(2), why: StepDown::HigherTerm });
+        oracle.on_notice(&a, &Notice::SteppedDown { group: main_group(), term: Term(2), why: StepDown::HigherTerm });
         assert!(oracle.speaks(&GroupId::Top, &a).is_err());
     }
 
@@ -177,7 +177,7 @@ mod tests {
             let (group, term, round, voter) = (GroupId::Top, Term(1), Round(round), voter("a", 1));
             AgreementMessage::HeartbeatAck(HeartbeatAck { group, term, round, voter, holds: None }).into()
         };
-        oracle.said(&ack(1));
+        oracle.on_answer(&ack(1));
         assert_eq!(oracle.passed_on(&voter("r", 9), &ack(1)), Ok(()));
         assert!(oracle.passed_on(&voter("r", 9), &ack(2)).is_err());
     }

@@ -92,7 +92,7 @@ pub struct History {
 
 impl History {
     /// A gateway receives an event. It must store any readings in it.
-    pub fn told(&mut self, now: u64, node: &NodeId, event: &Event) {
+    pub fn on_event(&mut self, now: u64, node: &NodeId, event: &Event) {
         let (readings, request) = match event {
             Event::Sensed { readings } => (readings, None),
             Event::Asked { command: Command::Put { readings, ack }, request } => (readings, Some((request.0, *ack))),
@@ -435,9 +435,9 @@ mod tests {
         Reading::new(value, Wall::from_millis(7))
     }
 
-    fn told(at: u64) -> History {
+    fn sensed_at(at: u64) -> History {
         let mut history = History::default();
-        history.told(at, &source().0, &Event::Sensed { readings: vec![(source().1, reading(1.0))] });
+        history.on_event(at, &source().0, &Event::Sensed { readings: vec![(source().1, reading(1.0))] });
         history
     }
 
@@ -457,16 +457,16 @@ mod tests {
 
     #[test]
     fn an_invented_value_and_a_second_chain_are_detected() {
-        let mut history = told(0);
+        let mut history = sensed_at(0);
         assert!(history.persisted(nothing, &[block(1, Header::no_parent(), 2.0)]).unwrap_err().contains("no sensor"));
-        let mut history = told(0);
+        let mut history = sensed_at(0);
         let put = Command::Put { readings: vec![(source().1, reading(2.0))], ack: sensorctl_core::event::Ack::Memory };
-        history.told(0, &source().0, &Event::Asked { request: RequestId(1), command: put });
+        history.on_event(0, &source().0, &Event::Asked { request: RequestId(1), command: put });
         let first = block(1, Header::no_parent(), 1.0);
         assert_eq!(history.persisted(nothing, std::slice::from_ref(&first)), Ok(()));
         assert!(history.persisted(nothing, &[block(1, Header::no_parent(), 2.0)]).unwrap_err().contains("two blocks"));
         assert!(history.persisted(nothing, &[block(2, Hash::of(b"x"), 1.0)]).unwrap_err().contains("does not follow"));
-        let after_another = told(0).persisted(|_, _| Some(Hash::of(b"y")), &[block(2, Hash::of(b"x"), 1.0)]);
+        let after_another = sensed_at(0).persisted(|_, _| Some(Hash::of(b"y")), &[block(2, Hash::of(b"x"), 1.0)]);
         assert!(after_another.unwrap_err().contains("does not follow"));
     }
 
@@ -479,14 +479,14 @@ mod tests {
         assert_eq!(adds_up(&raw.chain(), &blocks, &minute.seal(&rows(1.0))), Ok(()));
         assert!(adds_up(&raw.chain(), &blocks, &minute.seal(&rows(2.0))).is_err());
         let rollup = Block { header: Header { kind: Kind::Minute, ..raw.header.clone() }, ..Block::clone(&raw) };
-        let mut history = told(0);
+        let mut history = sensed_at(0);
         assert_eq!([&rollup, &raw, &rollup].map(|block| history.on_sealed(block)), [Ok(()), Ok(()), Ok(())]);
         assert!(history.on_sealed(&rollup).unwrap_err().contains("without new readings"));
     }
 
     #[test]
     fn a_document_that_names_another_block_than_was_sealed_is_detected() {
-        let mut history = told(0);
+        let mut history = sensed_at(0);
         let first = block(1, Header::no_parent(), 1.0);
         assert_eq!(history.persisted(nothing, std::slice::from_ref(&first)), Ok(()));
         let Keep::Block(first) = first else { unreachable!("it is a block") };
@@ -503,13 +503,13 @@ mod tests {
     #[test]
     fn a_reading_may_be_lost_while_it_is_new_or_after_another_fault() {
         let (node, lost, none) = (source().0, Times::from([(source(), Wall::from_millis(7))]), Times::new());
-        let mut history = told(20 * SECOND);
+        let mut history = sensed_at(20 * SECOND);
         assert!(history.lacking(std::slice::from_ref(&lost), 1).is_none());
         assert!(history.lacking(&[lost.clone(), none.clone()], 2).is_some());
         assert!(history.lost(23 * SECOND, &node, &lost).is_err());
         assert_eq!(history.lost(21 * SECOND, &node, &lost), Ok(()));
         assert_eq!(history.lacking(&[none], 1), None);
-        let mut history = told(20 * SECOND);
+        let mut history = sensed_at(20 * SECOND);
         history.disturbed(15 * SECOND);
         assert_eq!(history.lost(23 * SECOND, &node, &lost), Ok(()));
         assert!(history.lost(40 * SECOND, &node, &lost).is_err());

@@ -154,7 +154,7 @@ impl Oracles {
             },
             Message::Relay(RelayMessage::RelayAnswer(answer)) => {
                 for carried in &answer.answers {
-                    if !carried.is_said_by(actor.voter) {
+                    if !carried.is_from(actor.voter) {
                         by_oracle("H3 relays", self.hierarchy.passed_on(actor.voter, carried))?;
                         continue;
                     }
@@ -162,7 +162,7 @@ impl Oracles {
                     if let Carried::Agreement(message) = carried {
                         self.sent_agreement(actor, message)?;
                     }
-                    self.hierarchy.said(carried);
+                    self.hierarchy.on_answer(carried);
                 }
                 Ok(())
             }
@@ -212,8 +212,8 @@ impl Oracles {
     }
 
     /// A gateway emits a notice.
-    pub(crate) fn told(&mut self, actor: Actor<'_>, notice: &Notice) -> Result<(), Violation> {
-        self.hierarchy.told(actor.voter, notice);
+    pub(crate) fn on_notice(&mut self, actor: Actor<'_>, notice: &Notice) -> Result<(), Violation> {
+        self.hierarchy.on_notice(actor.voter, notice);
         match notice {
             Notice::BecameLeader { group, term } => {
                 by_oracle("one leader", self.leaders.became(group, *term, actor.voter))?;

@@ -39,10 +39,10 @@ impl PubSub {
         readers: Vec<TcpStream>,
         marker: &'static str,
     ) -> Self {
-        let (tell, seen) = channel();
+        let (sender, seen) = channel();
         for reader in readers {
-            let tell = tell.clone();
-            std::thread::spawn(move || read(reader, marker, &tell));
+            let sender = sender.clone();
+            std::thread::spawn(move || read(reader, marker, &sender));
         }
         let _ = writer.set_nodelay(true);
         Self { writer, request, answers, seen, next: 1, lost: 0, again: None }
@@ -119,7 +119,7 @@ pub fn answer(stream: &mut TcpStream) -> std::io::Result<()> {
 }
 
 /// Tells of every number behind `marker`.
-fn read(mut stream: TcpStream, marker: &str, tell: &Sender<(u64, Instant)>) {
+fn read(mut stream: TcpStream, marker: &str, sender: &Sender<(u64, Instant)>) {
     let (mut buffer, mut chunk) = (Vec::new(), [0; 16 * 1024]);
     while let Ok(n) = stream.read(&mut chunk) {
         let at = Instant::now();
@@ -128,7 +128,7 @@ fn read(mut stream: TcpStream, marker: &str, tell: &Sender<(u64, Instant)>) {
         }
         buffer.extend_from_slice(&chunk[..n]);
         while let Some(number) = take(&mut buffer, marker.as_bytes()) {
-            if tell.send((number, at)).is_err() {
+            if sender.send((number, at)).is_err() {
                 return;
             }
         }

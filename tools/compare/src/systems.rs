@@ -181,25 +181,25 @@ fn plain() -> Result<Box<dyn System>, String> {
     }
     let listener = TcpListener::bind("127.0.0.1:0").map_err(words)?;
     let addr = listener.local_addr().map_err(words)?;
-    let (tell, told) = std::sync::mpsc::channel();
+    let (sender, arrivals) = std::sync::mpsc::channel();
     let mut writers = Vec::new();
     for _ in 0..READERS {
         let writer = TcpStream::connect(addr).map_err(words)?;
         writer.set_nodelay(true).map_err(words)?;
         writers.push(writer);
         let (mut stream, _) = listener.accept().map_err(words)?;
-        let tell = tell.clone();
+        let sender = sender.clone();
         std::thread::spawn(move || {
             let mut length = [0; 4];
             while stream.read_exact(&mut length).is_ok() {
                 let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-                if stream.read_exact(&mut frame).is_err() || tell.send(Instant::now()).is_err() {
+                if stream.read_exact(&mut frame).is_err() || sender.send(Instant::now()).is_err() {
                     return;
                 }
             }
         });
     }
-    Ok(Box::new(Plain(writers, told)))
+    Ok(Box::new(Plain(writers, arrivals)))
 }
 
 /// The way of a value from client to client, with a [relay](crate::relay) in the place of each gateway.

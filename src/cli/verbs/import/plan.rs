@@ -69,7 +69,7 @@ impl Planned {
     /// Whether the history takes it for a counter, by its name and unit.
     pub(super) fn looks_like_counter(&self) -> bool {
         Channel::new(&self.channel)
-            .is_ok_and(|channel| Kind::told(channel.as_str(), self.unit.as_deref()) == Some(Kind::Counter))
+            .is_ok_and(|channel| Kind::inferred(channel.as_str(), self.unit.as_deref()) == Some(Kind::Counter))
     }
 
     /// Why its kind has to be stated, if it has.

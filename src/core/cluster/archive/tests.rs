@@ -213,10 +213,10 @@ fn a_fetch_of_unavailable_content_fails_and_is_reported() {
     let facts = archive.take_facts();
     let asks = |fact: &&Fact| matches!(fact, Fact::Send { message: ContentMessage::CheckpointFetch(_), .. });
     assert_eq!(facts.iter().filter(asks).count(), FETCH_ATTEMPTS as usize);
-    let Some(Fact::Send { to, message: ContentMessage::CheckpointBody(told) }) = facts.last() else {
+    let Some(Fact::Send { to, message: ContentMessage::CheckpointBody(body) }) = facts.last() else {
         panic!("{facts:?}")
     };
-    assert_eq!((to, told.total), (&name("c"), None));
+    assert_eq!((to, body.total), (&name("c"), None));
     assert_eq!(archive.deadline(), Mono::NEVER);
 }
 

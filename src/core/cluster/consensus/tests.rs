@@ -113,11 +113,11 @@ impl Fixture {
 
     /// Types of the messages sent since the last call.
     fn sent(&mut self) -> Vec<&'static str> {
-        let said = |fact| match fact {
+        let sent = |fact| match fact {
             Fact::Send { message, .. } | Fact::Ask { message, .. } => Some(message.type_name()),
             _ => None,
         };
-        std::mem::take(&mut self.facts).into_iter().filter_map(said).collect()
+        std::mem::take(&mut self.facts).into_iter().filter_map(sent).collect()
     }
 
     /// What this node has answered.
@@ -138,7 +138,9 @@ impl Fixture {
         self.facts.clear();
         self.with(|group, cx, _| group.on_election_request(cx, &request));
         let answer =
-            self.answer(|said| if let AgreementMessage::ElectionVote(vote) = said { Some(vote.clone()) } else { None });
+            self.answer(
+                |message| if let AgreementMessage::ElectionVote(vote) = message { Some(vote.clone()) } else { None },
+            );
         assert_eq!(answer.granted, answer.reason.is_none());
         answer.reason
     }
@@ -200,7 +202,9 @@ impl Fixture {
         self.facts.clear();
         self.with(|group, cx, shelf| group.on_checkpoint_propose(cx, shelf, propose));
         let answer =
-            self.answer(|said| if let AgreementMessage::CheckpointAck(ack) = said { Some(ack.clone()) } else { None });
+            self.answer(
+                |message| if let AgreementMessage::CheckpointAck(ack) = message { Some(ack.clone()) } else { None },
+            );
         assert_eq!(answer.accepted, answer.reason.is_none());
         answer.reason
     }
@@ -539,8 +543,8 @@ fn a_candidate_that_is_behind_gets_no_vote_although_its_term_is_adopted() {
     let request = ElectionRequest { group, term: Term(9), candidate: voter('c'), accepted, pre: false };
     fixture.facts.clear();
     fixture.with(|group, cx, _| group.on_election_request(cx, &request));
-    let vote =
-        fixture.answer(|said| if let AgreementMessage::ElectionVote(vote) = said { Some(vote.clone()) } else { None });
+    let vote = fixture
+        .answer(|message| if let AgreementMessage::ElectionVote(vote) = message { Some(vote.clone()) } else { None });
     assert_eq!((vote.term, vote.granted, vote.reason), (Term(9), false, Some(Refusal::Behind)), "C3");
 }
 
@@ -699,7 +703,7 @@ fn the_answer_to_a_delayed_heartbeat_of_an_earlier_term_confirms_no_read() {
     let mut answer = |heartbeat: AgreementMessage| {
         follower.facts.clear();
         follower.with(|group, cx, shelf| group.on_message(cx, shelf, &heartbeat));
-        follower.answer(|said| Some(said.clone()))
+        follower.answer(|message| Some(message.clone()))
     };
     let is_confirmed_by = |leader: &mut Fixture, ack: &AgreementMessage| {
         leader.with(|group, cx, shelf| group.on_message(cx, shelf, ack));

@@ -168,15 +168,15 @@ fn only_old_repaired_entries_graft_their_origins_tree() {
             let update = StateUpdate { session: 1, entries: of_z("b", age_s), more: false };
             gossip.on_state_update(cx, replica, LinkId(2), update);
         });
-        let said = sent_kinds(&fx);
-        assert!(said.contains(&(2, "PRUNE")), "{said:?}");
-        assert_eq!(said.iter().filter(|what| **what == (2, "GRAFT")).count(), grafts, "{age_s} s old");
+        let sent = sent_kinds(&fx);
+        assert!(sent.contains(&(2, "PRUNE")), "{sent:?}");
+        assert_eq!(sent.iter().filter(|what| **what == (2, "GRAFT")).count(), grafts, "{age_s} s old");
     }
 }
 
 #[test]
 fn what_a_repair_brought_to_a_peer_gives_it_no_claim_to_be_the_parent() {
-    for (repaired, told) in [(false, vec![(1, "PRUNE"), (2, "GRAFT")]), (true, Vec::new())] {
+    for (repaired, expected) in [(false, vec![(1, "PRUNE"), (2, "GRAFT")]), (true, Vec::new())] {
         let fx = linked(&["eu", "eu"], |gossip, cx, replica| {
             gossip.on_sensor_update(cx, replica, LinkId(1), SensorUpdate { entries: of_z("a", 0) });
             let mut entries = of_z("b", 0);
@@ -185,7 +185,7 @@ fn what_a_repair_brought_to_a_peer_gives_it_no_claim_to_be_the_parent() {
             cx.fx.clear();
             gossip.on_sensor_update(cx, replica, LinkId(1), SensorUpdate { entries: of_z("b", 0) });
         });
-        assert_eq!(sent_kinds(&fx), told, "repaired: {repaired}");
+        assert_eq!(sent_kinds(&fx), expected, "repaired: {repaired}");
     }
 }
 

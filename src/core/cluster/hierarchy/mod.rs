@@ -282,7 +282,7 @@ impl Hierarchy {
         // request from a relay can only check that the names in it agree.
         let is_from_asker = from.node == relay.asker;
         let names_another = named.is_some_and(|named| *named != relay.asker);
-        let is_forged = names_another || (is_from_asker && !relay.message.is_said_by(from));
+        let is_forged = names_another || (is_from_asker && !relay.message.is_from(from));
         if is_forged || relay.asker == self.me.node {
             return None;
         }
@@ -323,7 +323,7 @@ impl Hierarchy {
             self.routes.entry(answer.region).or_default().unanswered = 0;
             return answer.answers;
         }
-        let own = answer.answers.into_iter().filter(|message| message.is_said_by(from));
+        let own = answer.answers.into_iter().filter(|message| message.is_from(from));
         for message in own {
             self.relays.gather(now, &answer.asker, answer.seq, &from.node, message);
         }

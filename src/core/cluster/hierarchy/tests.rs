@@ -139,7 +139,7 @@ impl Leader {
             };
             traffic.received += bytes(&Message::Relay(RelayMessage::RelayAnswer(back.clone())));
             let received = self.top.on_relay_answer(self.now, &voter(1, 0), back);
-            self.act(|top, archive, cx| received.into_iter().for_each(|said| deliver(cx, top, archive, said)));
+            self.act(|top, archive, cx| received.into_iter().for_each(|carried| deliver(cx, top, archive, carried)));
         }
         traffic
     }
@@ -177,8 +177,8 @@ fn answer(question: &AgreementMessage, voter: Voter) -> Option<AgreementMessage>
 }
 
 /// Delivers a relayed consensus message to the top-level group.
-fn deliver(cx: &mut Cx<'_>, top: &mut Hierarchy, archive: &mut Archive, said: Carried) {
-    let Carried::Agreement(message) = said else { panic!("{said:?}") };
+fn deliver(cx: &mut Cx<'_>, top: &mut Hierarchy, archive: &mut Archive, carried: Carried) {
+    let Carried::Agreement(message) = carried else { panic!("{carried:?}") };
     top.group_mut(cx, LEADS).on_message(cx, archive, &message);
 }
 
@@ -436,7 +436,7 @@ fn a_voter_speaks_for_itself_and_for_nobody_else() {
     };
 
     for (own, forged) in message_from(&me).iter().zip(&message_from(&other)) {
-        assert!(own.is_said_by(&me) && !forged.is_said_by(&me), "{}", own.type_name());
+        assert!(own.is_from(&me) && !forged.is_from(&me), "{}", own.type_name());
     }
 }
 

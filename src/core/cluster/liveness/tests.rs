@@ -175,8 +175,8 @@ fn a_doubt_that_a_link_outlives_is_dropped() {
     assert_eq!(world.state("a"), Some(Liveness::Suspect));
     world.known("a", 8);
     world.pass(SECONDS(10));
-    let said = world.live.take_facts().into_iter().any(|fact| matches!(fact, Fact::Publish { .. }));
-    assert!(!said && world.state("a") == Some(Liveness::Alive), "we have no doubt of our own");
+    let reported = world.live.take_facts().into_iter().any(|fact| matches!(fact, Fact::Publish { .. }));
+    assert!(!reported && world.state("a") == Some(Liveness::Alive), "we have no doubt of our own");
 }
 
 #[test]
@@ -296,10 +296,10 @@ fn reaching_the_suspect_withdraws_a_suspicion() {
     world.with(|live, cx| live.on_dial_failed(cx, &name("me"), &name("a"), cx.now.mono, true));
     world.live.take_facts();
     world.linked("a", 1);
-    let said = world.live.take_facts();
+    let reported = world.live.take_facts();
     let withdrawn = Value::of(&Suspicion { of: Hlc::ZERO, refused: false });
     let published = |fact: &Fact| matches!(fact, Fact::Publish { value, .. } if *value == withdrawn);
-    assert!(said.iter().any(published), "{said:?}");
+    assert!(reported.iter().any(published), "{reported:?}");
     // The withdrawal is not published a second time.
     world.linked("a", 2);
     assert!(!world.live.take_facts().iter().any(published));

@@ -511,8 +511,8 @@ mod tests {
 
     #[test]
     fn what_a_newer_version_says_is_read_as_far_as_it_is_known() {
-        let said = r#"{"name":"n","gateway":"*","when":"on-fire","for_ms":5,"colour":"red"}"#;
-        let rule: Rule = serde_json::from_str(said).unwrap();
+        let json = r#"{"name":"n","gateway":"*","when":"on-fire","for_ms":5,"colour":"red"}"#;
+        let rule: Rule = serde_json::from_str(json).unwrap();
         assert_eq!((rule.when, rule.for_ms), (Some(When::Unknown), 5));
         assert!(rule.check().is_err(), "nobody judges by what he does not know");
     }

@@ -325,7 +325,7 @@ impl Part {
     fn key(&self, rules: &Rules) -> GroupKey {
         // A leader of edition 1 does not say the kind.
         let declared = self.kind.or_else(|| rules.rule_of(self.rule.as_deref()?)?.kind);
-        let kind = declared.map(Kind::fused).or_else(|| Kind::told(&self.quantity, self.unit.as_deref()));
+        let kind = declared.map(Kind::fused).or_else(|| Kind::inferred(&self.quantity, self.unit.as_deref()));
         let measures = self.unit.as_deref().map(|unit| measures(unit).to_owned());
         GroupKey { quantity: self.quantity.clone(), measures, rule: self.rule.clone(), kind }
     }

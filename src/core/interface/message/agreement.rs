@@ -66,7 +66,7 @@ impl AgreementMessage {
     }
 
     /// True if `sender` is the leader, candidate or voter that the message names.
-    pub fn is_said_by(&self, sender: &Voter) -> bool {
+    pub fn is_from(&self, sender: &Voter) -> bool {
         match self {
             Self::Heartbeat(m) => m.leader == sender.node,
             Self::HeartbeatAck(m) => m.voter == *sender,

@@ -59,9 +59,9 @@ impl Carried {
     }
 
     /// True if it may come from this sender. A consensus message must come from the node that it names.
-    pub fn is_said_by(&self, sender: &Voter) -> bool {
+    pub fn is_from(&self, sender: &Voter) -> bool {
         match self {
-            Self::Agreement(message) => message.is_said_by(sender),
+            Self::Agreement(message) => message.is_from(sender),
             Self::Content(_) => true,
         }
     }

@@ -16,7 +16,7 @@ fn remote_peers(world: &World, node: &str) -> Vec<NodeId> {
 /// Writes a reading, and asserts that all gateways have it without any time for a repair.
 pub(super) fn put_and_assert_pushed(world: &mut World, node: &str, ack: Ack) {
     let channel = Channel::new(&format!("t{}", world.asked)).unwrap();
-    world.said.clear();
+    world.messages.clear();
     world.ask(node, Command::Put { readings: vec![(channel.clone(), Reading::new(4.0, world.now.wall))], ack });
 
     let key = Key::new(name(node), channel);
@@ -26,7 +26,7 @@ pub(super) fn put_and_assert_pushed(world: &mut World, node: &str, ack: Ack) {
 /// The number of messages with entries that a gateway has pushed since the last reading was written.
 pub(super) fn pushes_of(world: &World, node: &str) -> usize {
     let is_push = |message: &Message| matches!(message, Message::Gossip(GossipMessage::SensorUpdate(_)));
-    world.said.iter().filter(|(from, message)| from == node && is_push(message)).count()
+    world.messages.iter().filter(|(from, message)| from == node && is_push(message)).count()
 }
 
 fn disconnect_border_gateways(world: &mut World) {

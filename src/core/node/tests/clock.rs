@@ -98,8 +98,8 @@ fn a_clock_that_steps_back_drops_what_it_should_have_refused_and_nothing_else() 
     world.drain();
     assert_eq!(value_of(&world.nodes["gw-2"], "gw-9"), None);
     assert_eq!(value_of(&world.nodes["gw-2"], "gw-1"), Some(1.0));
-    let told: Vec<_> = world.notices.iter().filter(|(node, _)| node == "gw-2").map(|(_, notice)| notice).collect();
-    assert!(told.contains(&&Notice::FutureDropped { entries: 1 }), "{told:?}");
+    let notices: Vec<_> = world.notices.iter().filter(|(node, _)| node == "gw-2").map(|(_, notice)| notice).collect();
+    assert!(notices.contains(&&Notice::FutureDropped { entries: 1 }), "{notices:?}");
 }
 
 #[test]
@@ -151,8 +151,9 @@ fn future_entries_are_refused_counted_and_reported() {
     }
     assert_eq!(value_of(&world.nodes["gw-1"], "gw-9"), None);
     assert_eq!(world.nodes["gw-1"].view(world.now).condition.refused_entries, [("future", 2, name("gw-9"))]);
-    let told = |(node, notice): &&(String, Notice)| node == "gw-1" && matches!(notice, Notice::EntryRefused { .. });
-    assert_eq!(world.notices.iter().filter(told).count(), 2);
+    let is_refusal =
+        |(node, notice): &&(String, Notice)| node == "gw-1" && matches!(notice, Notice::EntryRefused { .. });
+    assert_eq!(world.notices.iter().filter(is_refusal).count(), 2);
 }
 
 const TO_1970: Duration = Duration::from_secs(1_699_999_000);

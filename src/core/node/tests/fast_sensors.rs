@@ -45,12 +45,12 @@ fn a_reading_that_push_is_about_to_bring_is_not_repaired() {
     let mut world = writing_site();
     write(&mut world, 1);
     world.pass(SECONDS(3));
-    world.said.clear();
+    world.messages.clear();
 
     // The new reading is held up until gw-3 has sent the old one in a repair.
     world.tamper = losing_push(|_, to| to == "gw-3");
     let has_sent_old = |world: &World| {
-        world.said.iter().any(|(from, message)| {
+        world.messages.iter().any(|(from, message)| {
             from == "gw-3"
                 && matches!(message, Message::Gossip(GossipMessage::StateUpdate(update)) if !update.entries.is_empty())
         })
@@ -60,7 +60,7 @@ fn a_reading_that_push_is_about_to_bring_is_not_repaired() {
         world.pass(MILLIS(100));
     }
     world.tamper = Box::new(|_, _, message| Some(message));
-    world.said.clear();
+    world.messages.clear();
     for _ in 0..50 {
         write(&mut world, 1);
         world.pass(MILLIS(100));
@@ -68,7 +68,7 @@ fn a_reading_that_push_is_about_to_bring_is_not_repaired() {
 
     let asks_for_young =
         |message: &Message| matches!(message, Message::Gossip(GossipMessage::StateRequest(request)) if request.young);
-    assert!(!world.said.iter().any(|(_, message)| asks_for_young(message)));
+    assert!(!world.messages.iter().any(|(_, message)| asks_for_young(message)));
 }
 
 fn writing_site() -> World {

@@ -71,7 +71,7 @@ impl Fleet {
 
     /// The entries that were pushed, with their senders.
     fn pushed(&self) -> impl Iterator<Item = (&String, &KeyedEntry)> {
-        self.world.said.iter().flat_map(|(from, message)| {
+        self.world.messages.iter().flat_map(|(from, message)| {
             let entries = match message {
                 Message::Gossip(GossipMessage::SensorUpdate(update)) => &update.entries[..],
                 _ => &[],
@@ -89,7 +89,7 @@ impl Fleet {
 #[ignore = "long"]
 fn observers_pass_on_news_of_a_crash_elsewhere_about_once() {
     let mut fleet = Fleet::new();
-    fleet.world.said.clear();
+    fleet.world.messages.clear();
     fleet.crash("b-2");
     let observers = fleet.observers();
     let foreign = || fleet.pushed().filter(|(_, entry)| !entry.origin.as_str().starts_with(HOME));
@@ -117,7 +117,7 @@ fn news_reach_all_observers_without_a_voter_and_without_the_root() {
 #[ignore = "long"]
 fn only_voters_tell_other_regions_of_a_suspicion() {
     let mut fleet = Fleet::new();
-    fleet.world.said.clear();
+    fleet.world.messages.clear();
     fleet.world.kill("a-2");
     fleet.world.pass(SECONDS(1));
     let suspicions =

@@ -116,7 +116,7 @@ fn a_gateway_that_hides_a_reading_still_holds_it_so_that_repair_is_quiet() {
     assert_eq!(forget(&mut world, "gw-1"), Some(Reply::Done));
     // Each keeps the reading and the tombstone.
     assert_eq!(count(&world), before.map(|count| count + 1));
-    world.said.clear();
+    world.messages.clear();
     watch(&mut world, SECONDS(20), nobody_shows);
     let is_sent = |(_, message): &&(String, Message)| match message {
         Message::Gossip(GossipMessage::StateUpdate(update)) => {
@@ -124,7 +124,7 @@ fn a_gateway_that_hides_a_reading_still_holds_it_so_that_repair_is_quiet() {
         }
         _ => false,
     };
-    assert_eq!(world.said.iter().find(is_sent), None);
+    assert_eq!(world.messages.iter().find(is_sent), None);
 }
 
 #[test]

@@ -18,7 +18,7 @@ fn health_updates_sent(world: &World) -> usize {
         let Message::Gossip(GossipMessage::SensorUpdate(update)) = message else { return false };
         format!("{update:?}").contains("@health")
     };
-    world.said.iter().filter(|(from, message)| from == "gw-1" && is_health(message)).count()
+    world.messages.iter().filter(|(from, message)| from == "gw-1" && is_health(message)).count()
 }
 
 #[test]

@@ -154,7 +154,7 @@ fn a_site_learns_that_a_hub_gateway_is_dead_although_readings_stay_in_their_regi
 #[ignore = "long"]
 fn readings_wait_for_the_next_batch_and_only_go_up() {
     let mut world = hub_and(&[("a", 3), ("b", 1)]);
-    world.said.clear();
+    world.messages.clear();
     let rounds = 96;
     for _ in 0..rounds {
         for node in ["a3", "b1", "gw-3"] {
@@ -162,7 +162,7 @@ fn readings_wait_for_the_next_batch_and_only_go_up() {
         }
         world.pass(SECONDS(5));
     }
-    assert!(world.said.iter().filter(|(from, _)| from == "b1").count() <= rounds / 4, "two frames in 48 s");
+    assert!(world.messages.iter().filter(|(from, _)| from == "b1").count() <= rounds / 4, "two frames in 48 s");
     put(&mut world, "a3", 2.0, Ack::Memory);
     world.run_until(SECONDS(49), |w| THREE.iter().all(|node| held(w, node, "a3") == Some(2.0)));
     assert_eq!((held(&world, "b1", "a3"), held(&world, "a1", "gw-3")), (None, None));
@@ -186,7 +186,7 @@ fn alarms_and_writers_that_wait_go_at_once() {
 #[test]
 fn a_site_whose_request_for_an_uplink_was_dropped_dials_again() {
     let mut world = hub_and(&[("a", 1)]);
-    world.said.clear();
+    world.messages.clear();
     let is_dropped = std::cell::Cell::new(false);
     world.tamper = Box::new(move |_, _, message| {
         let is_request = matches!(message, Message::Uplink(UplinkMessage::UplinkSync(_)));
@@ -200,7 +200,7 @@ fn a_site_whose_request_for_an_uplink_was_dropped_dials_again() {
     world.run_until(SECONDS(15), |w| held(w, "gw-1", "a1") == Some(9.0));
     let closes =
         |message: &Message| matches!(message, Message::Uplink(UplinkMessage::UplinkSync(it)) if it.held.is_none());
-    assert!(world.said.iter().any(|(from, message)| from.starts_with("gw-") && closes(message)));
+    assert!(world.messages.iter().any(|(from, message)| from.starts_with("gw-") && closes(message)));
 }
 
 #[test]

@@ -88,11 +88,12 @@ fn a_reading_from_before_the_clock_was_set_back_is_replaced() {
 fn of_readings_that_wait_for_the_first_stamp_the_newest_is_published() {
     let mut world = World::new(&[]);
     let (now, channel) = (world.now.wall, Channel::new("temp").unwrap());
-    let said = |value: f64, time: Wall| (channel.clone(), Reading::new(value, time));
+    let reading = |value: f64, time: Wall| (channel.clone(), Reading::new(value, time));
     // These readings arrive before the node has persisted its clock watermark.
-    world
-        .queue
-        .push_back(("gw-1".into(), Event::Sensed { readings: vec![said(1.0, now), said(2.0, now - SECONDS(9))] }));
+    world.queue.push_back((
+        "gw-1".into(),
+        Event::Sensed { readings: vec![reading(1.0, now), reading(2.0, now - SECONDS(9))] },
+    ));
     let mut params = Params::new("lab", name("gw-1"), RegionId::new("main").unwrap(), "gw-1".into());
     params.initial_voters = BTreeMap::from([(RegionId::new("main").unwrap(), vec![name("gw-1")])]);
     let identity = StoreIdentity { id: StoreId(1), fresh: true };
@@ -104,7 +105,7 @@ fn of_readings_that_wait_for_the_first_stamp_the_newest_is_published() {
 }
 
 #[test]
-fn what_a_live_node_has_said_outlives_its_being_forgotten() {
+fn what_a_live_node_has_published_outlives_its_being_forgotten() {
     let mut world = World::new(&THREE);
     world.start("gw-0", &THREE, 4);
     world.run_until(SECONDS(20), |w| w.committed("gw-1").is_some() && w.nodes["gw-0"].sessions.peers().len() == 3);
@@ -140,7 +141,7 @@ fn voters_and_live_nodes_cannot_be_forgotten() {
 }
 
 #[test]
-fn whoever_reads_from_a_leader_that_is_deposed_is_told() {
+fn whoever_reads_from_a_leader_that_is_deposed_gets_an_answer() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| w.committed("gw-1") >= Some(Index(1)) && w.leader().is_some());
     let leader = world.leader().unwrap();
@@ -190,14 +191,14 @@ fn a_start_republishes_only_entries_of_another_scope() {
     world.start("gw-4", &THREE, 4);
     let readings = vec![(Channel::new("temp").unwrap(), Reading::new(21.5, world.now.wall))];
     world.ask("gw-4", Command::Put { readings, ack: Ack::Memory });
-    let said = |world: &mut World| -> Vec<(Scope, Option<f64>)> {
+    let summaries = |world: &mut World| -> Vec<(Scope, Option<f64>)> {
         let entries = published_by(world, "gw-4", |node, cx| node.replication.rescope_own(cx));
         entries.into_iter().map(|(_, e)| (e.scope, e.value.reading().and_then(|reading| reading.value))).collect()
     };
-    assert_eq!(said(&mut world), []);
+    assert_eq!(summaries(&mut world), []);
     world.nodes.get_mut("gw-4").unwrap().replication.set_scope(Scope::Region);
-    assert_eq!(said(&mut world), [(Scope::Global, None), (Scope::Region, Some(21.5))]);
-    assert_eq!(said(&mut world), []);
+    assert_eq!(summaries(&mut world), [(Scope::Global, None), (Scope::Region, Some(21.5))]);
+    assert_eq!(summaries(&mut world), []);
 }
 
 #[test]
@@ -211,10 +212,10 @@ fn a_replacement_announces_its_store_again_if_the_lost_one_has_a_later_stamp() {
     let current = announced(&world, "gw-1");
     // A reading's stamp is later than that of `@node`, but not ahead of the gateway's clock.
     let readings = vec![(Channel::new("temp").unwrap(), Reading::new(1.0, world.now.wall))];
-    world.said.clear();
+    world.messages.clear();
     world.ask("gw-1", Command::Put { readings, ack: Ack::Memory });
     world.pass(SECONDS(1));
-    let pushed = world.said.iter().find_map(|(_, message)| match message {
+    let pushed = world.messages.iter().find_map(|(_, message)| match message {
         Message::Gossip(GossipMessage::SensorUpdate(update)) if !update.entries[0].channel.is_system() => Some(update),
         _ => None,
     });

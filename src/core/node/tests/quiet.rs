@@ -40,7 +40,7 @@ fn put(world: &mut World, node: &str) {
 
 /// The channels of the entries that were pushed.
 fn pushed(world: &World) -> BTreeSet<&str> {
-    let updates = world.said.iter().filter_map(|(_, message)| match message {
+    let updates = world.messages.iter().filter_map(|(_, message)| match message {
         Message::Gossip(GossipMessage::SensorUpdate(update)) => Some(&update.entries),
         _ => None,
     });
@@ -51,7 +51,7 @@ fn pushed(world: &World) -> BTreeSet<&str> {
 fn idle_regions_make_a_global_checkpoint_a_minute_and_a_new_reading_is_in_one_within_the_chosen_interval() {
     let mut world = regions_with(3, 1, 0, |params| params.uplink.follows_readings = true);
     let before = global(&world).header().index.get();
-    world.said.clear();
+    world.messages.clear();
     world.pass(SECONDS(300));
     assert_eq!(global(&world).header().index.get() - before, 5);
     assert_eq!(pushed(&world), BTreeSet::from([system::TOP]));
@@ -101,7 +101,7 @@ fn observers_of_many_regions_know_the_newest_global_checkpoint_and_the_rules_wit
 fn among_many_regions_the_top_leader_hands_its_document_to_a_few() {
     let mut world = regions_with(34, 1, 0, |params| params.uplink.follows_readings = true);
     let leader = world.top_leader().unwrap();
-    world.said.clear();
+    world.messages.clear();
     put(&mut world, "r20-1");
     world.run_until(SECONDS(20), |w| w.nodes.keys().all(|node| w.global_document(node).header().counts.readings == 1));
     let has_document = |message: &Message| match message {
@@ -112,7 +112,7 @@ fn among_many_regions_the_top_leader_hands_its_document_to_a_few() {
         ),
         _ => false,
     };
-    let sent = world.said.iter().filter(|(from, message)| *from == leader && has_document(message)).count();
+    let sent = world.messages.iter().filter(|(from, message)| *from == leader && has_document(message)).count();
     assert!((1..=16).contains(&sent), "{sent}");
 }
 

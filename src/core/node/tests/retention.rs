@@ -97,7 +97,7 @@ fn a_node_that_has_promised_anything_keeps_its_cluster_whatever_another_has_comm
     let hello = |(_, m): &(String, Message)| {
         if let Message::Session(SessionMessage::Hello(h)) = m { Some(h.clone()) } else { None }
     };
-    let known = world.said.iter().filter_map(hello).next_back().unwrap();
+    let known = world.messages.iter().filter_map(hello).next_back().unwrap();
     let (cluster, node, store) = (Some(Hash::of(b"another")), name("gw-7"), StoreId(7));
     let stranger = Hello { cluster, committed: true, node, store, addr: "elsewhere".into(), ..known };
     let link = LinkId(999_999);
@@ -127,7 +127,7 @@ fn what_is_written_after_a_lost_entry_came_back_from_the_future_replaces_it() {
 }
 
 #[test]
-fn the_newest_summary_of_a_region_counts_and_what_it_is_of_is_said() {
+fn the_newest_summary_of_a_region_counts_and_its_source_is_stated() {
     let (mut node, eu) = (back_with(vec![], &[], WALL_MS), RegionId::new("eu").unwrap());
     for (origin, index, ms) in [("gw-7", 4, 1_000), ("gw-8", 6, 3_000), ("gw-9", 5, 2_000)] {
         let taken = Wall::from_millis(ms);
@@ -293,7 +293,7 @@ fn a_node_that_waits_for_its_region_keeps_the_cluster_that_it_was_shown() {
     let hello = |(_, m): &(String, Message)| {
         if let Message::Session(SessionMessage::Hello(h)) = m { Some(h.clone()) } else { None }
     };
-    let known = world.said.iter().filter_map(hello).next_back().unwrap();
+    let known = world.messages.iter().filter_map(hello).next_back().unwrap();
     let (cluster, node, store) = (Some(Hash::of(b"another")), name("gw-7"), StoreId(7));
     let stranger = Hello { cluster, committed: true, node, store, addr: "elsewhere".into(), ..known };
     let link = LinkId(999_999);

@@ -63,9 +63,9 @@ impl Region {
 
     /// The number of push messages per delivered entry while the nodes write for a second.
     fn messages(&mut self) -> f64 {
-        self.world.said.clear();
+        self.world.messages.clear();
         self.write_for(SECONDS(1));
-        let pushed = self.world.said.iter().filter(|(_, message)| message.type_name() == "SENSOR_UPDATE");
+        let pushed = self.world.messages.iter().filter(|(_, message)| message.type_name() == "SENSOR_UPDATE");
         pushed.count() as f64 / (100 * (self.world.nodes.len() - 1)) as f64
     }
 

@@ -112,9 +112,9 @@ fn one_voter_whose_dials_are_refused_deposes_nobody() {
 
     assert!(world.nodes["gw-3"].group().unwrap().is_leader_gone());
     assert_eq!(leader_and_term(&world), before);
-    world.said.clear();
+    world.messages.clear();
     world.pass(SECONDS(10));
-    let requests = world.said.iter().filter(|(_, message)| message.type_name() == "ELECTION_REQUEST").count();
+    let requests = world.messages.iter().filter(|(_, message)| message.type_name() == "ELECTION_REQUEST").count();
     assert!(requests <= 20, "{requests} pre-votes: more than one for each election timeout");
 }
 

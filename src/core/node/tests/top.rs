@@ -110,24 +110,24 @@ fn a_request_crosses_once_for_each_region_and_so_does_its_answer() {
     world.run_until_named(&["a", "b", "c"]);
     let top = world.top_leader().unwrap();
 
-    world.said.clear();
+    world.messages.clear();
     let end = world.now.mono + SECONDS(5);
     world.run_until(SECONDS(6), |w| w.now.mono >= end);
 
     let home = world.nodes[&top].params().region.clone();
     let asked = world
-        .said
+        .messages
         .iter()
         .filter(|(from, m)| *from == top && matches!(m, Message::Relay(RelayMessage::Relay(_))))
         .count();
-    let beats = world.said.iter().filter(|(from, message)| match message {
+    let beats = world.messages.iter().filter(|(from, message)| match message {
         Message::Agreement(AgreementMessage::Heartbeat(beat)) => *from == top && beat.group == GroupId::Top,
         _ => false,
     });
     let beats = beats.count() / 2;
     assert!(asked >= 2 * beats && asked <= 2 * (beats + 2), "{asked} frames for {beats} heartbeats");
 
-    let answers = world.said.iter().filter_map(|(_, message)| match message {
+    let answers = world.messages.iter().filter_map(|(_, message)| match message {
         Message::Relay(RelayMessage::RelayAnswer(answer))
             if answer.asker.as_str() == top && answer.answers.len() > 1 =>
         {
@@ -194,7 +194,10 @@ fn only_followers_accept(leader: &str, leaders: Vec<String>, home: Vec<String>) 
             Some(Message::Relay(RelayMessage::Relay(Relay { to: to.collect(), ..relay })))
         }
         Message::Relay(RelayMessage::RelayAnswer(ref answer))
-            if answer.answers.iter().any(|said| carries(said, |m| matches!(m, AgreementMessage::CheckpointAck(_)))) =>
+            if answer
+                .answers
+                .iter()
+                .any(|carried| carries(carried, |m| matches!(m, AgreementMessage::CheckpointAck(_)))) =>
         {
             None
         }
@@ -699,9 +702,9 @@ fn a_suspect_is_probed_by_its_region_and_by_remote_voters() {
         message => Some(message),
     });
     world.dialed.clear();
-    let told =
+    let suspicions =
         [("gw-1", "near-1", "main"), ("gw-1", "far-1", "far"), ("gw-4", "near-4", "main"), ("gw-4", "far-4", "far")];
-    for (node, suspect, home) in told {
+    for (node, suspect, home) in suspicions {
         let (link, message) = (link(&world, node).unwrap(), Box::new(doubted(suspect, home, world.now.wall)));
         world.queue.push_back((node.to_owned(), Event::Received { link, message }));
         world.drain();
@@ -710,7 +713,7 @@ fn a_suspect_is_probed_by_its_region_and_by_remote_voters() {
     // Wait for more than half of the suspicion timeout, but less than all of it.
     let later = world.now.mono + SECONDS(2);
     world.run_until(SECONDS(3), |w| w.now.mono >= later);
-    let asked = told.map(|(node, suspect, _)| world.dialed.contains(&(node.to_owned(), suspect.to_owned())));
+    let asked = suspicions.map(|(node, suspect, _)| world.dialed.contains(&(node.to_owned(), suspect.to_owned())));
     assert_eq!(asked, [true, true, true, false], "{:?}", world.dialed);
 }
 

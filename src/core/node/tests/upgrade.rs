@@ -42,7 +42,7 @@ fn a_gateway_older_than_0_1_6_is_refused_with_the_way_out() {
     world.pass(SECONDS(20));
 
     let is_refusal = |message: &Message| matches!(message, Message::Session(SessionMessage::Error(error)) if error.code == ErrorCode::Version);
-    assert!(world.said.iter().any(|(node, message)| node == "gw-1" && is_refusal(message)));
+    assert!(world.messages.iter().any(|(node, message)| node == "gw-1" && is_refusal(message)));
     let view = world.nodes["gw-1"].view(world.now);
     assert_eq!((view.members.len(), &view.condition.refused_peers[..]), (1, &[name("gw-2")][..]));
     assert!(view.condition.refusals[0].ends_with(advice), "{:?}", view.condition.refusals);

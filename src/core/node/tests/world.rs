@@ -43,7 +43,7 @@ pub(super) struct World {
     pub hanging: Option<(String, Vec<Notification>)>,
     /// Queries and answers that have reached a driver, and whose driver that is.
     pub queried: Vec<(String, QueryMessage)>,
-    pub said: Vec<(String, Message)>,
+    pub messages: Vec<(String, Message)>,
     /// Who dialed whom.
     pub dialed: Vec<(String, String)>,
     /// Pairs of nodes of which the first cannot dial the second.
@@ -145,7 +145,7 @@ impl World {
             failing: BTreeSet::new(),
             hanging: None,
             queried: Vec::new(),
-            said: Vec::new(),
+            messages: Vec::new(),
             dialed: Vec::new(),
             undialable: BTreeSet::new(),
             rejected: BTreeSet::new(),
@@ -283,7 +283,7 @@ impl World {
                     message.encode(&mut frame);
                     let message = Message::decode(&frame).expect("what we write we can read");
                     let Some(message) = (self.tamper)(node, to, message) else { return };
-                    self.said.push((node.to_owned(), message.clone()));
+                    self.messages.push((node.to_owned(), message.clone()));
                     let event = Event::Received { link: *other, message: Box::new(message) };
                     self.queue.push_back((to.clone(), event));
                 }

@@ -276,7 +276,7 @@ mod tests {
     #[test]
     fn the_others_hear_at_once_where_a_chain_begins_and_later_how_far_it_is() {
         let serving = |readings| OutputProgress { readings, claims: [passed(0).node].into(), ..idle() };
-        let due = |told, now, seconds| is_due(&serving(told), &serving(now), Duration::from_secs(seconds));
+        let due = |published, now, seconds| is_due(&serving(published), &serving(now), Duration::from_secs(seconds));
         assert!(due(vec![], vec![passed(1)], 0));
         assert!(!due(vec![passed(1)], vec![passed(2)], 9));
         assert!(due(vec![passed(1)], vec![passed(2)], 10));

@@ -14,7 +14,7 @@ fn sensors(all: &[(f64, &str)]) -> Vec<Member> {
 }
 
 fn in_unit(unit: &str, members: Vec<Member>) -> Estimate {
-    let terms = terms().of(Kind::told("x", Some(unit)), Some(unit));
+    let terms = terms().of(Kind::inferred("x", Some(unit)), Some(unit));
     estimate(Subject { unit: Some(unit.into()), ..subject() }, &of(members), &terms, NOW)
 }
 

@@ -127,7 +127,7 @@ impl Latest {
         let kind = rules.kind_by_rule(region, node, channel).or_else(|| match reading.meaning {
             Some(Meaning::Total) => Some(Kind::Counter),
             Some(Meaning::Other) => Some(Kind::Amount),
-            _ => Kind::told(channel.as_str(), reading.unit.as_deref()),
+            _ => Kind::inferred(channel.as_str(), reading.unit.as_deref()),
         });
 
         let latest = Self {

@@ -92,7 +92,7 @@ impl Watched<'_> {
         loop {
             let readings = tokio::select! {
                 heard = link.hear() => match heard {
-                    Ok(heard) => heard.into_iter().map(|(index, told)| self.changed(index, told, feed.now())).collect(),
+                    Ok(heard) => heard.into_iter().map(|(index, change)| self.changed(index, change, feed.now())).collect(),
                     Err(why) => return why,
                 },
                 _ = ticks.tick() => self.unchanged(feed.now()),

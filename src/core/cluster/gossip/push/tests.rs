@@ -124,6 +124,6 @@ fn searching(others: &[&str]) -> (World, u64) {
 }
 
 fn grafted(world: &mut World) -> Vec<u64> {
-    let told = world.sent_kinds();
-    told.iter().filter(|(_, kind)| *kind == "GRAFT").map(|(link, _)| *link).collect()
+    let sent = world.sent_kinds();
+    sent.iter().filter(|(_, kind)| *kind == "GRAFT").map(|(link, _)| *link).collect()
 }

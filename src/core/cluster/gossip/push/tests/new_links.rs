@@ -24,18 +24,18 @@ fn with_a_new_link(learned: usize, others: usize) -> (World, Vec<Message>) {
     }
     world.own("t", false);
     world.push.on_link_up(world.now, LinkId(2), &name("b"), false);
-    let told = world.flush().into_iter().filter(|(link, _)| *link == 2).map(|(_, message)| message).collect();
-    (world, told)
+    let sent = world.flush().into_iter().filter(|(link, _)| *link == 2).map(|(_, message)| message).collect();
+    (world, sent)
 }
 
 #[test]
 fn a_new_link_gets_a_compact_prune_for_many_origins() {
-    let (_, told) = with_a_new_link(40, 2);
+    let (_, sent) = with_a_new_link(40, 2);
     let all_but = Some(vec![name("p0"), name("p1")]);
-    assert_eq!(told, [Message::Gossip(GossipMessage::Prune(Prune { origins: vec![], all_but }))]);
+    assert_eq!(sent, [Message::Gossip(GossipMessage::Prune(Prune { origins: vec![], all_but }))]);
     for (learned, others) in [(31, 0), (40, 11)] {
-        let (_, told) = with_a_new_link(learned, others);
-        let [Message::Gossip(GossipMessage::Prune(prune))] = &told[..] else { panic!("{told:?}") };
+        let (_, sent) = with_a_new_link(learned, others);
+        let [Message::Gossip(GossipMessage::Prune(prune))] = &sent[..] else { panic!("{sent:?}") };
         assert_eq!((prune.origins.len(), &prune.all_but), (learned, &None), "too few, or too many but them");
     }
 }
@@ -112,8 +112,8 @@ fn a_parent_chosen_by_an_entry_that_crossed_a_prune_is_grafted() {
     world.ready();
     world.news(2, "o7");
     world.duplicate(1, "o7");
-    let told = world.sent_kinds();
-    assert!([(1, "PRUNE"), (2, "GRAFT")].iter().all(|word| told.contains(word)), "{told:?}");
+    let sent = world.sent_kinds();
+    assert!([(1, "PRUNE"), (2, "GRAFT")].iter().all(|word| sent.contains(word)), "{sent:?}");
 }
 
 #[test]
@@ -136,12 +136,12 @@ fn the_first_prune_reflects_the_state_at_send_time() {
     world.push.on_link_up(world.now, LinkId(3), &name("c"), false);
     world.missed(3, "o7");
     world.ready();
-    let told: Vec<Message> = world.flush().into_iter().filter(|(link, _)| *link == 3).map(|(_, m)| m).collect();
+    let sent: Vec<Message> = world.flush().into_iter().filter(|(link, _)| *link == 3).map(|(_, m)| m).collect();
     let all_but = Some(vec![name("o7")]);
-    assert_eq!(told[0], Message::Gossip(GossipMessage::Prune(Prune { origins: vec![], all_but })));
+    assert_eq!(sent[0], Message::Gossip(GossipMessage::Prune(Prune { origins: vec![], all_but })));
     world.push.on_forgotten(&name("o8"));
     world.push.on_link_up(world.now, LinkId(4), &name("d"), false);
-    let told: Vec<Message> = world.flush().into_iter().filter(|(link, _)| *link == 4).map(|(_, m)| m).collect();
+    let sent: Vec<Message> = world.flush().into_iter().filter(|(link, _)| *link == 4).map(|(_, m)| m).collect();
     let all_but = Some(vec![name("o7")]);
-    assert_eq!(told, [Message::Gossip(GossipMessage::Prune(Prune { origins: vec![], all_but }))], "and of the living");
+    assert_eq!(sent, [Message::Gossip(GossipMessage::Prune(Prune { origins: vec![], all_but }))], "and of the living");
 }

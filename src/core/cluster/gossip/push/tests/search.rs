@@ -170,10 +170,10 @@ fn a_graft_from_the_parent_grafts_the_other_peers() {
         world.ready();
         world.flush();
         world.push.on_graft(world.now, LinkId(link), &Graft { origins: vec![name("z")] });
-        let told = world.sent_kinds();
+        let sent = world.sent_kinds();
         world.ready();
         world.news(2, "z");
-        (told, keys(&world.flush(), link))
+        (sent, keys(&world.flush(), link))
     };
     assert_eq!(asked_by(1), (vec![(2, "GRAFT"), (3, "GRAFT")], vec!["z:t".to_owned()]));
     assert_eq!(asked_by(3), (vec![], vec!["z:t".to_owned()]));

@@ -158,8 +158,8 @@ fn a_new_parent_is_grafted_unless_push_is_late() {
         }
         world.flush();
         world.duplicate(1, "z");
-        let told = world.sent_kinds();
-        assert_eq!((told.contains(&(1, "PRUNE")), told.contains(&(2, "GRAFT"))), (true, !late), "{told:?}");
+        let sent = world.sent_kinds();
+        assert_eq!((sent.contains(&(1, "PRUNE")), sent.contains(&(2, "GRAFT"))), (true, !late), "{sent:?}");
     }
 }
 
