@@ -5,7 +5,7 @@
 
 mod chunk;
 pub(super) mod positions;
-mod reading;
+mod reader;
 mod rotated;
 mod tail;
 

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::config::sources::FileSource;
 use crate::sensors::feed::Feed;
 use crate::sensors::file::positions::{FilePosition, Positions};
-use crate::sensors::file::reading::Reading;
+use crate::sensors::file::reader::FileReader;
 use crate::sensors::file::rotated::{ExistingFile, files_since};
 use sensorctl_runtime::task;
 
@@ -26,7 +26,7 @@ pub(super) struct Tail<'a> {
     /// Whether the first file is read from its start. Replacement files always are.
     from_start: bool,
     /// Files to read, oldest first. The last is the one at `path`. Empty before the first poll.
-    files: VecDeque<Reading>,
+    files: VecDeque<FileReader>,
     /// The pending durability check.
     sync_request: Option<SyncRequest>,
     requested_at: Instant,
@@ -81,22 +81,22 @@ impl<'a> Tail<'a> {
         if let [last] = self.files.make_contiguous() {
             // A new file may reuse the inode of a deleted one.
             let was_gone = std::mem::take(&mut self.was_gone);
-            let is_replaced = last.is_other(&found) || (was_gone && !last.begins_like(&found).await);
+            let is_replaced = last.is_replaced_by(&found) || (was_gone && !last.begins_like(&found).await);
             if is_replaced {
                 self.follow().await;
             } else {
-                last.found = found;
+                last.file = found;
             }
         }
 
         let is_last = self.files.len() == 1;
-        let Some(reading) = self.files.front_mut() else { return Ok(false) };
-        let read = match reading.read(self.feed, &self.positions, self.name, self.interval).await {
+        let Some(reader) = self.files.front_mut() else { return Ok(false) };
+        let read = match reader.read(self.feed, &self.positions, self.name, self.interval).await {
             // An old file that has just disappeared is not an error.
             Err(_) if !is_last => 0,
             read => read?,
         };
-        let is_behind = reading.is_behind();
+        let is_behind = reader.is_behind();
         self.poll_disk(read > 0).await;
 
         if read == 0
@@ -104,7 +104,7 @@ impl<'a> Tail<'a> {
             && let Some(done) = self.files.pop_front()
             && let Some(next) = self.files.front_mut()
         {
-            next.follow(done.last);
+            next.continue_after(done.last_line_time);
         }
         Ok(!is_last || is_behind)
     }
@@ -114,19 +114,20 @@ impl<'a> Tail<'a> {
         let positions = self.positions.of(self.name);
         if positions.is_empty() {
             let position = if self.from_start { 0 } else { found.length };
-            self.files.push_back(Reading::new(found, position).await);
+            self.files.push_back(FileReader::new(found, position).await);
         } else {
             let mut since = self.positions.last_read(&positions);
             for (found, saved_position) in self.files_since(positions, false).await {
-                let mut reading =
-                    Reading::new(found, saved_position.as_ref().map_or(0, |saved_position| saved_position.offset))
+                let mut reader =
+                    FileReader::new(found, saved_position.as_ref().map_or(0, |saved_position| saved_position.offset))
                         .await;
-                reading.again = saved_position.map(|saved_position| saved_position.chunks.into()).unwrap_or_default();
-                since = reading.was_alone(since, self.feed.now(), self.interval);
-                self.files.push_back(reading);
+                reader.to_reread =
+                    saved_position.map(|saved_position| saved_position.chunks.into()).unwrap_or_default();
+                since = reader.set_backlog(since, self.feed.now(), self.interval);
+                self.files.push_back(reader);
             }
         }
-        let positions = self.files.iter().map(Reading::position).collect();
+        let positions = self.files.iter().map(FileReader::to_saved).collect();
         self.keep(positions, false).await;
     }
 
@@ -136,28 +137,28 @@ impl<'a> Tail<'a> {
         let Some(last) = self.files.pop_front() else { return };
         let mut positions = self.positions.of(self.name);
         let former = positions.pop();
-        let resumed = FilePosition { offset: last.whole(), ..last.position() };
+        let resumed = FilePosition { offset: last.end_of_lines(), ..last.to_saved() };
 
-        let written = last.last;
+        let written = last.last_line_time;
         let mut last = Some(last);
         for (found, position) in self.files_since(vec![resumed], true).await {
             let id = found.id;
             // Continue at the same offset under the new name.
-            let reading = match last.take_if(|_| position.is_some()) {
+            let reader = match last.take_if(|_| position.is_some()) {
                 Some(mut last) => {
-                    last.found = found;
+                    last.file = found;
                     last
                 }
-                None => Reading::new(found, 0).await,
+                None => FileReader::new(found, 0).await,
             };
             // Some readings of the previous file may not be durable yet.
             let former = if position.is_some() { former.clone() } else { None };
-            positions.push(former.map_or_else(|| reading.position(), |former| FilePosition { id, ..former }));
-            self.files.push_back(reading);
+            positions.push(former.map_or_else(|| reader.to_saved(), |former| FilePosition { id, ..former }));
+            self.files.push_back(reader);
         }
 
         if let Some(next) = self.files.front_mut() {
-            next.follow(written);
+            next.continue_after(written);
         }
         self.keep(positions, false).await;
     }
@@ -208,8 +209,8 @@ impl<'a> Tail<'a> {
         positions.drain(..reached);
         positions[0].offset = offset;
         positions[0].chunks.retain(|chunk| chunk.end > position);
-        if let Some(reading) = self.files.iter().find(|reading| reading.found.id == id) {
-            positions[0].head = reading.head.clone();
+        if let Some(reader) = self.files.iter().find(|reader| reader.file.id == id) {
+            positions[0].head = reader.head.clone();
         }
         self.keep(positions, true).await;
     }
@@ -217,12 +218,12 @@ impl<'a> Tail<'a> {
     /// Asks whether the readings so far are durable, if there are new ones, and at most once per interval.
     async fn request_sync_if_due(&mut self) {
         if self.has_unchecked
-            && let Some(reading) = self.files.front()
+            && let Some(reader) = self.files.front()
             && self.requested_at.elapsed() >= self.positions.interval()
         {
-            let id = reading.found.id;
-            let position = reading.position;
-            let offset = reading.whole();
+            let id = reader.file.id;
+            let position = reader.position;
+            let offset = reader.end_of_lines();
             self.requested_at = Instant::now();
             self.has_unchecked = false;
             self.sync_request = Some(SyncRequest { id, position, offset, answer: self.feed.request_sync().await });
