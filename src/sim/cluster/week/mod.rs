@@ -3,13 +3,15 @@
 //! Time passes in rounds. Timers fire together at the start of a round, which makes a quiet day cheap, and on time only just
 //! after a fault. Messages and disks always take their usual time.
 //!
-//! [`faults`] has the outages, [`load`] the sensors, [`rules`] the alarm rules and [`operator`] what people do. The checks
-//! are in [`receivers`] for each notification, and in [`alarms`] and [`data`] for times without a change.
+//! [`faults`] has the outages, [`load`] the sensors, [`rules`] the alarm rules, [`receivers`] who gets the alarms, and
+//! [`operator`] what people do. The checks are in [`notifications`] for each notification, and in [`alarms`] and [`data`]
+//! for times without a change.
 
 mod alarms;
 mod data;
 mod faults;
 mod load;
+mod notifications;
 mod operator;
 mod receivers;
 mod rules;
