@@ -1,39 +1,33 @@
-//! Turns samples and summaries into the rows of `GET /v1/history`.
+//! The rows of `GET /v1/history` that stand for one reading each. Those for a period are in `summary`.
 
-use std::ops::Range;
+mod summary;
+
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::api::history_page::PageRow;
 use crate::api::model::HistoryRow;
-use crate::api::rfc3339;
-use crate::history::spacing::Spacing;
 use sensorctl_core::fusion::kind::Kind as Quantity;
-use sensorctl_core::reading::note::Note;
-use sensorctl_core::reading::{Quality, SeriesKind};
-use sensorctl_core::series::{Kind, KindOrigin, Profile, Row, Sample, Source, Summarizer, Summary};
-use sensorctl_core::time::Wall;
+use sensorctl_core::reading::SeriesKind;
+use sensorctl_core::series::{KindOrigin, Profile, Sample, Source};
 
-/// Directions whose mean vector is shorter than this cancel each other out, and have no mean.
-const RESULTANT_MIN: f64 = 0.001;
-/// An increase is marked if the time that it includes before its span is more than one part in this many of the span.
-const OUTSIDE_ONE_IN: u64 = 10;
-/// A span that cuts a rollup is marked if that is longer than one part in this many of the span.
-const CUT_ONE_IN: u64 = 100;
+pub(crate) use summary::stored_length;
+pub(super) use summary::{span_row, stored_row};
 
+/// A row that only names its sensor.
 fn blank((node, channel): &Source, region: &str) -> HistoryRow {
     let node = node.as_str().to_owned();
     let channel = channel.written().into_owned();
     HistoryRow { node, region: region.to_owned(), channel, ..HistoryRow::default() }
 }
 
-/// Makes the rows of one channel's samples.
+/// Makes the rows of one channel's samples. Most differ only in time and value, so they share the rest as a *template*.
 pub(super) struct ReadingRows<'a> {
     source: &'a Source,
     region: String,
+    /// The kind that a rule gives the channel.
     kind_by_rule: Option<SeriesKind>,
     /// The newest template, and the sample that it was made from.
-    last: Option<(&'a Sample, Arc<HistoryRow>)>,
+    template: Option<(&'a Sample, Arc<HistoryRow>)>,
 }
 
 impl<'a> ReadingRows<'a> {
@@ -44,18 +38,18 @@ impl<'a> ReadingRows<'a> {
             (KindOrigin::Rule, Quantity::Sum) => Some(SeriesKind::Sum),
             _ => None,
         };
-        Self { source, region, kind_by_rule, last: None }
+        Self { source, region, kind_by_rule, template: None }
     }
 
     /// The row of a sample. It shares the template of the previous one if only time and value differ.
     pub(super) fn of(&mut self, sample: &'a Sample) -> PageRow {
         let Sample { time, value, sigma, unit, quality, note, declared } = sample;
-        self.last.take_if(|(last, _)| {
+        self.template.take_if(|(last, _)| {
             last.sigma.map(f64::to_bits) != sigma.map(f64::to_bits)
                 || (&last.unit, &last.quality, &last.note, &last.declared) != (unit, quality, note, declared)
         });
 
-        let (_, template) = self.last.get_or_insert_with(|| {
+        let (_, template) = self.template.get_or_insert_with(|| {
             let template = reading_template(self.source, &self.region, sample);
             (sample, Arc::new(HistoryRow { kind_by_rule: self.kind_by_rule, ..template }))
         });
@@ -76,194 +70,4 @@ fn reading_template(source: &Source, region: &str, sample: &Sample) -> HistoryRo
         quantity: sample.declared.quantity,
         ..blank(source, region)
     }
-}
-
-/// A stored minute or hour, in place of readings that are no longer kept.
-pub(super) fn stored_row(source: &Source, region: &str, row: &Row, length: Kind) -> PageRow {
-    let mut history_row = summary_row(source, region, row, Profile::default(), Notes::default());
-    let note = Note::Mean { count: history_row.count.unwrap_or(0), is_hour: length == Kind::Hour };
-    history_row.note = Some(history_row.note.map_or_else(|| note.to_string(), |more| format!("{note}; {more}")));
-    PageRow::new(row.from, history_row)
-}
-
-/// The length of a [`stored_row`], also of a released version. `None` for a reading.
-pub(crate) fn stored_length(row: &HistoryRow) -> Option<Duration> {
-    row.count?;
-    let is_hour = matches!(row.note.as_deref().map(Note::parse), Some(Note::Mean { is_hour: true, .. }));
-    Some(Duration::from_secs(if is_hour { 3600 } else { 60 }))
-}
-
-/// The row of a span, of which the summarizer has the part from its own beginning to `until`. `pruned_ms` is the
-/// length of its rollups whose samples are gone, or 0.
-pub(super) fn span_row(
-    source: &Source,
-    region: &str,
-    summarizer: &Summarizer,
-    spacing: &Spacing,
-    span: Range<Wall>,
-    until: Wall,
-    pruned_ms: u64,
-) -> PageRow {
-    let end = span.end.min(until);
-    let row = summarizer.row(Some(end));
-    let length_ms = end.millis_after(row.from).unsigned_abs().max(1);
-    let profile = summarizer.profile();
-
-    let is_total = matches!(profile.kind, Quantity::Counter | Quantity::Sum);
-    let mut notes = Notes { has_other_ttl: summarizer.has_other_ttl(), ..Notes::default() };
-    if let Some(since) = gap_before(summarizer, &row, span.end.millis_after(span.start).unsigned_abs(), length_ms) {
-        notes.warn(&format!("across a gap: the increase since {}", rfc3339(since)));
-    } else if is_total && row.from > span.start {
-        notes.texts.push(format!("only from {} on", rfc3339(row.from)));
-    }
-
-    let cuts_rollup = [row.from, end].iter().any(|time| !time.as_millis().is_multiple_of(pruned_ms));
-    if pruned_ms > length_ms / CUT_ONE_IN && cuts_rollup {
-        let length = if pruned_ms > 60_000 { "hours" } else { "minutes" };
-        notes.warn(&format!("only whole {length} are left, and the span begins or ends within one"));
-    }
-
-    let held_ms = row.detail.unwrap_or_default().held_ms.max(spacing.covered_ms(end));
-    let history_row = HistoryRow {
-        coverage: Some((held_ms as f64 / length_ms as f64 * 1e4).round().min(1e4) / 1e4),
-        inferred_interval_s: spacing.interval_s(),
-        valid_until: row.values.as_ref().and(summarizer.valid_until()).map(rfc3339),
-        ..summary_row(source, region, &row, profile, notes)
-    };
-    PageRow::new(span.start, history_row)
-}
-
-/// The time of a counter's last value before a span, if readings are missing since, so that the increase includes that
-/// of earlier spans. `length_ms` is the requested part of the span.
-fn gap_before(summarizer: &Summarizer, row: &Row, span_ms: u64, length_ms: u64) -> Option<Wall> {
-    let (before, first) = summarizer.first_step()?;
-    let gap_ms = first.millis_after(before).unsigned_abs();
-    let usual_ms = match row.detail?.declared.interval_s {
-        Some(seconds) => u64::from(seconds) * 1000,
-        None if gap_ms <= summarizer.profile().ttl_ms => return None,
-        None => length_ms / row.samples().max(1),
-    };
-    let is_outside = row.from.millis_after(before).unsigned_abs() > span_ms / OUTSIDE_ONE_IN;
-    (is_outside && gap_ms > usual_ms + usual_ms / 2).then_some(before)
-}
-
-/// The aggregate of a span's readings.
-fn summary_row(source: &Source, region: &str, row: &Row, profile: Profile, mut notes: Notes) -> HistoryRow {
-    let detail = row.detail.unwrap_or_default();
-    let tally = detail.tally.unwrap_or_default();
-    let mut history_row = HistoryRow {
-        count: Some(0),
-        excluded: Some(row.missing),
-        struck: (tally.struck > 0).then_some(tally.struck),
-        interval_s: detail.declared.interval_s,
-        quantity: detail.declared.quantity,
-        ..blank(source, region)
-    };
-
-    if let Some(values) = &row.values {
-        // The mark comes first, as in the note of a reading.
-        if let Some((count, mark)) = tally.marked() {
-            history_row.marked = Some(count);
-            let share = format!("{count} of {} marked, and included", values.count);
-            notes.texts.insert(0, Note::Diagnosed(mark, &share).to_string());
-            notes.is_uncertain |= count > values.count / 2;
-        }
-
-        let (summary, value) = summarize(row, values, profile, &mut notes);
-        if notes.has_other_ttl && matches!(summary, "mean" | "direction") {
-            notes.warn("summed up with another ttl, and only hours are left");
-        }
-        history_row = HistoryRow {
-            summary: Some(summary.to_owned()),
-            value,
-            count: Some(values.count),
-            min: Some(values.min),
-            max: Some(values.max),
-            last: Some(values.last),
-            unit: values.unit.as_deref().map(str::to_owned),
-            sigma: values.sigma,
-            ..history_row
-        };
-    }
-
-    if row.missing > 0 {
-        notes.texts.push(format!("{} left out: not good, or in a unit that does not convert", row.missing));
-    }
-    if let Some((least, greatest)) = tally.doubted {
-        notes.texts.push(format!("the uncertain ones range from {least:?} to {greatest:?}"));
-    }
-    if tally.replaced > 0 {
-        notes.texts.push(format!("{} replaced by later writes", tally.replaced));
-    }
-    if tally.struck > 0 {
-        notes.texts.push(format!("{} {}", tally.struck, Sample::STRUCK_NOTE));
-    }
-    if detail.is_approximate {
-        notes.warn("summed up by an older version, which counted all readings alike");
-    }
-
-    let quality = match history_row.value {
-        None => Quality::Bad,
-        Some(_) if notes.is_uncertain => Quality::Uncertain,
-        Some(_) => Quality::Good,
-    };
-    let note = (!notes.texts.is_empty()).then(|| notes.texts.join("; "));
-    HistoryRow { quality: quality.as_str().to_owned(), note, ..history_row }
-}
-
-#[derive(Default)]
-struct Notes {
-    texts: Vec<String>,
-    is_uncertain: bool,
-    /// See [`Summarizer::has_other_ttl`].
-    has_other_ttl: bool,
-}
-
-impl Notes {
-    fn warn(&mut self, text: &str) {
-        self.texts.push(text.to_owned());
-        self.is_uncertain = true;
-    }
-}
-
-/// The name of a row's summary, and its value.
-fn summarize(row: &Row, values: &Summary, profile: Profile, notes: &mut Notes) -> (&'static str, Option<f64>) {
-    const SET_KIND: &str = "set kind = \"counter\", or \"sum\" if each value is the amount of its interval";
-    let detail = row.detail.unwrap_or_default();
-    let tally = detail.tally.unwrap_or_default();
-    let is_switch = values.unit.is_none()
-        && profile.kind_origin != KindOrigin::Declared
-        && Quantity::by_values([values.min, values.max]) == Quantity::State
-        && (0.0..=1.0).contains(&values.mean);
-
-    match profile.kind {
-        Quantity::Sum => {
-            if tally.sum.is_none() {
-                notes.warn("estimated from means that were stored before the channel was a sum");
-            }
-            ("sum", without_noise(tally.sum.unwrap_or(values.mean * values.count as f64)))
-        }
-        Quantity::Counter => {
-            if tally.falls > 0 && profile.kind_origin == KindOrigin::Guessed {
-                notes.warn(&format!("falls: {}, taken for resets of a counter; {SET_KIND}", tally.falls));
-            } else if tally.falls > 0 {
-                notes.texts.push(format!("resets: {}", tally.falls));
-            }
-            ("increase", row.increase().and_then(without_noise))
-        }
-        _ if profile.turn(values.unit.as_deref()).is_some() => {
-            if detail.resultant < RESULTANT_MIN {
-                notes.warn("the directions cancel each other out");
-                return ("direction", None);
-            }
-            ("direction", Some(values.mean))
-        }
-        kind if is_switch || kind == Quantity::State => ("share", Some(values.mean)),
-        _ => ("mean", Some(values.mean)),
-    }
-}
-
-/// Sums and differences of decimal fractions have floating-point noise in their last digits.
-fn without_noise(number: f64) -> Option<f64> {
-    format!("{number:.9}").parse().ok()
 }
