@@ -1,6 +1,6 @@
 //! The core logic: pure, seeded, without I/O.
 //!
-//! The protocol, in reading order:
+//! `examples/three.rs` drives three [nodes](node::Node) in memory. The protocol, in reading order:
 //!
 //! 1. Last writer wins: a [replica] keeps the newest entry of each channel, by `Entry::supersedes` in `data/state/entry.rs`.
 //! 2. [Push](gossip) sends each new entry along its origin's tree: `cluster/gossip/push`.
