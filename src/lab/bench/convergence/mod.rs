@@ -106,7 +106,8 @@ pub(super) struct ConvergenceArgs {
     #[arg(conflicts_with_all = ["regions", "transport"])]
     partition: Option<f64>,
     /// Let all gateways of a simulation join and write. Otherwise, above 100 gateways, they know each other from the
-    /// start and up to 50 of them write, which is several times faster
+    /// start and up to 50 of them write, which is several times faster. With --hub or --joined all gateways join, and
+    /// above 100 regions up to 50 write
     #[arg(long)]
     full: bool,
     /// Measure each number of gateways flat and in regions; without --nodes from 3 to 1,000 gateways

@@ -8,8 +8,8 @@ use crate::bench::convergence::setting::{Setting, Transport};
 use sensorctl_cli::print::output::duration_ms;
 use sensorctl_core::params::CROWD;
 
-/// A simulation of more gateways than this is sampled, unless `--full` is given. Joining and the first reading of each
-/// writer cost the square of the number of gateways.
+/// A simulation of more gateways than this, or a fleet of more regions, is sampled, unless `--full` is given. Joining
+/// and the first reading of each writer cost the square of the number of gateways.
 const SAMPLED_ABOVE: usize = 100;
 /// A sample has at most this many writers.
 const SAMPLE_MAX: usize = 50;
@@ -49,10 +49,15 @@ pub(super) struct Phases {
 }
 
 impl Phases {
-    /// True if gateways know all members from their start, and only some of them write.
+    /// True if only some gateways write.
     pub(super) fn is_sampled(&self) -> bool {
-        let all_join = self.options.full || self.setting.has_joined_regions();
-        self.setting.transport == Transport::Sim && self.setting.nodes > SAMPLED_ABOVE && !all_join
+        let size = if self.setting.has_joined_regions() { self.setting.regions } else { self.setting.nodes };
+        self.setting.transport == Transport::Sim && size > SAMPLED_ABOVE && !self.options.full
+    }
+
+    /// True if gateways know all members from their start.
+    pub(super) fn are_members_known(&self) -> bool {
+        self.is_sampled() && !self.setting.has_joined_regions()
     }
 
     /// The distance between the numbers of two writers. It has no divisor in common with the number of places, so that
@@ -118,8 +123,11 @@ impl Phases {
     pub(super) fn plan(&self) -> String {
         let Self { setting, options } = self;
         let mut parts = Vec::new();
+        if self.are_members_known() {
+            parts.push("members known at the start".to_owned());
+        }
         if self.is_sampled() {
-            parts.push(format!("members known at the start, {} sampled writers", self.writers()));
+            parts.push(format!("{} sampled writers", self.writers()));
         }
         if setting.transport != Transport::Model {
             parts.push(format!("{} writes to warm up", self.warm_up()));

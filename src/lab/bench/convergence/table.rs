@@ -337,10 +337,15 @@ fn run_note(run: &Run) -> Option<String> {
 
 /// Says how a large simulation was shortened.
 pub(super) fn sample_note(run: &Run) -> Option<String> {
-    Some(format!(
-        "sim N={}: gateways knew all members from the start, and {} of them wrote; with --full all join and write",
-        run.setting.nodes, run.sampled_writers?
-    ))
+    let (nodes, writers) = (run.setting.nodes, run.sampled_writers?);
+    Some(if run.members_known {
+        format!(
+            "sim N={nodes}: gateways knew all members from the start, and {writers} of them wrote; with --full all \
+             join and write"
+        )
+    } else {
+        format!("sim N={nodes}: {writers} gateways wrote; with --full all write")
+    })
 }
 
 /// Names what differs from real gateways with default settings.

@@ -28,6 +28,8 @@ use sensorctl_sim::flood::Flood;
 const CONVERGE_TIMEOUT_US: u64 = 300_000_000;
 /// Virtual time until the gateways have chosen their neighbours.
 const SETTLE_US: u64 = 30_000_000;
+/// The same for a sampled fleet whose regions are full meshes, and only need their voters and border links.
+const SETTLE_MESHES_US: u64 = 15_000_000;
 /// Virtual time between two checks whether all gateways have joined, or hold an update.
 const CHECK_INTERVAL_US: u64 = 250_000;
 /// The resolution of the time until all gateways are equal.
@@ -76,7 +78,7 @@ pub(super) fn crowd(
     Ok(Run {
         between_places: BetweenPlaces::of(&setting, &repetitions, pairs::worst_of(worst_pairs, setting.jitter)),
         sampled_writers: phases.is_sampled().then(|| phases.writers()),
-        members_known: phases.is_sampled(),
+        members_known: phases.are_members_known(),
         overlays: Some(clusters),
         healing: options.partition.map(|duration| Healing::of(duration, healings)),
         ..Run::of(setting, frame_bytes, options.writes, &repetitions)
@@ -119,7 +121,7 @@ impl<'a> Cluster<'a> {
         }
 
         let starting = phases.begin_waiting(progress, "starting");
-        let mut sim = if phases.is_sampled() {
+        let mut sim = if phases.are_members_known() {
             let on_prepared = |prepared| starting.reach(prepared as f64 / setting.nodes as f64);
             ScaleSim::with_known_members(plan.clone(), START_INTERVAL_US, places.clone(), on_prepared)
         } else if setting.has_joined_regions() {
@@ -150,7 +152,9 @@ impl<'a> Cluster<'a> {
         starting.reach(1.0);
 
         let settling = phases.begin_waiting(progress, "settling");
-        let end = sim.now() + SETTLE_US;
+        let has_meshes =
+            phases.is_sampled() && setting.has_joined_regions() && setting.nodes <= setting.regions * setting.degree;
+        let end = sim.now() + if has_meshes { SETTLE_MESHES_US } else { SETTLE_US };
         run_until(&mut sim, end, &settling);
         let pair_times = PairTimes::new(setting.place_count());
         Ok(Self { sim, plan, places, pair_times, phases, progress, written: 0 })
