@@ -1,6 +1,7 @@
 //! Reads the history page by page.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use clap::Args;
@@ -18,6 +19,10 @@ use sensorctl_gateway::api::request::Call;
 use sensorctl_gateway::api::{endpoints, rfc3339};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// For each page of summaries, the gateway also reads the time before it. Among thousands of sensors, a page of the usual
+/// size has only one span, so the client asks for this many, if they have this number of rows.
+const SPANS_PER_PAGE: usize = 4;
+const LARGER_PAGE_ROWS: RangeInclusive<usize> = 10_000..=40_000;
 
 /// Which part of the past.
 #[derive(Args, Clone)]
@@ -56,6 +61,8 @@ struct Pass {
     rows: Vec<PageRow>,
     /// The start of the next page.
     next: Option<Timestamp>,
+    /// The rows of a page; `None` for the gateway's default.
+    limit: Option<usize>,
 }
 
 impl<'a> Pages<'a> {
@@ -68,7 +75,7 @@ impl<'a> Pages<'a> {
     pub(super) fn of_patterns(client: &'a Client, patterns: Vec<String>, past: &PastArgs, since: Timestamp) -> Self {
         let every =
             past.every.as_deref().map(|every| past.begin.unwrap_or(since.into()).spans(every)).unwrap_or_default();
-        let pass = |pattern| Pass { pattern, rows: Vec::new(), next: Some(since) };
+        let pass = |pattern| Pass { pattern, rows: Vec::new(), next: Some(since), limit: None };
         Self {
             client,
             question: Page::call(endpoints::HISTORY).with_some("until", past.until).with_encoded(&every),
@@ -92,8 +99,11 @@ impl<'a> Pages<'a> {
     }
 
     /// Asks for pages of so many rows.
-    pub(crate) fn with_limit(self, rows: usize) -> Self {
-        Self { question: self.question.with("limit", rows), ..self }
+    pub(crate) fn with_limit(mut self, rows: usize) -> Self {
+        for pass in &mut self.passes {
+            pass.limit = Some(rows);
+        }
+        self
     }
 
     /// The next page; `None` after the last.
@@ -111,8 +121,10 @@ impl<'a> Pages<'a> {
 
         let mut heads = Vec::new();
         for (at, (Page { head, rows }, next)) in behind.into_iter().zip(pages) {
-            self.passes[at].rows.extend(rows);
-            self.passes[at].next = next;
+            let pass = &mut self.passes[at];
+            pass.limit = pass.limit.max(head.every_ms.and_then(|_| larger_limit(&rows)));
+            pass.rows.extend(rows);
+            pass.next = next;
             self.note_omissions(&head);
             self.calibrated.extend(head.calibrated.iter().cloned());
             heads.push(head);
@@ -140,7 +152,8 @@ impl<'a> Pages<'a> {
 
     /// A page of one pass, and the start of its next. A sensor belongs to the first pattern that matches it.
     async fn fetch(&self, pass: usize, since: Timestamp) -> Result<(Page, Option<Timestamp>), CliError> {
-        let call = self.question.clone().with("pattern", &self.passes[pass].pattern).with("since", since);
+        let Pass { pattern, limit, .. } = &self.passes[pass];
+        let call = self.question.clone().with("pattern", pattern).with("since", since).with_some("limit", *limit);
         let mut page = self.client.get(&call, TIMEOUT).await?;
         let next = page.head.next.as_deref().map(str::parse::<Timestamp>).transpose();
         let next = next.map_err(|error| CliError::because("the gateway's answer names no next page", &error))?;
@@ -174,4 +187,11 @@ impl<'a> Pages<'a> {
         });
         names.collect::<Vec<_>>().join(", ")
     }
+}
+
+/// The limit for the pages after this one of summaries, if the gateway's default is too small.
+fn larger_limit(rows: &[PageRow]) -> Option<usize> {
+    let last_span = rows.chunk_by(|a, b| a.time == b.time).next_back()?;
+    let wanted = last_span.len() * SPANS_PER_PAGE;
+    (wanted > *LARGER_PAGE_ROWS.start()).then(|| wanted.min(*LARGER_PAGE_ROWS.end()))
 }
