@@ -43,6 +43,37 @@ fn notes(c: &Cluster, args: &[&str]) -> String {
 }
 
 #[test]
+fn the_past_of_a_room_has_each_row_of_its_sensors_once_and_in_order() {
+    let c = Cluster::of(1);
+    c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
+    // The patterns overlap, and the fast sensor needs a second page before the others.
+    let rule = "[[fusion.group]]\nname = \"Küche\"\nchannels = [\"zigbee/*/temp\", \"*/öfen/temp\", \"shelly/temp\"]\n";
+    fs::write(c.file(), rule).unwrap();
+    c.ok(&["rules", "apply", &c.file()]);
+
+    let first = jiff::Timestamp::now().as_second() - 20_000;
+    let mut table = "time,zigbee/öfen/temp,zigbee/old/temp,shelly/temp,attic/temp\n".to_owned();
+    for second in 0..10_500 {
+        let slow = if second % 700 == 0 { "20.5" } else { "" };
+        table += &format!("{},{slow},{slow},21.5,{slow}\n", jiff::Timestamp::from_second(first + second).unwrap());
+    }
+    let file = c.home.path().join("past.csv");
+    fs::write(&file, table).unwrap();
+    c.ok(&["import", file.to_str().unwrap()]);
+    c.ok(&["forget", "zigbee/old/temp"]);
+
+    let [since, until] =
+        [first, first + 10_500].map(|second| jiff::Timestamp::from_second(second).unwrap().to_string());
+    for every in [&[][..], &["--every", "10m"]] {
+        let rows = |what| c.ok(&[&["get", what, "--since", &since, "--until", &until, "-o", "csv"], every].concat());
+        let (room, all) = (rows("Küche"), rows("**"));
+        let is_other = |line: &&str| line.contains(",attic/temp,") || line.contains(",temp,");
+        assert!(room.contains("zigbee/old/temp") && room.contains("zigbee/öfen/temp"), "{every:?}");
+        assert!(room.lines().eq(all.lines().filter(|line| !is_other(line))), "{every:?}");
+    }
+}
+
+#[test]
 #[ignore = "long"]
 fn a_word_selects_sensors_where_it_is_unambiguous() {
     let c = start();
