@@ -131,8 +131,8 @@ pub(super) struct BetweenPlaces {
     pub direct: Percentiles,
     /// Bytes of all frames between places.
     pub bytes_per_update: f64,
-    /// How often an update entered each other place; with `filtered`, the hub.
-    pub copies_per_place: f64,
+    /// How often an update entered each other place. `None` with `filtered`, whose batches are not looked into.
+    pub copies_per_place: Option<f64>,
     /// `direct` of every repetition.
     #[serde(default)]
     pub each_direct: Vec<Percentiles>,
@@ -144,7 +144,7 @@ pub(super) struct BetweenPlaces {
 impl BetweenPlaces {
     /// `None` if all gateways are at one place.
     pub(super) fn of(setting: &Setting, repetitions: &[Repetition], worst_pair: Option<Pair>) -> Option<Self> {
-        let other_places = if setting.filtered { 1 } else { setting.place_count() - 1 };
+        let other_places = setting.place_count() - 1;
         if other_places == 0 {
             return None;
         }
@@ -158,7 +158,7 @@ impl BetweenPlaces {
         Some(Self {
             direct: Percentiles::median(&each_direct),
             bytes_per_update: per_update(|crossings| crossings.bytes)?,
-            copies_per_place: per_update(|crossings| crossings.readings)? / other_places as f64,
+            copies_per_place: (!setting.filtered).then_some(per_update(|it| it.readings)? / other_places as f64),
             each_direct,
             worst_pair,
         })
@@ -358,7 +358,7 @@ pub(crate) const FIGURES: &[Figure<Run>] = &[
     time("worst_pair_p50", |run| measured(run.between_places.as_ref()?.worst_pair.as_ref()?.p50_us)),
     time("direct_p99", |run| measured(run.between_places.as_ref()?.direct.p99_us)),
     number("far_bytes", 0, |run| Some(run.between_places.as_ref()?.bytes_per_update)),
-    number("far_copies", 2, |run| Some(run.between_places.as_ref()?.copies_per_place)),
+    number("far_copies", 2, |run| run.between_places.as_ref()?.copies_per_place),
     time("heal", |run| measured(run.healing.as_ref()?.median.equal_us)),
     number("heal_bytes", 0, |run| measured(run.healing.as_ref()?.median.bytes)),
     time("cpu_us", |run| run.cpu_us_per_node_update),

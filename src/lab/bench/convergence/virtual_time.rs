@@ -434,7 +434,7 @@ mod tests {
         let [founded, joined] = [false, true].map(|hub| run(Setting { hub, ..setting(3, 3) }, options()));
         let [founded, joined] = [founded, joined].map(|run| run.between_places.unwrap());
 
-        assert_eq!(joined.copies_per_place, 1.0);
+        assert_eq!(joined.copies_per_place, Some(1.0));
         assert!(founded.direct.max_us < 38_000 && joined.direct.max_us > 45_000, "{founded:?}, {joined:?}");
     }
 
@@ -444,8 +444,11 @@ mod tests {
         let [unfiltered, filtered] = [false, true].map(|filtered| run(Setting { filtered, ..fleet }, options()));
         let between = filtered.between_places.unwrap();
 
-        assert!(between.direct.p50_us < filtered.to_all.p50_us && filtered.to_all.max_us < 50_000, "{between:?}");
-        assert!(unfiltered.to_all.max_us > 50_000);
+        // A busy uplink pauses for up to 20 ms between two batches.
+        assert!(
+            between.direct.p50_us < filtered.to_all.p50_us && filtered.to_all.max_us < between.direct.max_us + 30_000
+        );
+        assert!(between.direct.max_us < 38_000 && filtered.to_all.p50_us < unfiltered.to_all.p50_us, "{between:?}");
         assert!(filtered.bytes_per_node_update < unfiltered.bytes_per_node_update);
     }
 
@@ -466,7 +469,7 @@ mod tests {
     fn a_site_joins_although_none_of_its_voters_has_dialed_the_leader() {
         let fleet = Setting { hub: true, ..setting(20, 4) };
         let between = run(fleet, RunOptions { seed: 9, ..options() }).between_places.unwrap();
-        assert!(between.copies_per_place <= 1.1, "{}", between.copies_per_place);
+        assert!(between.copies_per_place.unwrap() <= 1.1, "{between:?}");
     }
 
     #[test]
