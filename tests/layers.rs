@@ -267,7 +267,7 @@ impl Crate {
             let inside = path.strip_prefix(&base).expect("it is inside").with_extension("");
             let mut module: Names = inside.iter().map(|name| name.to_str().expect("a name").to_owned()).collect();
             module.pop_if(|name| name == "lib" || name == "mod");
-            if !module.iter().any(|name| name.ends_with("tests")) {
+            if !module.iter().any(|name| name.ends_with("tests") || name == "examples") {
                 files.insert(module, code(&path));
             }
         }
