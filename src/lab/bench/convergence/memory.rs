@@ -10,7 +10,10 @@ const BYTES_PER_PAIR: u64 = 800;
 /// A gateway also holds the reading and the tree of each writer.
 const BYTES_PER_WRITER: u64 = 400;
 /// A gateway also holds the entries that each region's leader publishes, and a line of each global document.
-const BYTES_PER_REGION: u64 = 4000;
+const BYTES_PER_REGION: u64 = 3000;
+const BYTES_PER_GATEWAY: u64 = 200_000;
+/// The allocator asks for memory in steps of this size.
+const BYTES_AT_ONCE: u64 = 32 << 20;
 /// In a partition, a gateway gets suspicions of most others.
 const BYTES_PER_PAIR_IN_PARTITION: u64 = 2000;
 /// The log of when each write arrived at a gateway.
@@ -44,7 +47,8 @@ fn estimate(phases: &Phases) -> u64 {
 
     let per_pair = BYTES_PER_PAIR + if options.partition.is_some() { BYTES_PER_PAIR_IN_PARTITION } else { 0 };
     let of_others = nodes * per_pair + setting.regions as u64 * BYTES_PER_REGION;
-    nodes * (of_others + phases.writers() as u64 * BYTES_PER_WRITER + options.writes * BYTES_PER_ARRIVAL)
+    let of_writes = phases.writers() as u64 * BYTES_PER_WRITER + options.writes * BYTES_PER_ARRIVAL;
+    BYTES_AT_ONCE + nodes * (BYTES_PER_GATEWAY + of_others + of_writes)
 }
 
 #[cfg(test)]
