@@ -1,11 +1,14 @@
 //! Reads many payloads with the same channels, such as the segments of a tail. Each name is parsed and filtered once.
 
+use std::ops::Range;
+
 use smol_str::SmolStr;
 
 use super::directory::{Contents, Entry};
 use super::{Series, SeriesError, Source, payload};
 use sensorctl_values::id::{Channel, NodeId};
 use sensorctl_values::lookup::Lookup;
+use sensorctl_values::time::Wall;
 
 /// Reads the samples of the wanted channels.
 pub struct Picker<W> {
@@ -19,9 +22,9 @@ impl<W: FnMut(&NodeId, &Channel) -> bool> Picker<W> {
         Self { wanted, known: Lookup::default() }
     }
 
-    /// Reads samples, as [`unpack`](super::unpack) does.
-    pub fn unpack(&mut self, bytes: &[u8]) -> Result<Series, SeriesError> {
-        payload::channels(bytes, |contents, entry| self.classify(contents, entry), None)?.collect()
+    /// Reads the samples within a time, as [`unpack`](super::unpack) reads all.
+    pub fn unpack(&mut self, bytes: &[u8], within: Range<Wall>) -> Result<Series, SeriesError> {
+        payload::channels(bytes, |contents, entry| self.classify(contents, entry), Some(within))?.collect()
     }
 
     fn classify(&mut self, contents: &Contents, entry: &Entry) -> Result<(Source, bool), SeriesError> {

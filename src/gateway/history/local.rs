@@ -58,7 +58,13 @@ pub(crate) fn read(
             && request.pattern.matches(&region(node), node.as_str(), &channel.written())
             && (request.unneeded.is_empty() || !request.unneeded.contains(&(node.clone(), channel.clone())))
     };
-    let reader = Reader { store, unsealed: &Unsealed::new(tails, &wanted), wanted: &wanted, live_channels };
+    // Summaries also depend on readings before and after their spans.
+    let needed = if request.every.is_some() {
+        Wall::default()..Wall::from_millis(u64::MAX)
+    } else {
+        request.since..request.until
+    };
+    let reader = Reader { store, unsealed: &Unsealed::new(tails, &wanted, needed), wanted: &wanted, live_channels };
     let (rows, more) = match &request.every {
         Some(spans) => summaries::read(request, spans, region, reader),
         None => readings(request, region, reader),

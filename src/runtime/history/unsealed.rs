@@ -1,5 +1,6 @@
 //! The samples that are in no block yet, as a query needs them.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::history::SeriesFilter;
@@ -27,13 +28,14 @@ struct Part {
 }
 
 impl Unsealed {
-    pub fn new(tails: Vec<HistoryReturn>, wanted: SeriesFilter<'_>) -> Self {
+    /// For a query that reads only `within` this time.
+    pub fn new(tails: Vec<HistoryReturn>, wanted: SeriesFilter<'_>, within: Range<Wall>) -> Self {
         let mut picker = Picker::new(wanted);
         let mut count = 0;
         let mut parts = Vec::new();
         for HistoryReturn { chain, segments } in tails {
             for segment in segments {
-                let samples = picker.unpack(&segment.samples).unwrap_or_default();
+                let samples = picker.unpack(&segment.samples, within.clone()).unwrap_or_default();
                 let ends = samples.values().flat_map(|all| all.first().into_iter().chain(all.last()));
                 let times = ends.map(|sample| sample.time);
                 let (Some(from), Some(to)) = (times.clone().min(), times.max()) else { continue };

@@ -237,7 +237,7 @@ impl Cluster {
         let history = &member.store.history;
         let wanted = |node: &NodeId, _: &Channel| node == origin;
         let tails = member.node.as_ref().and_then(|node| Some(node.history()?.tails())).unwrap_or_default();
-        let unsealed = Unsealed::new(tails, &wanted);
+        let unsealed = Unsealed::new(tails, &wanted, Wall::default()..Wall::from_millis(u64::MAX));
         let (recent, _) = history.read_unsealed(times.start, times.end, &wanted, &unsealed, usize::MAX);
         let all = Due { kind: Kind::Hour, from: truth(0), to: Span::Hour.start(times.end) };
         let hours = history.rows(all, &SummaryQuery { wanted: &wanted, recent: &recent });
