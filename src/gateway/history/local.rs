@@ -105,8 +105,10 @@ impl Reader<'_> {
         let (recent, _) = self.store.read_unsealed(from, to, self.wanted, self.unsealed, usize::MAX);
         let rows = |kind| {
             // Exclude rows that begin before the range.
-            let mut rows =
-                self.store.rows(Due { kind, from, to }, &SummaryQuery { wanted: self.wanted, recent: &recent });
+            let mut rows = self.store.rows(
+                Due { kind, from, to },
+                &SummaryQuery { wanted: self.wanted, recent: &recent, channels: self.live_channels },
+            );
             for rollups in rows.values_mut() {
                 rollups.retain(|row| row.from >= from);
             }
@@ -161,7 +163,8 @@ impl Reader<'_> {
         }
 
         let time = Due { kind, from, to: floor(to) };
-        let mut rows = self.store.rows(time, &SummaryQuery { wanted: self.wanted, recent: &recent });
+        let mut rows =
+            self.store.rows(time, &SummaryQuery { wanted: self.wanted, recent: &recent, channels: self.live_channels });
         if kind == Kind::Hour {
             self.follow_ttl(&mut rows, &recent);
         }
@@ -186,7 +189,9 @@ impl Reader<'_> {
             let profiles: VecMap<_, _> = day.iter().flat_map(|(_, profiles)| profiles).collect();
             let wanted = |node: &NodeId, channel: &Channel| profiles.contains_key(&(node.clone(), channel.clone()));
             let time = Due { kind: Kind::Minute, from: day[0].0, to: later(day[day.len() - 1].0, HOUR) };
-            for (source, minutes) in self.store.rows(time, &SummaryQuery { wanted: &wanted, recent }) {
+            for (source, minutes) in
+                self.store.rows(time, &SummaryQuery { wanted: &wanted, recent, channels: self.live_channels })
+            {
                 let (Some(stored), Some(profile)) = (hours.get_mut(&source), profiles.get(&source)) else { continue };
                 for hour in series::coarser_by(&minutes, Span::Hour, **profile) {
                     if let Ok(at) = stored.binary_search_by_key(&hour.from, |row| row.from)

@@ -34,6 +34,8 @@ pub struct SummaryQuery<'a> {
     pub wanted: SeriesFilter<'a>,
     /// Samples that are in no block yet.
     pub recent: &'a Series,
+    /// How many channels are expected, or 0. Only the cost depends on it.
+    pub channels: usize,
 }
 
 /// A time range whose rollups are all obtained in the same way.
@@ -72,22 +74,23 @@ impl History {
         let interval_s = rules.interval_s(node, channel);
         let rules = rules.get();
 
-        let kind = rules.kind(region, node, channel, unit);
+        let by_rule = rules.kind_by_rule(region, node, channel);
+        let inferred = Quantity::inferred(channel.as_str(), unit);
+        let kind = by_rule.or(inferred).unwrap_or_default();
         let may_be_switch = match kind {
             Quantity::State => true,
             Quantity::Alarm => unit.is_none(),
-            Quantity::Amount => Quantity::inferred(channel.as_str(), unit).is_none(),
+            Quantity::Amount => inferred.is_none(),
             Quantity::Direction | Quantity::Counter | Quantity::Sum => false,
         };
 
         let ttl_ms = |interval_s| rules.ttl_of(region, node, channel, interval_s);
         let follows_interval = ttl_ms(Some(u32::MAX)) != ttl_ms(None);
-        let has_rule = rules.kind_by_rule(region, node, channel).is_some();
         Profile {
             ttl_ms: ttl_ms(interval_s),
             interval_ttl_min_ms: follows_interval.then(|| ttl_ms(None)),
             kind,
-            kind_origin: if has_rule { series::KindOrigin::Rule } else { series::KindOrigin::Guessed },
+            kind_origin: if by_rule.is_some() { series::KindOrigin::Rule } else { series::KindOrigin::Guessed },
             may_be_switch,
         }
     }
@@ -105,7 +108,7 @@ impl History {
         }
         let due = pending.pop()?;
 
-        let all = SummaryQuery { wanted: &|_, _| true, recent: &Series::new() };
+        let all = SummaryQuery { wanted: &|_, _| true, recent: &Series::new(), channels: 0 };
         let mut rows = self.rows_of(due, due.kind, Some(me), &all);
         self.include_former_stores(&mut rows, due);
         self.complete_adopted_hours(&mut rows, due);
@@ -127,7 +130,7 @@ impl History {
             return;
         }
 
-        let own = SummaryQuery { wanted: &|node, _| *node == me.node, recent: &Series::new() };
+        let own = SummaryQuery { wanted: &|node, _| *node == me.node, recent: &Series::new(), channels: 0 };
         rows.retain(|(node, _), _| *node != me.node);
         rows.extend(self.rows_of(due, due.kind, None, &own));
 
@@ -162,6 +165,7 @@ impl History {
         let query = SummaryQuery {
             wanted: &|node, channel| adopted.contains(&(node.clone(), channel.clone())),
             recent: &Series::new(),
+            channels: 0,
         };
         for (source, mut complete) in self.rows_of(due, due.kind, None, &query) {
             let own = rows.entry(source).or_default();
@@ -180,7 +184,7 @@ impl History {
     #[cfg(test)]
     pub(super) fn pruned(&self, time: Due) -> Vec<Due> {
         let time = Due { kind: Kind::Minute, ..time };
-        let nothing = SummaryQuery { wanted: &|_, _| false, recent: &Series::new() };
+        let nothing = SummaryQuery { wanted: &|_, _| false, recent: &Series::new(), channels: 0 };
         let all = stretches(&self.index(), time, None, &nothing).into_iter();
         all.filter(|stretch| stretch.is_pruned).map(|stretch| stretch.time).collect()
     }
@@ -221,7 +225,7 @@ impl History {
     fn add_late(&self, rows: &mut Table, stretch: &Stretch, chain: Option<&ChainId>, question: &SummaryQuery<'_>) {
         let is_newer = |entry: &Entry| stretch.newer.iter().any(|newer| newer.key == entry.key);
         let minutes = |question, counts| self.of_samples(stretch.time, Kind::Minute, chain, question, counts);
-        let sealed = SummaryQuery { wanted: question.wanted, recent: &Series::new() };
+        let sealed = SummaryQuery { wanted: question.wanted, recent: &Series::new(), channels: 0 };
         let is_older = |entry: &Entry| !is_newer(entry);
         let older = minutes(&sealed, &is_older);
 
@@ -286,7 +290,7 @@ impl History {
                 blocks.retain(counts);
                 self.collect(blocks, &nothing, (from, to), question.wanted, count)
             };
-            let (mut samples, mut to) = read(end, part_records(minutes.len()));
+            let (mut samples, mut to) = read(end, part_records(minutes.len().max(question.channels)));
             // A minute is never cut in two.
             if to < end {
                 to = Span::Minute.start(to);

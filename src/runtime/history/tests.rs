@@ -231,7 +231,7 @@ fn next(chain: &ChainId, number: u64, sealed: Sealed) -> Block {
 }
 
 fn question(recent: &Series) -> SummaryQuery<'_> {
-    SummaryQuery { wanted: &|_, _| true, recent }
+    SummaryQuery { wanted: &|_, _| true, recent, channels: 0 }
 }
 
 fn hours(kind: Kind, from: u64, to: u64) -> Due {

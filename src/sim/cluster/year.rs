@@ -240,7 +240,7 @@ impl Cluster {
         let unsealed = Unsealed::new(tails, &wanted, Wall::default()..Wall::from_millis(u64::MAX));
         let (recent, _) = history.read_unsealed(times.start, times.end, &wanted, &unsealed, usize::MAX);
         let all = Due { kind: Kind::Hour, from: truth(0), to: Span::Hour.start(times.end) };
-        let hours = history.rows(all, &SummaryQuery { wanted: &wanted, recent: &recent });
+        let hours = history.rows(all, &SummaryQuery { wanted: &wanted, recent: &recent, channels: 0 });
         (history.read_some(times.start, times.end, &wanted, &unsealed, usize::MAX).0, hours)
     }
 }
