@@ -523,7 +523,8 @@ fn points(series: &[Series]) -> Vec<Point<'_>> {
 fn draw(lines: &Lines) -> Result<(), CliError> {
     // Unlike `size`, this does not fall back on `tput`, whose answer can make crossterm panic.
     let window = ratatui::crossterm::terminal::window_size().ok().filter(|size| size.columns > 0);
-    let (width, height) = window.map_or(SIZE, |size| (size.columns, size.rows));
+    let columns = std::env::var("COLUMNS").ok().and_then(|text| text.parse().ok()).filter(|columns| *columns > 0);
+    let (width, height) = window.map_or((columns.unwrap_or(SIZE.0), SIZE.1), |size| (size.columns, size.rows));
     let listed: Vec<&Series> = lines.values().take(SERIES_MAX).collect();
     let charts = by_unit(&listed);
     let height = height.saturating_sub(3 + listed.len() as u16) / charts.len().max(1) as u16;
