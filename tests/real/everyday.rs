@@ -71,6 +71,8 @@ fn the_past_of_a_room_has_each_row_of_its_sensors_once_and_in_order() {
         assert!(room.contains("zigbee/old/temp") && room.contains("zigbee/öfen/temp"), "{every:?}");
         assert!(room.lines().eq(all.lines().filter(|line| !is_other(line))), "{every:?}");
     }
+    let empty = notes(&c, &["get", "Küche", "--since", "2021-01-01", "--until", "2021-01-02"]);
+    assert!(empty.contains("nothing in the room Küche was measured"), "{empty}");
 }
 
 #[test]

@@ -162,10 +162,13 @@ impl<'a> View<'a> {
         }
 
         let pattern = &self.selection.pattern;
-        let hint = suggestions(self.client, pattern).await;
+        let (what, hint) = match self.selection.room() {
+            Some(room) => (format!("in the room {room}"), String::new()),
+            None => (format!("that matches {pattern}"), suggestions(self.client, pattern).await),
+        };
         // A note names readings that may exist elsewhere.
         let claim = if self.pages.notes.is_empty() { "was measured" } else { "is known" };
-        print_note(&format!("nothing that matches {pattern} {claim} in that time{hint}"));
+        print_note(&format!("nothing {what} {claim} in that time{hint}"));
         Ok(())
     }
 
