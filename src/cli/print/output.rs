@@ -226,6 +226,8 @@ pub fn duration_us(us: u64) -> String {
         0..1000 => format!("{us} µs"),
         1000..10_000 => format!("{:.2} ms", us as f64 / 1000.0),
         10_000..100_000 => format!("{:.1} ms", us as f64 / 1000.0),
+        // Whole minutes would be too coarse for a measurement.
+        60_000_000.. => format!("{:.0} s", us as f64 / 1e6),
         _ => duration_ms(us / 1000),
     }
 }
@@ -386,7 +388,7 @@ mod tests {
         assert_eq!(value_text(1234.0, Some(100.0)), "1234 ± 100");
         assert_eq!(value_text(0.000_123_456_7, None), "0.000123457");
         assert_eq!(duration_ms(1500), "1.5 s");
-        assert_eq!(duration_us(1500), "1.50 ms");
+        assert_eq!([1500, 6_300_000, 168_400_000].map(duration_us), ["1.50 ms", "6.3 s", "168 s"]);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::path::Path;
 use crate::bench::convergence::live::show;
 use crate::bench::convergence::result::{FIGURES, Report, Run};
 use crate::bench::convergence::setting::{Setting, Transport};
+use crate::bench::convergence::swept::Swept;
 use crate::bench::convergence::{pairs, real};
 use crate::bench::pool::spreading::Spreading;
 use crate::figure;
@@ -36,7 +37,7 @@ fn setting_columns(runs: &[Run]) -> Vec<Column<Run>> {
         wide_unless_swept(number("payload", |run| chosen(run, run.setting.payload))),
     ];
     if runs.iter().any(|run| run.setting.spreading != Spreading::default()) {
-        columns.push(number("round", |run| duration_ms(run.setting.spreading.repair_interval().as_millis() as u64)));
+        columns.push(number("round", |run| Swept::RepairInterval.label(&run.setting)));
     }
     if runs.iter().any(|run| run.setting.loss > 0.0) {
         columns.push(number("loss", |run| run.setting.loss_percent()));
@@ -465,6 +466,12 @@ mod tests {
         };
         let has_note = |nodes| comparison(&report(3), &report(nodes)).contains("no valid run");
         assert_eq!([3, 4].map(has_note), [false, true]);
+
+        let has_baseline = |interval_ms| {
+            let spreading = Spreading { no_push: false, repair_interval_ms: Some(interval_ms) };
+            baseline_run(&report(3), &Run { setting: Setting { spreading, ..run().setting }, ..run() }).is_some()
+        };
+        assert_eq!([1000, 2000].map(has_baseline), [true, false]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ const PUSH_TIMEOUT: Duration = Duration::from_secs(20);
 /// Rounds within which anti-entropy does. Few of them cross the border of a region.
 const ROUNDS_MAX: u32 = 200;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Spreading {
     /// True if only anti-entropy carries readings.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -19,6 +19,13 @@ pub(crate) struct Spreading {
     /// The mean time between two repairs that a gateway begins; `None` for the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repair_interval_ms: Option<u64>,
+}
+
+/// It makes no difference whether the default interval was named.
+impl PartialEq for Spreading {
+    fn eq(&self, other: &Self) -> bool {
+        (self.no_push, self.repair_interval()) == (other.no_push, other.repair_interval())
+    }
 }
 
 impl Spreading {
