@@ -364,6 +364,21 @@ fn a_node_reports_its_role() {
 }
 
 #[test]
+fn a_leader_that_is_no_longer_eligible_steps_down_and_campaigns_when_it_is_again() {
+    let mut fixture = Fixture::new('a', "abc");
+    fixture.lead('b');
+    fixture.with(|group, cx, _| group.set_eligible(cx, true));
+    assert_eq!(fixture.group.role(), Role::Leader);
+
+    fixture.with(|group, cx, _| group.set_eligible(cx, false));
+    assert_eq!(fixture.group.role(), Role::Follower, "H1");
+
+    fixture.with(|group, cx, _| group.set_eligible(cx, true));
+    fixture.time_out();
+    assert_eq!(fixture.group.role(), Role::Candidate);
+}
+
+#[test]
 fn a_heartbeat_of_an_older_term_is_answered_with_the_newer_and_not_followed() {
     let mut fixture = Fixture::new('a', "abc");
     let last_seen = |fixture: &mut Fixture, leader: char, term: u64| {
