@@ -42,6 +42,8 @@ pub(crate) struct Incarnation {
 pub(crate) struct Sources {
     /// The other members of the region, however long they have been away. `None` if one has not announced its chains.
     pub members: BTreeMap<NodeId, Option<Incarnation>>,
+    /// The gateways of other regions. A member that has moved here, or is their host, may still hold their tails.
+    pub of_other_regions: BTreeSet<NodeId>,
     /// True if the hub keeps a copy of this site's history.
     pub has_hub: bool,
     /// False until this gateway has joined, and the entries of the others have arrived.
@@ -210,7 +212,7 @@ impl History {
             let present = sources.members.get(&chain.node).copied().flatten();
             *chain == self.me || present.is_some_and(|it| it.store == chain.store && it.start <= incarnation)
         };
-        let mut tails = holdings.tails.iter();
+        let mut tails = holdings.tails.iter().filter(|(chain, _)| !sources.of_other_regions.contains(&chain.node));
         tails.all(|(chain, incarnation)| is_at_origin(chain, *incarnation) || !self.replicates_chain(chain))
     }
 

@@ -1,6 +1,6 @@
 //! Tells a history that is filling which gateways may hold data for it, and tells clients who is filling.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::data::state::entry::Key;
 use crate::data::system::{self, HistoryLag, LagReport, NodeInfo};
@@ -21,7 +21,8 @@ impl Node {
         // No entries arrive at the only gateway of a new cluster, nor at a hub that has only metered sites.
         let is_sole_founder = members.is_empty() && self.params.initial_voters.values().flatten().eq([&self.me.node]);
         let is_known = (is_sole_founder || self.replication.is_filled()) && self.region.group().is_some();
-        let sources = Sources { members, has_hub: self.may_have_copy_at_hub(), is_known };
+        let of_other_regions = self.admitted_to_other_regions();
+        let sources = Sources { members, of_other_regions, has_hub: self.may_have_copy_at_hub(), is_known };
         let Some(history) = &mut self.history else { return };
         history.advance_filling(cx, sources);
 
@@ -68,9 +69,16 @@ impl Node {
         holders.extend(unheard.map(|node| (node.clone(), None)));
 
         let removed = self.access.roster().removed_names();
-        let has_moved = |node: &NodeId| admitted.get(node).copied().flatten().is_some_and(|region| region != home);
-        holders.retain(|node, _| *node != self.me.node && !removed.contains(node) && !has_moved(node));
+        let moved = self.admitted_to_other_regions();
+        holders.retain(|node, _| *node != self.me.node && !removed.contains(node) && !moved.contains(node));
         holders
+    }
+
+    /// The other gateways that the roster assigns to a region other than this one.
+    fn admitted_to_other_regions(&self) -> BTreeSet<NodeId> {
+        let admitted = self.access.roster().members().into_iter().filter(|(node, _)| **node != self.me.node);
+        let elsewhere = admitted.filter(|(_, region)| region.is_some_and(|region| *region != self.params.region));
+        elsewhere.map(|(node, _)| node.clone()).collect()
     }
 
     /// How far the history of a gateway is behind, if that is worth reporting. Of another gateway, that is its last report.

@@ -14,7 +14,8 @@ fn tick(gateway: &mut Gateway, alive: &[&str], dead: &[&str]) {
     gateway.meet(alive, &[]);
     let incarnation = Incarnation { store: StoreId(1), start: Hlc::from_bits(1) };
     let members = alive.iter().chain(dead).map(|node| (name(node), Some(incarnation))).collect();
-    let sources = Sources { members, has_hub: gateway.history.host().is_some(), is_known: true };
+    let of_other_regions = [name("gw-1-depot")].into();
+    let sources = Sources { members, of_other_regions, has_hub: gateway.history.host().is_some(), is_known: true };
     gateway.act(|history, cx| history.advance_filling(cx, sources));
 }
 
@@ -133,6 +134,16 @@ fn filling_waits_until_the_tail_of_the_former_disk_is_returned() {
     assert!(!settle(&mut gateway, &["gw-2", "gw-3"], &[], Some(&holding(former))));
 
     assert!(settle(&mut gateway, &["gw-2", "gw-3"], &[], Some(&holding(chain("gw-3")))));
+}
+
+#[test]
+fn the_tail_of_another_region_is_not_awaited_but_that_of_a_lost_gateway_is() {
+    let is_filled = |origin| {
+        let holdings = Holdings { tails: vec![(chain(origin), Hlc::from_bits(1))], ..Holdings::default() };
+        settle(&mut start(true), &["gw-2"], &[], Some(&holdings))
+    };
+    assert!(is_filled("gw-1-depot"));
+    assert!(!is_filled("gw-1-lost"));
 }
 
 #[test]
