@@ -43,6 +43,29 @@ await check('the download of a room with the name of its region has its sensors,
   assert.doesNotMatch(await office.text(), /may lack/);
 });
 
+await check('a download is complete if a reading arrives during it, and incomplete if the rule omits a listed sensor', async () => {
+  /** What the page shows after a download in which the first `count` answers about the room lack one sensor. */
+  const textAfterOmitting = async count => {
+    const tab = await visit(roomAt(page, 'barn', 'barn'), 'Dates and download');
+    await tab.until('document.querySelector(\'tr[data-key="barn-1:barn/b/temp"]\') !== null');
+    await tab.get(`{
+      const ask = fetch;
+      let left = ${count};
+      window.fetch = async (url, options) => {
+        const answer = await ask(url, options);
+        if (!/history\\?room=/.test(url) || left-- <= 0) return answer;
+        const { rows, ...rest } = await answer.json();
+        return Response.json({ ...rest, rows: rows.filter(row => row.channel !== 'barn/b/temp') });
+      };
+    }`);
+    assert.deepEqual(channelsIn(await downloaded(tab)), ['barn/a/temp', 'barn/b/temp']);
+    await tab.until('!document.body.textContent.includes("Downloading…")');
+    return tab.text();
+  };
+  assert.doesNotMatch(await textAfterOmitting(1), /may lack/);
+  assert.match(await textAfterOmitting(Infinity), /does not have the rule of the room/);
+});
+
 await check('a room whose rule is only in a file of another region is downloaded', async () => {
   const tab = await visit(roomAt(page, 'hub', 'kühlraum'), 'Dates and download');
   const failed = tab.sees('No download').then(text => assert.fail(text));

@@ -80,6 +80,9 @@ function field(value) {
   return /[",;\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
 }
 
+/** @param {{ rows: Row[] }[]} answers */
+const sensorsIn = answers => new Set(answers.flatMap(answer => answer.rows.map(keyOf)));
+
 /**
  * Lets the browser save all readings of these sensors as a file. Returns sentences about what may be missing in it.
  * @param {Selection[]} selections
@@ -88,17 +91,21 @@ function field(value) {
  */
 export async function download(selections, listed, period) {
   // A room of another region may be made by a rule in the files of its gateways, which this gateway does not have.
-  const asked = await Promise.all(selections.map(selection =>
-    askHistory(selection, period).catch(error => (selection.room && error.status === 404 ? null : Promise.reject(error)))));
-  const selected = asked.filter(answer => answer !== null);
-  const found = new Set(selected.flatMap(answer => answer.rows.map(keyOf)));
+  const askSelected = async () => (await Promise.all(selections.map(selection =>
+    askHistory(selection, period).catch(error => (selection.room && error.status === 404 ? [] : Promise.reject(error)))))).flat();
+  const selected = await askSelected();
+  const found = sensorsIn(selected);
   const further = await Promise.all(listed.filter(key => !found.has(key)).map(key => askHistory(selectSensor(key), period)));
   const answers = [...selected, ...further];
+
+  // A sensor's first reading may have arrived between these requests. Only a later answer shows that the rule omits it.
+  const added = [...sensorsIn(further)];
+  const selectedLater = added.length ? sensorsIn(await askSelected()) : found;
 
   const silent = [...new Set(answers.flatMap(answer => answer.silent))];
   const lacks = [];
   if (silent.length) lacks.push(`The download may lack readings of ${list(silent)}: a gateway that keeps them is unreachable.`);
-  if (asked.includes(null) || further.some(answer => answer.rows.length)) {
+  if (selected.length < selections.length || added.some(key => !selectedLater.has(key))) {
     lacks.push('This gateway does not have the rule of the room, so the download may lack sensors that are not listed below. A gateway of its region has all.');
   }
 
