@@ -1,19 +1,19 @@
 //! Test entries, which measure how long an entry takes to each gateway.
 //!
-//! The names and descriptions of these types are published in the OpenAPI description, where a test entry is a "probe".
+//! The routes and the schemas keep their published names, which begin with "probe".
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Answer of `GET /v1/probes`: the gateways that a probe of this gateway should reach.
+/// Answer of `GET /v1/probes`: the gateways that a test entry of this gateway should reach.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ProbeTargets")]
 pub struct TestEntryTargets {
     /// `sensorctl/probe-targets/v1`.
     pub schema: String,
-    /// The gateway that was asked, and would write the probe.
+    /// The gateway that was asked, and would write the test entry.
     pub writer: String,
-    /// True if its readings stay in its region, and so do its probes.
+    /// True if its readings stay in its region, and so do its test entries.
     pub regional: bool,
     /// True if the cluster is closed.
     pub closed: bool,
@@ -25,7 +25,7 @@ pub struct TestEntryTargets {
     pub silent: Vec<String>,
 }
 
-/// A gateway that a probe should reach.
+/// A gateway that a test entry should reach.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ProbeTarget")]
 pub struct TestEntryTarget {
@@ -37,7 +37,7 @@ pub struct TestEntryTarget {
     pub state: TargetState,
 }
 
-/// Whether a gateway can answer probes.
+/// Whether a gateway can answer test entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TargetState {
@@ -74,7 +74,7 @@ pub struct TestEntryResult {
     pub silent: Vec<String>,
 }
 
-/// When a gateway received the probe, or a newer one from the same writer.
+/// When a gateway received the test entry, or a newer one from the same writer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ProbeArrival")]
 pub struct TestEntryArrival {
@@ -82,14 +82,14 @@ pub struct TestEntryArrival {
     pub node: String,
     /// Its region.
     pub region: String,
-    /// The neighbour that sent it the probe. The writer has none.
+    /// The neighbour that sent it the test entry. The writer has none.
     pub from: Option<String>,
     /// Round trip of the link to that neighbour.
     pub round_trip_us: u64,
-    /// Time since the probe was written, if each link takes equally long in both directions.
+    /// Time since the test entry was written, if each link takes equally long in both directions.
     pub after_us: u64,
     /// The true time differs by at most this.
     pub error_us: u64,
-    /// True if a repair carried the probe over a link of its path.
+    /// True if a repair carried the test entry over a link of its path.
     pub repaired: bool,
 }
