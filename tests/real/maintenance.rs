@@ -137,6 +137,20 @@ fn a_new_gateway_names_the_dead_holder_until_that_is_removed_or_moved() {
 
 #[test]
 #[ignore = "long"]
+fn a_new_gateway_becomes_healthy_beside_one_that_has_moved_from_a_removed_region() {
+    let mut fleet = Fleet::of(&["hub-1", "shop-1", "shop-2"]);
+    fleet.notes("shop-1", "put kühlraum/temp 4 --ack mirrored");
+    let line = fleet.0["hub-1"].ok(&["token", "gateway", "--name", "shop-2", "--region", "hub"]);
+    fleet.notes("shop-2", &format!("join {} --rejoin", line.split_whitespace().last().unwrap()));
+    fleet.notes("hub-1", "wait healthy --timeout 90");
+    fleet.notes("hub-1", "cluster remove-region shop");
+
+    fleet.join("hub-2");
+    fleet.notes("hub-2", "wait healthy --timeout 90");
+}
+
+#[test]
+#[ignore = "long"]
 fn the_hub_lacks_nothing_without_its_copy_of_a_closed_or_removed_site() {
     let fleet = Fleet::of(&["hub-1", "kiosk-1"]);
     let table = fleet.0["kiosk-1"].0.path().join("old.csv");

@@ -139,8 +139,7 @@ impl Inputs<'_> {
             return false;
         }
 
-        self.roster.removed_names().contains(node)
-            || (self.info(node).is_none() && self.has_entry_in(system::forget_channel(node).as_str()))
+        self.roster.removed_names().contains(node) || self.replica.is_forgotten(node)
     }
 
     /// Whether any gateway has an entry in this channel.

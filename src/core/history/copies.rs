@@ -399,14 +399,19 @@ impl History {
     }
 
     /// Adopts the copies of lost stores and long-gone gateways: this node must store what their blocks lack. Right
-    /// after a start it is not yet known which are gone.
-    pub(super) fn adopt_lost_copies(&mut self, cx: &mut Cx<'_>, is_lost: impl Fn(&ChainId) -> bool) {
+    /// after a start it is not yet known which are gone, unless they were removed.
+    pub(super) fn adopt_lost_copies(
+        &mut self,
+        cx: &mut Cx<'_>,
+        is_lost: impl Fn(&ChainId) -> bool,
+        is_removed: impl Fn(&NodeId) -> bool,
+    ) {
         let is_starting = cx.now.mono.since(*self.started.get_or_insert(cx.now.mono)) < REPLACED_AFTER;
         let lost = self.copies.iter().filter(|(chain, copy)| {
             // Until it is adopted, the tail of a gateway's former store would override the corrections of its present one.
             let is_present = self.steady.has(&chain.node) || self.is_guest(&chain.node);
             let is_sure = !copy.is_from_disk || !is_starting || is_present;
-            self.has_begun && is_lost(chain) && is_sure
+            self.has_begun && is_lost(chain) && (is_sure || is_removed(&chain.node))
         });
 
         for chain in lost.map(|(chain, _)| chain.clone()).collect::<Vec<_>>() {

@@ -42,7 +42,7 @@ pub(crate) struct Incarnation {
 pub(crate) struct Sources {
     /// The other members of the region, however long they have been away. `None` if one has not announced its chains.
     pub members: BTreeMap<NodeId, Option<Incarnation>>,
-    /// The gateways of other regions. A member that has moved here, or is their host, may still hold their tails.
+    /// Gateways of other regions. A member that has moved here, or was their host, may still hold their tails.
     pub of_other_regions: BTreeSet<NodeId>,
     /// True if the hub keeps a copy of this site's history.
     pub has_hub: bool,
@@ -104,6 +104,13 @@ impl History {
     /// True if the history has begun empty, and has not caught up since.
     pub(crate) fn is_filling(&self) -> bool {
         self.filling.is_some()
+    }
+
+    /// While filling: the gateways whose tails the neighbours have said that they hold.
+    pub(crate) fn tail_origins_of_neighbours(&self) -> impl Iterator<Item = &NodeId> {
+        let inquiries = self.filling.iter().flat_map(|filling| filling.inquiries.values());
+        let tails = inquiries.flat_map(|inquiry| &inquiry.answer).flat_map(|(holdings, _)| &holdings.tails);
+        tails.map(|(chain, _)| &chain.node)
     }
 
     /// Asks for what is unknown, and ends the filling if nothing is missing. Call it after

@@ -543,13 +543,14 @@ impl History {
     }
 
     /// The set of gateways with a history has changed. `steady` is `alive` plus the recently dead. `is_lost` identifies
-    /// stores that will send nothing more.
+    /// stores that will send nothing more, and `is_removed` gateways that an operator has removed.
     pub(crate) fn on_members(
         &mut self,
         cx: &mut Cx<'_>,
         alive: BTreeSet<NodeId>,
         steady: BTreeSet<NodeId>,
         is_lost: impl Fn(&ChainId) -> bool,
+        is_removed: impl Fn(&NodeId) -> bool,
     ) {
         self.members_due = Mono::NEVER;
         let before: VecSet<NodeId> = self.replicas().cloned().collect();
@@ -575,7 +576,7 @@ impl History {
 
         self.guests.retain(|_, until| cx.now.mono < *until);
         let guests: VecSet<ChainId> = self.guests.keys().cloned().collect();
-        self.adopt_lost_copies(cx, |chain| !guests.contains(chain) && is_lost(chain));
+        self.adopt_lost_copies(cx, |chain| !guests.contains(chain) && is_lost(chain), is_removed);
         self.catch_up(cx);
         self.query_former_origins(cx.now.mono);
         self.update_lag(cx.now.mono);

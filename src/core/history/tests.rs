@@ -52,7 +52,7 @@ impl Gateway {
     fn meet(&mut self, alive: &[&str], dead: &[&str]) {
         let alive: BTreeSet<NodeId> = alive.iter().chain(&["gw-1"]).map(|node| name(node)).collect();
         let steady = alive.iter().cloned().chain(dead.iter().map(|node| name(node))).collect();
-        self.act(|history, cx| history.on_members(cx, alive, steady, |_| false));
+        self.act(|history, cx| history.on_members(cx, alive, steady, |_| false, |_| false));
     }
 
     fn receive(&mut self, from: &str, message: HistoryMessage) {

@@ -21,7 +21,7 @@ impl Node {
         // No entries arrive at the only gateway of a new cluster, nor at a hub that has only metered sites.
         let is_sole_founder = members.is_empty() && self.params.initial_voters.values().flatten().eq([&self.me.node]);
         let is_known = (is_sole_founder || self.replication.is_filled()) && self.region.group().is_some();
-        let of_other_regions = self.admitted_to_other_regions();
+        let of_other_regions = self.tail_origins_in_other_regions();
         let sources = Sources { members, of_other_regions, has_hub: self.may_have_copy_at_hub(), is_known };
         let Some(history) = &mut self.history else { return };
         history.advance_filling(cx, sources);
@@ -61,24 +61,28 @@ impl Node {
         let voters = voters.iter().flat_map(|voters| voters.iter()).map(|voter| &voter.node);
         let admitted = self.access.roster().members();
         let is_flat = self.topology().count_regions() <= 1 && self.params.initial_voters.contains_key(home);
-        let of_region = admitted.iter().filter(|(node, region)| {
-            region.map_or(is_flat, |region| region == home)
-                && replica.of_channel(system::forget_channel(node).as_str()).next().is_none()
-        });
+        let of_region = admitted
+            .iter()
+            .filter(|(node, region)| region.map_or(is_flat, |region| region == home) && !replica.is_forgotten(node));
         let unheard = voters.chain(of_region.map(|(node, _)| *node)).filter(|node| replica.member(node).is_none());
         holders.extend(unheard.map(|node| (node.clone(), None)));
 
         let removed = self.access.roster().removed_names();
-        let moved = self.admitted_to_other_regions();
-        holders.retain(|node, _| *node != self.me.node && !removed.contains(node) && !moved.contains(node));
+        let has_moved = |node: &NodeId| admitted.get(node).copied().flatten().is_some_and(|region| region != home);
+        holders.retain(|node, _| *node != self.me.node && !removed.contains(node) && !has_moved(node));
         holders
     }
 
-    /// The other gateways that the roster assigns to a region other than this one.
-    fn admitted_to_other_regions(&self) -> BTreeSet<NodeId> {
-        let admitted = self.access.roster().members().into_iter().filter(|(node, _)| **node != self.me.node);
-        let elsewhere = admitted.filter(|(_, region)| region.is_some_and(|region| *region != self.params.region));
-        elsewhere.map(|(node, _)| node.clone()).collect()
+    /// The gateways of other regions whose tails a neighbour holds. A removed one does not count, since those may be the
+    /// last copies.
+    fn tail_origins_in_other_regions(&self) -> BTreeSet<NodeId> {
+        let topology = self.topology();
+        let origins = self.history.iter().flat_map(History::tail_origins_of_neighbours);
+        let elsewhere = origins.filter(|node| {
+            let has_other_region = topology.region_of(node).is_some_and(|region| region != self.params.region);
+            **node != self.me.node && has_other_region && !topology.is_removed(node)
+        });
+        elsewhere.cloned().collect()
     }
 
     /// How far the history of a gateway is behind, if that is worth reporting. Of another gateway, that is its last report.

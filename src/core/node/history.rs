@@ -238,7 +238,7 @@ pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: 
     history.expect(confirming, absent);
     history.on_starts(cx.now.mono, |node| Some(replication.info_of(node)?.start));
     history.drop_removed_guests(topology.access.roster());
-    history.on_members(cx, alive, steady, |chain| !stores.contains(chain));
+    history.on_members(cx, alive, steady, |chain| !stores.contains(chain), |node| topology.is_removed(node));
 }
 
 /// The copies in the history that an acknowledgement promises. `None` if it promises none.

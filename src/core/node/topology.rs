@@ -297,6 +297,11 @@ impl<'a> Topology<'a> {
         self.access.roster().is_closed() && (self.sessions.is_denied() || self.access.is_removed())
     }
 
+    /// Whether an operator has removed a gateway, or had it forgotten.
+    pub(crate) fn is_removed(&self, node: &NodeId) -> bool {
+        self.access.roster().removed_names().contains(node) || self.replica().is_forgotten(node)
+    }
+
     /// The region of a gateway, however long it has been silent.
     pub(crate) fn region_of(&self, node: &NodeId) -> Option<RegionId> {
         let roster = self.access.roster();

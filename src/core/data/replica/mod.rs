@@ -222,6 +222,11 @@ impl Replica {
         })
     }
 
+    /// True if an operator has had this gateway forgotten, and it has not returned since.
+    pub(crate) fn is_forgotten(&self, node: &NodeId) -> bool {
+        self.member(node).is_none() && self.of_channel(system::forget_channel(node).as_str()).next().is_some()
+    }
+
     /// A number that changes whenever an entry expires or is forgotten, for which there is no effect.
     pub fn removals(&self) -> u64 {
         self.removals

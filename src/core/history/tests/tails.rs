@@ -58,7 +58,7 @@ fn catch_up_requests(alive: &[&str]) -> BTreeMap<NodeId, Vec<u64>> {
     let mut asked = BTreeMap::<_, Vec<_>>::new();
     for second in 0..70 {
         gateway.report_congestion("gw-3");
-        gateway.act(|history, cx| history.on_members(cx, alive.clone(), steady.clone(), |_| false));
+        gateway.act(|history, cx| history.on_members(cx, alive.clone(), steady.clone(), |_| false, |_| false));
         for (to, _) in gateway.take_requests() {
             asked.entry(to).or_default().push(second);
         }

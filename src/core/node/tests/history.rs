@@ -118,8 +118,7 @@ fn the_tail_of_a_removed_gateway_survives_a_crash_of_its_replicas_before_they_ad
         world.run_until(SECONDS(10), |w| w.reply(request).is_some());
         world.pass(SECONDS(1));
         world.ask("gw-1", Command::Forget { node: name("gw-3") });
-        let has_copy = |w: &World| w.nodes["gw-1"].history().unwrap().held().iter().any(|it| it.node == name("gw-3"));
-        world.run_until(SECONDS(10), |w| !has_copy(w));
+        world.run_until(SECONDS(10), |w| !has_copy(w, "gw-1", "gw-3"));
         world.pass(SECONDS(seconds));
         world.kill("gw-2");
         restart(&mut world, "gw-1");
@@ -580,4 +579,58 @@ fn a_gateway_that_misses_blocks_during_a_reboot_is_not_filling() {
     world.run_until(SECONDS(90), |w| is_filling(w) != [None; 2]);
 
     assert_eq!(is_filling(&world), [Some(false); 2]);
+}
+
+/// Starts `gw-4` on an empty disk.
+fn add_gateway(world: &mut World, region: &str, voters: &BTreeMap<RegionId, Vec<NodeId>>) {
+    world.pasts.insert("gw-4".into(), MemoryHistory::default());
+    world.start_in("gw-4", region, voters, 4);
+}
+
+fn has_copy(world: &World, node: &str, of: &str) -> bool {
+    world.nodes[node].history().unwrap().held().iter().any(|chain| chain.node == name(of))
+}
+
+#[test]
+fn a_restarted_replica_adopts_a_tail_once_its_gateway_is_removed_and_a_new_disk_then_gets_it() {
+    let mut world = began();
+    sense(&mut world, "gw-3", "kühlraum", START + 10, None);
+    wait(&mut world, 70);
+    world.kill("gw-3");
+    world.pass(SECONDS(5));
+    let request = world.ask(&world.leader().unwrap(), Command::RemoveVoter { node: name("gw-3") });
+    world.run_until(SECONDS(10), |w| w.reply(request).is_some());
+
+    restart(&mut world, "gw-2");
+    wait(&mut world, 20);
+    assert!(has_copy(&world, "gw-2", "gw-3"), "gw-3 may yet return");
+
+    world.ask("gw-1", Command::Forget { node: name("gw-3") });
+    let voters = BTreeMap::from([(RegionId::new("main").unwrap(), THREE.map(name).to_vec())]);
+    add_gateway(&mut world, "main", &voters);
+    world.run_until(SECONDS(30), |w| w.pasts["gw-4"].is_filled);
+    assert_eq!(times(&world, "gw-4", "gw-3", "kühlraum"), [START + 10]);
+}
+
+#[test]
+fn a_new_disk_does_not_wait_for_the_tails_that_a_moved_neighbour_has_from_its_former_region() {
+    let region = |id: &str, voters: &[&str]| (RegionId::new(id).unwrap(), voters.iter().map(|n| name(n)).collect());
+    let voters = BTreeMap::from([region("east", &["gw-1"]), region("west", &["gw-2"])]);
+    let mut world = World::empty();
+    for (node, region, store) in [("gw-1", "east", 1), ("gw-2", "west", 2), ("gw-3", "east", 3)] {
+        world.pasts.insert(node.into(), MemoryHistory::default());
+        world.start_in(node, region, &voters, store);
+    }
+    sense(&mut world, "gw-1", "kühlraum", START + 10, None);
+    wait(&mut world, 70);
+
+    world.kill("gw-3");
+    wait(&mut world, 30);
+    world.restart_in("gw-3", "west", &voters);
+    assert!(has_copy(&world, "gw-3", "gw-1"));
+    sense(&mut world, "gw-3", "lager", START + 20, None);
+    wait(&mut world, 5);
+    add_gateway(&mut world, "west", &voters);
+    world.run_until(SECONDS(30), |w| w.pasts["gw-4"].is_filled);
+    assert_eq!(times(&world, "gw-4", "gw-3", "lager"), [START + 20]);
 }

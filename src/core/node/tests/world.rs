@@ -445,7 +445,8 @@ impl World {
         params.bootstrap = voters.values().flatten().map(|n| n.as_str().into()).collect();
         params.initial_voters = voters.clone();
         (params.scope, params.uplink.metered) = (scope, self.metered.contains(node));
-        let store = voters.values().flatten().position(|n| n.as_str() == node).unwrap() as u128 + 1;
+        // Stores are numbered in the order of the voters. The next number is that of an observer.
+        let store = voters.values().flatten().take_while(|n| n.as_str() != node).count() as u128 + 1;
         let identity = StoreIdentity { id: StoreId(store), fresh: false };
         (self.configure)(&mut params);
         let started = Node::recover(params, identity, recovered, store as u64, self.clocks_of(node));
