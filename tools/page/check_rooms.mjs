@@ -45,7 +45,7 @@ await check('the download of a room with the name of its region has its sensors,
 
 await check('a download is complete if a reading arrives during it, and incomplete if the rule omits a listed sensor', async () => {
   /** What the page shows after a download in which the first `count` answers about the room lack one sensor. */
-  const textAfterOmitting = async count => {
+  const textAfterOmitting = async (count, later = 'answer') => {
     const tab = await visit(roomAt(page, 'barn', 'barn'), 'Dates and download');
     await tab.until('document.querySelector(\'tr[data-key="barn-1:barn/b/temp"]\') !== null');
     await tab.get(`{
@@ -53,7 +53,8 @@ await check('a download is complete if a reading arrives during it, and incomple
       let left = ${count};
       window.fetch = async (url, options) => {
         const answer = await ask(url, options);
-        if (!/history\\?room=/.test(url) || left-- <= 0) return answer;
+        if (!/history\\?room=/.test(url)) return answer;
+        if (left-- <= 0) return ${later};
         const { rows, ...rest } = await answer.json();
         return Response.json({ ...rest, rows: rows.filter(row => row.channel !== 'barn/b/temp') });
       };
@@ -64,6 +65,7 @@ await check('a download is complete if a reading arrives during it, and incomple
   };
   assert.doesNotMatch(await textAfterOmitting(1), /may lack/);
   assert.match(await textAfterOmitting(Infinity), /does not have the rule of the room/);
+  assert.match(await textAfterOmitting(1, 'Promise.reject(new Error("offline"))'), /may lack/);
 });
 
 await check('a room whose rule is only in a file of another region is downloaded', async () => {

@@ -100,12 +100,13 @@ export async function download(selections, listed, period) {
 
   // A sensor's first reading may have arrived between these requests. Only a later answer shows that the rule omits it.
   const added = [...sensorsIn(further)];
-  const selectedLater = added.length ? sensorsIn(await askSelected()) : found;
+  const omitsAdded = () => askSelected().then(sensorsIn).then(later => added.some(key => !later.has(key)), () => true);
+  const lacksRule = selected.length < selections.length || (added.length > 0 && await omitsAdded());
 
   const silent = [...new Set(answers.flatMap(answer => answer.silent))];
   const lacks = [];
   if (silent.length) lacks.push(`The download may lack readings of ${list(silent)}: a gateway that keeps them is unreachable.`);
-  if (selected.length < selections.length || added.some(key => !selectedLater.has(key))) {
+  if (lacksRule) {
     lacks.push('This gateway does not have the rule of the room, so the download may lack sensors that are not listed below. A gateway of its region has all.');
   }
 
