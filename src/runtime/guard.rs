@@ -244,16 +244,20 @@ mod tests {
             return;
         }
 
-        let signal_of = |case| {
-            let mut test = Command::new(std::env::current_exe().unwrap());
-            let output = test
+        // tools/package/cross-cargo names the emulator, without which a program for ARM cannot be started.
+        let mut command = Vec::from_iter(std::env::var_os("SENSORCTL_TEST_RUNNER"));
+        command.push(std::env::current_exe().unwrap().into());
+        let end_of = |case| {
+            let output = Command::new(&command[0])
+                .args(&command[1..])
                 .arg("a_panic_aborts_the_process_unless")
                 .env(CASE, case)
                 .current_dir(std::env::temp_dir())
                 .output();
-            output.unwrap().status.signal()
+            let status = output.unwrap().status;
+            (status.code(), status.signal())
         };
-        let abort = Some(rustix::process::Signal::ABORT.as_raw());
-        assert_eq!(["on", "off", "after"].map(signal_of), [None, abort, abort]);
+        let abort = (None, Some(rustix::process::Signal::ABORT.as_raw()));
+        assert_eq!(["on", "off", "after"].map(end_of), [(Some(0), None), abort, abort]);
     }
 }
