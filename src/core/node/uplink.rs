@@ -96,12 +96,15 @@ impl Node {
             return keeps_history(host);
         }
 
-        let hubs = self.topology().hubs();
+        let mut hubs = self.topology().hubs();
         let knows_hubs = !hubs.is_empty() || (self.hierarchy.is_some() && !has_joined_a_hub);
         if !knows_hubs || !self.replication.is_filled() {
             return true;
         }
-        if self.params.uplink.metered || self.replication.is_metered() {
+
+        hubs.retain(|hub| *hub != self.me.node);
+        // The documents of a new disk may be from before the site lost its vote, so the settings decide.
+        if Metering::is_wanted(self.topology()) {
             hubs.iter().any(keeps_history)
         } else {
             hubs.iter().any(|hub| self.replica().system::<Chains>(hub).is_some())

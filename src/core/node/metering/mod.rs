@@ -38,9 +38,14 @@ pub(crate) struct Metering {
 }
 
 impl Metering {
+    /// Whether our region is to have a single uplink, once the top has committed the loss of its vote.
+    pub(crate) fn is_wanted(topology: Topology<'_>) -> bool {
+        topology.params.uplink.metered || may_filter(topology)
+    }
+
     /// Whether our region has a single uplink now, as a metered or a filtered one (M1, M8).
     pub(crate) fn is_metered(topology: Topology<'_>) -> bool {
-        if !topology.params.uplink.metered && !may_filter(topology) {
+        if !Self::is_wanted(topology) {
             return false;
         }
 

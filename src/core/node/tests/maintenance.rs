@@ -1,10 +1,12 @@
 //! What an administrator does to a running fleet: new disks, and changes that have to wait (C7, H9, M6).
 
 use super::fleet::{fleet, fleet_in, set, start, voting};
-use super::top::region;
+use super::top::{names, region};
 use super::*;
 use crate::data::roster::Setting;
+use crate::data::state::entry::Scope;
 use crate::id::Voter;
+use crate::interface::message::ContentMessage;
 
 #[test]
 fn a_region_that_cannot_leave_yet_holds_up_no_other() {
@@ -86,6 +88,85 @@ fn the_hub_adopts_the_tail_of_a_removed_guest_at_once_and_waits_for_one_that_is_
 
     world.insist("hub1", &Command::Revoke { about: vec![key_of("a1")] });
     world.run_until(SECONDS(20), |w| owners(w) == ["hub1"]);
+}
+
+#[test]
+fn a_new_disk_of_a_filtered_founder_awaits_the_hub_before_it_learns_that_its_vote_is_gone() {
+    let mut world = filtered_founder();
+    set(&mut world, Setting::Votes(&region("a")), false);
+    world.run_until(SECONDS(30), |w| voting(w) == ["hub"]);
+    let readings = vec![(Channel::new("kühlraum").unwrap(), Reading::new(4.0, world.now.wall))];
+    world.ask("a1", Command::Put { readings, ack: Ack::Disk });
+    world.seal("a1");
+    let chain = world.nodes["a1"].identity().chain();
+    let has_block = |w: &World, node: &str| w.pasts[node].blocks.contains_key(&(chain.clone(), 1));
+    world.run_until(SECONDS(120), |w| has_block(w, "hub1"));
+
+    // Only the founding document arrives, in which the site has a vote.
+    world.tamper = Box::new(|from, _, message| match message {
+        Message::Content(ContentMessage::CheckpointFetch(fetch)) if from == "a1" && fetch.base.is_some() => None,
+        other => Some(other),
+    });
+    replace_disk_of_founder(&mut world);
+    world.pass(SECONDS(10));
+    assert!(!has_block(&world, "a1"));
+    assert!(world.nodes["a1"].history_lag_of(&name("a1")).is_some_and(|lag| lag.is_filling && lag.waits_for_hub));
+
+    world.tamper = Box::new(|_, _, message| Some(message));
+    world.run_until(SECONDS(120), |w| w.pasts["a1"].is_filled);
+    assert!(has_block(&world, "a1"));
+}
+
+#[test]
+fn a_new_disk_of_a_filtered_founder_that_keeps_its_vote_awaits_no_hub_that_cannot_have_a_copy() {
+    let mut world = filtered_founder();
+    replace_disk_of_founder(&mut world);
+    world.run_until(SECONDS(10), |w| w.pasts["a1"].is_filled);
+}
+
+#[test]
+fn founders_that_are_all_metered_end_their_filling() {
+    let mut world = World::empty();
+    world.metered = ["hub1", "a1"].map(str::to_owned).into();
+    start_founder(&mut world, "hub", 1);
+    start_founder(&mut world, "a", 2);
+    world.run_until(SECONDS(120), |w| w.pasts.values().all(|past| past.is_filled));
+    assert_eq!(voting(&world).len(), 1);
+}
+
+/// A hub that announces its chains only in its region, and the filtered site `a`, which is to have a copy there. Both
+/// have one gateway, and have founded the cluster.
+fn filtered_founder() -> World {
+    let mut world = World::empty();
+    world.configure = Box::new(|params| match params.node.as_str() {
+        "hub1" => params.scope = Scope::Region,
+        _ => params.uplink.filtered = true,
+    });
+    for node in ["hub1", "a1"] {
+        let grant = Grant::Gateway(Assignment { node: name(node), region: None });
+        world.roster.merge([(key_of(node), Line::new(grant, &name(node), Wall::default()))]);
+    }
+    start_founder(&mut world, "hub", 1);
+    start_founder(&mut world, "a", 2);
+    world.pass(SECONDS(30));
+    set(&mut world, Setting::CopyAtHub(&region("a")), true);
+    world
+}
+
+fn replace_disk_of_founder(world: &mut World) {
+    world.kill("a1");
+    world.disks.remove("a1");
+    world.roster = world.nodes["hub1"].roster().clone();
+    world.pass(SECONDS(5));
+    start_founder(world, "a", 100);
+}
+
+/// Starts the gateway of a first region on an empty disk.
+fn start_founder(world: &mut World, home: &str, store: u128) {
+    let first = ["hub", "a"].map(|id| (region(id), names(id, 1))).into();
+    let node = format!("{home}1");
+    world.pasts.insert(node.clone(), MemoryHistory::default());
+    world.start_in(&node, home, &first, store);
 }
 
 /// A hub, and the site `a` of this many gateways.
