@@ -11,7 +11,7 @@ jobs:
     timeout-minutes: 90
     # The checks install Debian's packages and create network namespaces.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v6
@@ -19,7 +19,7 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-node@v6
         with:
-          node-version: 24
+          node-version: 26
       - run: git config --global --add safe.directory "$PWD"
       - run: apt-get update && apt-get install -y python3-venv
       - run: rustup component add clippy rustfmt
@@ -31,7 +31,7 @@ jobs:
   full:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     strategy:
       fail-fast: false
       matrix:
@@ -52,6 +52,6 @@ jobs:
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v6
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: cargo run -- cluster start --demo --detach
       - run: target/debug/sensorctl wait healthy && target/debug/sensorctl cluster stop

@@ -11,7 +11,7 @@ permissions:
 jobs:
   deny:
     runs-on: ubuntu-24.04
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v6
       - uses: actions/cache@v5

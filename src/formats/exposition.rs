@@ -66,7 +66,7 @@ impl Sample {
 
     /// The unit with which its name ends.
     pub fn unit_in_name(&self) -> Option<String> {
-        let name = self.metric.strip_suffix("_total").unwrap_or(&self.metric);
+        let name = self.metric.trim_suffix("_total");
         let words: Vec<&str> = name.split('_').collect();
         let compound = COMPOUND_UNITS.iter().find(|(end, _)| name.ends_with(end));
         let (unit, length) = match compound {

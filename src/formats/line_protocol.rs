@@ -261,7 +261,7 @@ pub(crate) fn points(mut text: &str) -> impl Iterator<Item = Result<Point, LineE
 fn next_line<'a>(text: &mut &'a str) -> Option<&'a str> {
     while !text.is_empty() {
         let (line, rest) = text.split_at(line_end(text));
-        *text = rest.strip_prefix('\n').unwrap_or(rest);
+        *text = rest.trim_prefix('\n');
         let line = line.trim_matches([' ', '\t', '\r', '\0']);
         if !line.is_empty() && !line.starts_with('#') {
             return Some(line);

@@ -170,7 +170,7 @@ mod tests {
         let mut read = Vec::new();
         let error = LimitLines::new(&text[..]).read_to_end(&mut read).unwrap_err();
         assert!(error.to_string().contains("more than 65536 bytes") && read.starts_with(b"a\nb\n"));
-        let short = [b'a', b'\n'].repeat(LINE_BYTES_MAX);
+        let short = b"a\n".repeat(LINE_BYTES_MAX);
         assert_eq!(LimitLines::new(&short[..]).read_to_end(&mut Vec::new()).unwrap(), short.len());
     }
 }

@@ -168,8 +168,8 @@ pub fn points(model: u16, words: &[u16]) -> Vec<Point> {
     if model != 160 {
         return read(model, runs, words, words, "");
     }
-    let modules = words.get(MODULES_FROM..).unwrap_or_default().chunks_exact(MODULE_LENGTH);
-    modules.flat_map(|module| read(model, runs, module, words, &format!("{}/", module[0]))).collect()
+    let (modules, _) = words.get(MODULES_FROM..).unwrap_or_default().as_chunks::<MODULE_LENGTH>();
+    modules.iter().flat_map(|module| read(model, runs, module, words, &format!("{}/", module[0]))).collect()
 }
 
 fn read(model: u16, runs: &[Run], words: &[u16], factors: &[u16], prefix: &str) -> Vec<Point> {

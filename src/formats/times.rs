@@ -331,7 +331,7 @@ fn civil(text: &str, order: Option<Order>) -> Option<DateTime> {
     };
 
     let day = day.trim_end_matches(|c: char| !c.is_alphanumeric());
-    let day = date(day.strip_suffix('t').unwrap_or(day), order)?;
+    let day = date(day.trim_suffix('t'), order)?;
     let second = second.parse().ok()?;
     match (hour, minute, second) {
         // The end of a day.

@@ -78,7 +78,7 @@ impl Template {
                     return Err(TemplateError::MisplacedDoubleStar);
                 }
                 tokens.push(Token::DoubleStar);
-                rest = after.strip_prefix('/').unwrap_or(after);
+                rest = after.trim_prefix('/');
                 continue;
             }
 

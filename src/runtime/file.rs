@@ -46,7 +46,7 @@ pub fn replace_with(path: &Path, bytes: &[u8], options: &Options<'_>) -> io::Res
         return Err(error);
     }
 
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let dir = path.parent().filter(|dir| !dir.is_empty()).unwrap_or(Path::new("."));
     if options.sync { sync_dir(dir) } else { Ok(()) }
 }
 
@@ -85,7 +85,7 @@ pub fn create_private_dir(dir: &Path) -> io::Result<()> {
         fs::create_dir_all(parent)?;
     }
     match fs::DirBuilder::new().mode(0o700).create(dir) {
-        Err(_) if dir.as_os_str().is_empty() || dir.is_dir() => {
+        Err(_) if dir.is_empty() || dir.is_dir() => {
             if let (Ok(true), Ok(found)) = (fs::read_dir(dir).map(|mut all| all.next().is_none()), fs::metadata(dir)) {
                 let _ = fs::set_permissions(dir, fs::Permissions::from_mode(found.permissions().mode() & !0o007));
             }

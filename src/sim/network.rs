@@ -439,8 +439,8 @@ impl Network {
     /// Resets a random connection. Returns false if there is none.
     pub(crate) fn reset_one(&mut self, queue: &mut Queue, rng: &mut Rng) -> bool {
         let Some((conn, _)) = self.random_end(rng) else { return false };
-        for side in 0..2 {
-            self.conns[conn].directions[side].flights.clear();
+        for (side, direction) in self.conns[conn].directions.iter_mut().enumerate() {
+            direction.flights.clear();
             queue.after(rng.below(5_000) as u64, SimEvent::Down { conn, side });
         }
         true

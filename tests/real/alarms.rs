@@ -131,7 +131,7 @@ fn adopted_units_of_all_regions_are_shown_and_a_silence_from_a_past_time_of_day_
         (notes.contains("adopted °C in eu") && notes.contains("adopted °F in us")).then_some(())
     });
 
-    let past = &jiff::Zoned::now() - jiff::SignedDuration::from_mins(5);
+    let past = &jiff::ZonedDateTime::now() - jiff::SignedDuration::from_mins(5);
     let from = past.strftime("%H:%M").to_string();
     let answer =
         c.until("the silence is accepted", || notes(&["alarms", "silence", "*", "--from", &from, "--for", "1m"]));
@@ -250,7 +250,7 @@ fn a_receiver_that_cannot_be_reached_fails_its_test_and_is_named_in_status() {
 #[test]
 fn a_watcher_gets_heartbeats_and_no_alarms_and_a_receiver_outside_its_hours_gets_nothing() {
     let [(duty, notified), (watcher, beats), (other_day, unwanted)] = [(); 3].map(|()| webhook());
-    let day = jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC).weekday().wrapping_add(3);
+    let day = jiff::Timestamp::now().to_zoned_datetime(jiff::tz::TimeZone::UTC).weekday().wrapping_add(3);
     let day = format!("{day:?}")[..3].to_lowercase();
     let more = format!(
         "[[defaults.send]]\nname = 'watcher'\nwebhook = '{watcher}'\nheartbeat = '1s'\n\

@@ -34,7 +34,7 @@ fn block(language: &str) -> &'static str {
 
 /// The code in the last column of a table's rows, one example each.
 fn cells() -> impl Iterator<Item = Vec<String>> {
-    let rows = section().lines().filter_map(|line| line.strip_prefix("| ")?.strip_suffix(" |"));
+    let rows = section().lines().filter_map(|line| line.strip_circumfix("| ", " |"));
     rows.map(|row| {
         let row = row.replace("\\|", "\0");
         let cell = row.rsplit(" | ").next().unwrap_or_default();

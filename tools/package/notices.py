@@ -11,7 +11,7 @@ ROOT = Path(__file__).resolve().parents[2]
 TARGETS = ["x86_64-unknown-linux-gnu", "aarch64-unknown-linux-gnu", "armv7-unknown-linux-gnueabihf"]
 LICENCE_FILE = re.compile(r"(?i)(un)?licen[cs]e|copying|copyright|notice")
 # C code that a crate includes, with a licence of its own.
-INCLUDED = {"libmimalloc-sys": "c_src/mimalloc/*/LICENSE", "ring": "third_party/*/LICENSE"}
+INCLUDED = {"libmimalloc-sys": "mimalloc/LICENSE", "ring": "third_party/*/LICENSE"}
 
 
 def cargo(*words: str) -> str:
@@ -28,7 +28,10 @@ def linked() -> set[tuple[str, str]]:
 def licence_texts(name: str, folder: Path) -> list[str]:
     files = [file for file in sorted(folder.iterdir()) if file.is_file() and LICENCE_FILE.match(file.name)]
     if name in INCLUDED:
-        files += sorted(folder.glob(INCLUDED[name]))
+        included = sorted(folder.glob(INCLUDED[name]))
+        if not included:
+            raise SystemExit(f"{name} has no {INCLUDED[name]}: correct INCLUDED in {__file__}")
+        files += included
     return [file.read_text(encoding="utf-8", errors="replace").strip() for file in files]
 
 

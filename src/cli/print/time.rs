@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 
 use crate::print::output::{duration_ms, print_note};
 use sensorctl_core::spelling::encode;
@@ -42,15 +42,15 @@ pub(crate) fn clock(time: &str) -> String {
 
 /// The time of day, with the date unless it is today.
 pub(crate) fn clock_or_date_time(time: &str) -> String {
-    clock_or_date_time_at(time, &Timestamp::now().to_zoned(zone().clone()))
+    clock_or_date_time_at(time, &Timestamp::now().to_zoned_datetime(zone().clone()))
 }
 
-fn clock_or_date_time_at(time: &str, now: &Zoned) -> String {
+fn clock_or_date_time_at(time: &str, now: &ZonedDateTime) -> String {
     let is_today = time.parse().is_ok_and(|time| is_same_day(time, now));
     format_time(time, now.time_zone(), if is_today { "%H:%M:%S%.3f" } else { "%Y-%m-%dT%H:%M:%S%.3f" })
 }
 
-fn is_same_day(time: Timestamp, now: &Zoned) -> bool {
+fn is_same_day(time: Timestamp, now: &ZonedDateTime) -> bool {
     now.time_zone().to_datetime(time).date() == now.date()
 }
 
@@ -61,10 +61,10 @@ pub(crate) fn clock_at(ms: i64) -> String {
 
 /// Time axis labels from Unix milliseconds: times of day, with dates unless all are today.
 pub(crate) fn axis_labels<const N: usize>(times: [i64; N]) -> [String; N] {
-    labels_at(times, &Timestamp::now().to_zoned(zone().clone()))
+    labels_at(times, &Timestamp::now().to_zoned_datetime(zone().clone()))
 }
 
-fn labels_at<const N: usize>(times: [i64; N], now: &Zoned) -> [String; N] {
+fn labels_at<const N: usize>(times: [i64; N], now: &ZonedDateTime) -> [String; N] {
     let zone = now.time_zone();
     let times = times.map(|ms| Timestamp::from_millisecond(ms).unwrap_or_default());
     let is_today = times.iter().all(|time| is_same_day(*time, now));
@@ -77,8 +77,8 @@ pub(crate) fn minute_at(ms: u64) -> String {
         return "a time out of range".to_owned();
     };
 
-    let is_today = is_same_day(time, &Timestamp::now().to_zoned(zone().clone()));
-    time.to_zoned(zone().clone()).strftime(if is_today { "%H:%M" } else { "%Y-%m-%d %H:%M" }).to_string()
+    let is_today = is_same_day(time, &Timestamp::now().to_zoned_datetime(zone().clone()));
+    time.to_zoned_datetime(zone().clone()).strftime(if is_today { "%H:%M" } else { "%Y-%m-%d %H:%M" }).to_string()
 }
 
 /// A timestamp as wall-clock time. One before 1970 becomes zero.
@@ -107,16 +107,17 @@ pub(crate) struct ParseTimeError {
 /// # Errors
 /// If the text has none of these formats.
 pub(crate) fn moment(text: &str) -> Result<Timestamp, ParseTimeError> {
-    moment_at(text, &Timestamp::now().to_zoned(zone().clone())).ok_or_else(|| ParseTimeError { text: text.to_owned() })
+    moment_at(text, &Timestamp::now().to_zoned_datetime(zone().clone()))
+        .ok_or_else(|| ParseTimeError { text: text.to_owned() })
 }
 
 /// Parses the start of a period that is yet to end. A time of day is today's, unless the period would be over by now.
 /// `None` if the text is no time.
 pub(crate) fn start_of_period(text: &str, length: Duration) -> Option<Timestamp> {
-    start_of_period_at(text, length, &Timestamp::now().to_zoned(zone().clone()))
+    start_of_period_at(text, length, &Timestamp::now().to_zoned_datetime(zone().clone()))
 }
 
-fn start_of_period_at(text: &str, length: Duration, now: &Zoned) -> Option<Timestamp> {
+fn start_of_period_at(text: &str, length: Duration, now: &ZonedDateTime) -> Option<Timestamp> {
     let start = moment_at(text, now)?;
     let is_over = start.checked_add(length).is_ok_and(|end| end <= now.timestamp());
     if is_over && time_of_day(text).is_some() { moment_at(text, &now.tomorrow().ok()?) } else { Some(start) }
@@ -183,9 +184,9 @@ impl From<Timestamp> for Since {
     }
 }
 
-fn moment_at(text: &str, now: &Zoned) -> Option<Timestamp> {
+fn moment_at(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
     let today = now.date();
-    let at = |time: DateTime| time.to_zoned(now.time_zone().clone()).ok().map(|time| time.timestamp());
+    let at = |time: DateTime| time.to_zoned_datetime(now.time_zone().clone()).ok().map(|time| time.timestamp());
 
     // Before durations, which `17:55:00` would parse as too.
     if let Some(time) = time_of_day(text) {
@@ -231,7 +232,7 @@ fn format_time(text: &str, zone: &TimeZone, format: &str) -> String {
 }
 
 fn format_with_offset(time: Timestamp, zone: &TimeZone, format: &str) -> String {
-    let time = time.to_zoned(zone.clone());
+    let time = time.to_zoned_datetime(zone.clone());
     let offset = if time.offset().seconds() == 0 { "Z" } else { "%:z" };
     time.strftime(&format!("{format}{offset}")).to_string()
 }
@@ -242,7 +243,7 @@ mod tests {
 
     #[test]
     fn a_time_with_seconds_is_a_time_of_today() {
-        let now: Zoned = "2026-03-31T12:00+02:00[+02:00]".parse().unwrap();
+        let now: ZonedDateTime = "2026-03-31T12:00+02:00[+02:00]".parse().unwrap();
         let read = |text| moment_at(text, &now).unwrap().to_string();
         assert_eq!(["09:30:15", "09:30"].map(read), ["2026-03-31T07:30:15Z", "2026-03-31T07:30:00Z"]);
     }
@@ -251,7 +252,7 @@ mod tests {
     fn a_period_from_a_time_of_day_begins_today_unless_it_would_be_over() {
         // The clocks go forward in the next night.
         let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
-        let now = jiff::civil::date(2026, 3, 28).at(15, 0, 0, 0).to_zoned(zone).unwrap();
+        let now = jiff::civil::date(2026, 3, 28).at(15, 0, 0, 0).to_zoned_datetime(zone).unwrap();
         for (text, hours, expected) in [
             ("22:00", 1, "2026-03-28T21:00:00Z"),
             ("14:00", 2, "2026-03-28T13:00:00Z"),
@@ -266,7 +267,7 @@ mod tests {
 
     #[test]
     fn months_follow_the_local_calendar() {
-        let now: Zoned = "2026-03-31T12:00+02:00[+02:00]".parse().unwrap();
+        let now: ZonedDateTime = "2026-03-31T12:00+02:00[+02:00]".parse().unwrap();
         let read = |text| moment_at(text, &now).map(|time| time.to_string());
         assert_eq!(read("1mo").unwrap(), "2026-02-28T10:00:00Z");
         assert_eq!(read("2025-11").unwrap(), "2025-10-31T22:00:00Z");
@@ -275,7 +276,7 @@ mod tests {
 
     #[test]
     fn an_axis_has_dates_unless_it_is_of_today() {
-        let now: Zoned = "2026-03-05T15:30:00+00:00[UTC]".parse().unwrap();
+        let now: ZonedDateTime = "2026-03-05T15:30:00+00:00[UTC]".parse().unwrap();
         let ago = |hours: i64| now.timestamp().as_millisecond() - hours * 3_600_000;
         assert_eq!(labels_at([ago(2), ago(0)], &now), ["13:30:00Z", "15:30:00Z"]);
         assert_eq!(labels_at([ago(48), ago(0)], &now), ["2026-03-03 15:30Z", "2026-03-05 15:30Z"]);
@@ -283,14 +284,14 @@ mod tests {
 
     #[test]
     fn a_time_has_its_date_unless_it_is_of_the_local_today() {
-        let now: Zoned = "2026-03-05T01:00+02:00[+02:00]".parse().unwrap();
+        let now: ZonedDateTime = "2026-03-05T01:00+02:00[+02:00]".parse().unwrap();
         let shown = ["2026-03-04T22:30:00Z", "2026-03-04T21:30:00Z"].map(|time| clock_or_date_time_at(time, &now));
         assert_eq!(shown, ["00:30:00.000+02:00", "2026-03-04T23:30:00.000+02:00"]);
     }
 
     #[test]
     fn a_time_is_read_as_people_say_it() {
-        let now: Zoned = "2026-03-05T15:30:00-05:00[-05:00]".parse().unwrap();
+        let now: ZonedDateTime = "2026-03-05T15:30:00-05:00[-05:00]".parse().unwrap();
         let moment = |text: &str| moment_at(text, &now).map(|time| time.to_string());
         for (text, expected) in [
             ("1h", "2026-03-05T19:30:00Z"),

@@ -152,7 +152,7 @@ pub(super) fn is_true(value: &Value) -> bool {
 
 /// The path and the two words of a template such as `{{'online' if value_json.value else 'offline'}}`.
 fn condition(template: &str) -> Option<(&str, [String; 2])> {
-    let (if_true, rest) = template.trim().strip_prefix("{{")?.strip_suffix("}}")?.split_once(" if ")?;
+    let (if_true, rest) = template.trim().strip_circumfix("{{", "}}")?.split_once(" if ")?;
     let (path, if_false) = rest.split_once(" else ")?;
     Some((path.trim(), [if_true, if_false].map(|word| word.trim().trim_matches(['\'', '"']).to_owned())))
 }
@@ -160,7 +160,7 @@ fn condition(template: &str) -> Option<(&str, [String; 2])> {
 /// The keys that a template selects. `None` if it computes a value, since the unit is then not that of the number in
 /// the message.
 fn selected_keys(template: &str) -> Option<Vec<&str>> {
-    let mut steps = template.trim().strip_prefix("{{")?.strip_suffix("}}")?.split('|').map(str::trim);
+    let mut steps = template.trim().strip_circumfix("{{", "}}")?.split('|').map(str::trim);
     let path = steps.next()?;
     if steps.all(keeps_value) { keys_of(path) } else { None }
 }

@@ -92,7 +92,7 @@ pub(super) fn read(text: &str, marks: DecimalMarks) -> Content {
 
 /// The value of a cell such as `-21.5`, without decoding it as a text. It is exact, since both operands of the division are.
 pub(crate) fn short_decimal(cell: &[u8]) -> Option<f64> {
-    let digits = cell.strip_prefix(b"-").unwrap_or(cell);
+    let digits = cell.trim_prefix(b"-");
     if digits.len() > 15 || !digits.first()?.is_ascii_digit() {
         return None;
     }
@@ -151,7 +151,7 @@ fn as_written(text: &str, plain: &str, digits: &str) -> Content {
 
 /// The sign, the digits with their marks, and the rest.
 fn split(text: &str) -> (&str, &str, &str) {
-    let unsigned = text.strip_prefix(['+', '-', '−']).unwrap_or(text);
+    let unsigned = text.trim_prefix(['+', '-', '−']);
     let end = unsigned.find(|c: char| !(c.is_ascii_digit() || matches!(c, '.' | ',') || GROUP_MARKS.contains(&c)));
     let digits = unsigned[..end.unwrap_or(unsigned.len())].trim_end_matches(GROUP_MARKS);
     (&text[..text.len() - unsigned.len()], digits, &unsigned[digits.len()..])

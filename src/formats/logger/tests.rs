@@ -224,7 +224,7 @@ fn a_table_in_any_style_gives_the_readings_that_were_written() {
         let mut expected = Vec::new();
         for sensor in if shape == "wide" { &["both"][..] } else { &["a", "b"] } {
             for (time, value) in &rows {
-                let local = time.to_zoned(zone.clone()).strftime(format).to_string();
+                let local = time.to_zoned_datetime(zone.clone()).strftime(format).to_string();
                 let text = value.to_string().replace('.', mark);
                 let cells = if shape == "wide" { [&*local, &text, &text] } else { [&*local, sensor, &text] };
                 table += &(cells.join(delimiter) + end);

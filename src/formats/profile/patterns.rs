@@ -92,7 +92,7 @@ impl TryFrom<String> for TopicPattern {
 impl Level {
     fn parse(text: &str) -> Result<Self, PatternError> {
         let one = Self { name: None, count: 1..=1, glob: None };
-        let Some(name) = text.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')) else {
+        let Some(name) = text.strip_circumfix('{', '}') else {
             return match text {
                 "+" => Ok(one),
                 "#" => Ok(Self { count: 0..=LEVELS_MAX, ..one }),
@@ -167,5 +167,5 @@ impl Template {
 }
 
 fn placeholder(part: &str) -> Option<&str> {
-    part.strip_prefix('{')?.strip_suffix('}')
+    part.strip_circumfix('{', '}')
 }

@@ -62,7 +62,7 @@ pub(super) struct Context<'a> {
 impl Context<'_> {
     fn clock(&self, time: Wall) -> String {
         let time = i64::try_from(time.as_millis()).ok().and_then(|millis| Timestamp::from_millisecond(millis).ok());
-        time.unwrap_or_default().to_zoned(self.zone.clone()).strftime("%Y-%m-%d %H:%M %Z").to_string()
+        time.unwrap_or_default().to_zoned_datetime(self.zone.clone()).strftime("%Y-%m-%d %H:%M %Z").to_string()
     }
 }
 

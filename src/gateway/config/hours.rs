@@ -72,10 +72,10 @@ impl Hours {
 /// A time of the week outside all these windows, in the first window's zone: `Sat 00:00`.
 pub(super) fn first_gap(all: &[Hours], from: Timestamp) -> Option<String> {
     let zone = all.first()?.zone.clone();
-    let midnight = from.to_zoned(zone.clone()).start_of_day().ok()?.timestamp();
+    let midnight = from.to_zoned_datetime(zone.clone()).start_of_day().ok()?.timestamp();
     let mut week = midnight.series(jiff::Span::new().minutes(1)).take(7 * DAY_MINUTES as usize);
     let gap = week.find(|moment| !all.iter().any(|hours| hours.contains(*moment)))?;
-    Some(gap.to_zoned(zone).strftime("%a %H:%M").to_string())
+    Some(gap.to_zoned_datetime(zone).strftime("%a %H:%M").to_string())
 }
 
 /// `08:30` in minutes since midnight.

@@ -53,7 +53,7 @@ fn expand_with(
 /// The name in `$NAME` or `${NAME}`.
 fn name_of_variable(part: &str) -> Option<&str> {
     let name = part.strip_prefix('$')?;
-    let name = name.strip_prefix('{').and_then(|name| name.strip_suffix('}')).unwrap_or(name);
+    let name = name.strip_circumfix('{', '}').unwrap_or(name);
     let is_name = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     is_name.then_some(name)

@@ -70,7 +70,7 @@ impl TokenSource {
             Self::File(path) => SecretFormat::Trimmed.read(path).map_err(|error| format!("is unusable: {error}"))?,
         };
         let text = text.trim();
-        let token: Token = text.strip_prefix(COMMAND).unwrap_or(text).parse().map_err(|why| match self {
+        let token: Token = text.trim_prefix(COMMAND).parse().map_err(|why| match self {
             Self::Text(_) => format!("is refused: {why}"),
             Self::File(path) => format!("names {}, which is refused: {why}", path.display()),
         })?;
@@ -93,7 +93,7 @@ impl fmt::Debug for TokenSource {
 /// Whether a setting is a token, and not the path of a file.
 pub(super) fn is_token(text: &str) -> bool {
     let text = text.trim_start();
-    let text = text.strip_prefix(COMMAND).unwrap_or(text);
+    let text = text.trim_prefix(COMMAND);
     text.get(..START.len()).is_some_and(|start| start.eq_ignore_ascii_case(START))
 }
 

@@ -1,6 +1,5 @@
 //! Serves the API on a limited number of connections, and closes those that are too slow.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -136,7 +135,7 @@ async fn serve_connection(
             if slots.available_permits() < FREE_SLOTS_MIN {
                 answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
-            Ok::<_, Infallible>(answer)
+            Ok::<_, !>(answer)
         }
     });
 

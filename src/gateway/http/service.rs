@@ -3,7 +3,6 @@
 //! `POST /v1/readings`, the most frequent request, bypasses the router, which clones its layers for each request: that costs
 //! several times what the readings cost. It passes the same access check, with the role of its endpoint.
 
-use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
@@ -60,11 +59,7 @@ impl ApiService {
     }
 
     /// Answers a request. A panic fails only this request.
-    pub(super) async fn answer(
-        self: Arc<Self>,
-        connection: Connection,
-        request: Request<Body>,
-    ) -> Result<Response, Infallible> {
+    pub(super) async fn answer(self: Arc<Self>, connection: Connection, request: Request<Body>) -> Result<Response, !> {
         self.api.node.metrics().count_http();
         Ok(guarded(self.api.node.guard(), pin!(self.route(connection, request))).await)
     }
@@ -160,7 +155,7 @@ mod tests {
     #[tokio::test]
     async fn a_panic_in_a_stream_aborts_it_so_that_it_does_not_look_complete() {
         let guard = Guard::default();
-        let lines = stream::iter(0..2).map(|index| Ok::<_, Infallible>(["first"][index]));
+        let lines = stream::iter(0..2).map(|index| Ok::<_, !>(["first"][index]));
 
         let response = guarded(&guard, pin!(async { Body::from_stream(lines).into_response() })).await;
         let chunks: Vec<_> = response.into_body().into_data_stream().collect().await;

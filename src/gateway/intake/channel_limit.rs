@@ -61,7 +61,7 @@ impl ChannelLimit {
         readings: &mut Readings,
     ) -> Result<(Permit<'_>, Option<TooManyChannels>), AskError> {
         let room = self.room.read().await;
-        if room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |room| room.checked_sub(readings.len())).is_ok() {
+        if room.try_update(Ordering::Relaxed, Ordering::Relaxed, |room| room.checked_sub(readings.len())).is_ok() {
             return Ok((room, None));
         }
         drop(room);
@@ -120,7 +120,7 @@ impl ChannelLimit {
     /// Notes readings of a source, which are never refused.
     pub(super) async fn note_sensed(&self, count: usize) {
         let room = self.room.read().await;
-        let _ = room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |room| Some(room.saturating_sub(count)));
+        let _ = room.try_update(Ordering::Relaxed, Ordering::Relaxed, |room| Some(room.saturating_sub(count)));
     }
 
     /// Ends the problem once there is room again.

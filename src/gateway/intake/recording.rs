@@ -159,7 +159,7 @@ fn millis(text: &str) -> Option<i64> {
         return Some(time.as_millisecond());
     }
     if let Ok(time) = text.parse::<DateTime>() {
-        return Some(time.to_zoned(TimeZone::UTC).ok()?.timestamp().as_millisecond());
+        return Some(time.to_zoned_datetime(TimeZone::UTC).ok()?.timestamp().as_millisecond());
     }
     let number: f64 = text.parse().ok().filter(|number| (0.0..MILLIS_MAX).contains(number))?;
     Some(if number < SECONDS_MAX { number * 1000.0 } else { number } as i64)

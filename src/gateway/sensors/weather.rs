@@ -1,6 +1,5 @@
 //! Weather stations that upload to a "customized" server, in a protocol that a profile knows. Any path is taken.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,7 +59,7 @@ async fn serve(stations: Arc<Stations>, connection: Connection) {
         };
         let mut answer = Response::new(Body::from(text + "\n"));
         *answer.status_mut() = status;
-        Ok::<_, Infallible>(answer)
+        Ok::<_, !>(answer)
     });
 
     let Ok(Ok(stream)) = timeout(TIMEOUT, with_valid_path(stream)).await else {

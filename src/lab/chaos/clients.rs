@@ -232,7 +232,7 @@ impl Worker {
         let wait = TIMEOUT.saturating_sub(Duration::from_millis(500)).as_millis();
         let call = endpoints::WRITE.with("ack", ack.ack()).with("timeout_ms", wait);
 
-        for value in self.first.. {
+        for value in self.first..=u64::MAX {
             let reading = PushReading {
                 channel: channel.clone(),
                 value: Some((value as f64).into()),

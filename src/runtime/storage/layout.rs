@@ -64,7 +64,7 @@ impl Storage {
 
     /// Reads a value of the metadata table.
     fn meta<T: DeserializeOwned>(&self, dir: &Path, name: &str) -> Result<Option<T>, OpenFailure> {
-        let read = || Ok::<_, redb::Error>(self.db().begin_read()?.open_table(tables::META)?.get(name)?);
+        let read = || Ok::<_, redb::Error>(self.db().begin_read()?.open_table(tables::META)?.get_owned(name)?);
         let stored = read().map_err(|error| open_failure(dir, error))?;
         Ok(stored.map(|stored| unseal(name, stored.value())).transpose()?)
     }

@@ -83,7 +83,8 @@ impl Storage {
     }
 
     fn snapshot_len(&self) -> Result<usize, redb::Error> {
-        let stored = self.db().begin_read()?.open_table(tables::META)?.get(tables::OWN_SNAPSHOT_LEN)?;
+        let meta = self.db().begin_read()?.open_table(tables::META)?;
+        let stored = meta.get(tables::OWN_SNAPSHOT_LEN)?;
         stored.map_or(Ok(0), |stored| unseal(WHAT, stored.value()).map_err(corrupted))
     }
 }

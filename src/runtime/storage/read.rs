@@ -1,6 +1,6 @@
 //! Reads documents, bodies and the ledger while the node runs, verifying each against its key.
 
-use redb::ReadableDatabase;
+use redb::{ReadableDatabase, ReadableTable};
 
 use crate::storage::compression::decompress;
 use crate::storage::tables::{Corrupt, unseal};

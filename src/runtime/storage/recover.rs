@@ -151,7 +151,7 @@ impl Storage {
     }
 
     fn clock_mark(&self) -> Result<Option<sensorctl_core::hlc::Hlc>, ReadError> {
-        use redb::ReadableDatabase;
+        use redb::{ReadableDatabase, ReadableTable};
         let read = self.db().begin_read().map_err(store)?;
         let meta = read.open_table(tables::META).map_err(store)?;
         let far = meta.get(tables::CLOCK_MARK).map_err(store)?;

@@ -3,7 +3,7 @@ mod damage;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use redb::ReadableDatabase;
+use redb::{ReadableDatabase, ReadableTable};
 
 use super::*;
 use sensorctl_core::hard_state::{HardState, HeldBody, Position, Record};

@@ -135,18 +135,34 @@ fn in_short_alphabet(c: char) -> bool {
 
 name_type!(
     /// A gateway's short name, unique in the cluster. Cheap to clone.
-    NodeId, "node id", 64, "a-z 0-9 . _ -", in_short_alphabet, plain, plain
+    NodeId,
+    "node id",
+    64,
+    "a-z 0-9 . _ -",
+    in_short_alphabet,
+    plain,
+    plain
 );
 name_type!(
     /// The name of a region: the nodes that elect one leader. Cheap to clone.
-    RegionId, "region id", 64, "a-z 0-9 . _ -", in_short_alphabet, plain, plain
+    RegionId,
+    "region id",
+    64,
+    "a-z 0-9 . _ -",
+    in_short_alphabet,
+    plain,
+    plain
 );
 name_type!(
     /// One sensor of a node: parts separated by `/`; a leading `@` belongs to the system. Letters of other scripts are
     /// spelled in ASCII. Cheap to clone.
-    Channel, "channel", 200, "letters, digits and . _ - / @ + % ( )",
+    Channel,
+    "channel",
+    200,
+    "letters, digits and . _ - / @ + % ( )",
     |c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '/' | '@' | '+' | '%' | '(' | ')'),
-    spelled, written
+    spelled,
+    written
 );
 
 impl Channel {
@@ -208,27 +224,33 @@ macro_rules! number_type {
 
 number_type!(
     /// Number of an election in a group; never falls. A ballot is the term under which a document was last proposed.
-    Term, ""
+    Term,
+    ""
 );
 number_type!(
     /// Position of a checkpoint in its ledger; the genesis is 0.
-    Index, ""
+    Index,
+    ""
 );
 number_type!(
     /// A leader's count of its own heartbeats, from which linearizable reads are confirmed.
-    Round, ""
+    Round,
+    ""
 );
 number_type!(
     /// One connection of this node, numbered by its driver; never reused within a process.
-    LinkId, "link-"
+    LinkId,
+    "link-"
 );
 number_type!(
     /// A pending request of a local client.
-    RequestId, "request-"
+    RequestId,
+    "request-"
 );
 number_type!(
     /// Sequence number of a write requested by this node.
-    PersistSeq, ""
+    PersistSeq,
+    ""
 );
 
 /// A data directory's own identity: 128 random bits written when it is created.

@@ -37,7 +37,7 @@ impl<'a> Note<'a> {
     pub fn parse(text: &'a str) -> Self {
         let (word, why) = text.split_once(':').map_or((text, None), |(word, why)| (word, Some(why)));
         match (Fault::ALL.into_iter().find(|fault| fault.as_str() == word), why) {
-            (Some(fault), Some(why)) => Self::Diagnosed(fault, why.strip_prefix(' ').unwrap_or(why)),
+            (Some(fault), Some(why)) => Self::Diagnosed(fault, why.trim_prefix(' ')),
             (Some(fault), None) => Self::Named(fault),
             (None, _) => Self::parse_mean(text).unwrap_or(Self::Text(text)),
         }

@@ -1,5 +1,6 @@
 //! Writes the row that a watcher is sent for a reading, by copying parts of the reading's JSON.
 
+use core::fmt::NumBuffer;
 use std::num::NonZeroU16;
 
 use crate::reading::json::write_part;
@@ -99,12 +100,11 @@ impl Row<'_> {
             write_part(into, r#"","note":""#, note.text(self.json));
         }
 
-        let mut digits = itoa::Buffer::new();
-        write_part(into, r#"","stamp":""#, digits.format(self.stamp.0.as_millis()));
-        write_part(into, ".", digits.format(self.stamp.1));
+        write_part(into, r#"","stamp":""#, self.stamp.0.as_millis().format_into(&mut NumBuffer::new()));
+        write_part(into, ".", self.stamp.1.format_into(&mut NumBuffer::new()));
         into.extend_from_slice(br#"","time":""#);
         into.extend_from_slice(self.time);
-        write_part(into, r#"","age_ms":"#, digits.format(self.age_ms));
+        write_part(into, r#"","age_ms":"#, self.age_ms.format_into(&mut NumBuffer::new()));
         into.push(b'}');
     }
 }

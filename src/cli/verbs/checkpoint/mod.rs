@@ -80,7 +80,7 @@ impl Group {
     async fn client(&self, cx: &Context) -> Result<Client, CliError> {
         let client = cx.client()?;
         let Some(region) = self.group.as_deref().filter(|group| *group != "top") else { return Ok(client) };
-        let region = region.strip_prefix("region:").unwrap_or(region);
+        let region = region.trim_prefix("region:");
         let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
         client_for_region(&client, &status, region)
     }

@@ -140,7 +140,7 @@ fn by_time(lines: Vec<Line<'_>>) -> Vec<Line<'_>> {
 
 /// The time with which a line begins, as text or within JSON.
 fn time(line: &str) -> Option<&str> {
-    let text = line.strip_prefix("{\"timestamp\":\"").unwrap_or(line);
+    let text = line.trim_prefix("{\"timestamp\":\"");
     let time = &text[..text.find(['Z', ' '])?];
     (time.starts_with(|c: char| c.is_ascii_digit()) && time.contains('T')).then_some(time)
 }

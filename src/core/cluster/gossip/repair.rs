@@ -440,7 +440,7 @@ impl Repair {
         }
 
         if !asked.want.is_empty() {
-            let mut wanted: Vec<u64> = asked.want.chunks_exact(8).map(le_u64).collect();
+            let mut wanted: Vec<u64> = asked.want.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
             wanted.sort_unstable();
             let (keys, settled) = self.params.find(cx, replica, &selection, &wanted);
             if settled {
@@ -811,10 +811,6 @@ fn scope_of(share: Share) -> Scope {
         Share::All => Scope::Region,
         Share::Global => Scope::Global,
     }
-}
-
-fn le_u64(bytes: &[u8]) -> u64 {
-    u64::from_le_bytes(bytes.try_into().expect("chunks of eight bytes"))
 }
 
 fn reject(cx: &mut Cx<'_>, link: LinkId, why: &str) {

@@ -115,7 +115,7 @@ struct Blocks(Vec<u32>);
 impl Blocks {
     fn of(base: &[u8]) -> Self {
         let mut blocks = Self(vec![0; (2 * (base.len() / BLOCK) + 1).next_power_of_two()]);
-        for (i, block) in base.chunks_exact(BLOCK).enumerate() {
+        for (i, block) in base.as_chunks::<BLOCK>().0.iter().enumerate() {
             let (slot, found) = blocks.probe(base, block);
             if found.is_none() {
                 blocks.0[slot] = (i * BLOCK + 1) as u32;

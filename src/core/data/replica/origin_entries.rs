@@ -30,7 +30,7 @@ pub(super) struct Item {
 #[derive(Clone, Debug, Default)]
 pub(super) struct OriginEntries {
     /// Rows of at most [`ITEMS_MAX`] items, none of them empty, in the order of channels.
-    rows: SmallVec<[Vec<Item>; 1]>,
+    rows: SmallVec<Vec<Item>, 1>,
     /// The slot found last. Channels are mostly looked up in order, so the next one is near.
     last: Cell<(u32, u32)>,
     /// Bloom filter of the items' fingerprints. It lets a search skip most origins with few entries.

@@ -3,6 +3,7 @@
 //! A value is kept as the exact JSON text its origin wrote: it is forwarded, compared, fingerprinted and
 //! put into snapshot bodies byte for byte, so nodes of different versions never disagree about it.
 
+use core::fmt::NumBuffer;
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -321,8 +322,8 @@ impl KeyedEntry {
         let Self { origin, channel, stamp, scope, value, confirm, repaired } = self;
         write_part(into, r#"{"origin":""#, origin.as_str());
         write_part(into, r#"","channel":""#, channel.as_str());
-        write_part(into, r#"","stamp":["#, itoa::Buffer::new().format(stamp.wall().as_millis()));
-        write_part(into, ",", itoa::Buffer::new().format(stamp.counter()));
+        write_part(into, r#"","stamp":["#, stamp.wall().as_millis().format_into(&mut NumBuffer::new()));
+        write_part(into, ",", stamp.counter().format_into(&mut NumBuffer::new()));
         match scope {
             Scope::Global => write_part(into, r#"],"value":"#, value.as_str()),
             Scope::Region => write_part(into, r#"],"scope":"region","value":"#, value.as_str()),

@@ -57,9 +57,15 @@ missing_root(&self.root)
 
 bus!(
     /// 1-Wire thermometers.
-    W1Source, "w1", "bus/w1/devices", "check the wiring, and on a Raspberry Pi write dtoverlay=w1-gpio into config.txt"
+    W1Source,
+    "w1",
+    "bus/w1/devices",
+    "check the wiring, and on a Raspberry Pi write dtoverlay=w1-gpio into config.txt"
 );
 bus!(
     /// Sensors of the industrial I/O subsystem.
-    IioSource, "iio", "bus/iio/devices", "load the driver, on a Raspberry Pi by a dtoverlay line in config.txt"
+    IioSource,
+    "iio",
+    "bus/iio/devices",
+    "load the driver, on a Raspberry Pi by a dtoverlay line in config.txt"
 );

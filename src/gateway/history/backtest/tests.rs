@@ -1,4 +1,3 @@
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
@@ -262,9 +261,9 @@ impl Stored {
 }
 
 impl PageSource for Stored {
-    type Error = Infallible;
+    type Error = !;
 
-    async fn page(&mut self, request: HistoryRequest) -> Result<(Rows, Option<Wall>), Infallible> {
+    async fn page(&mut self, request: HistoryRequest) -> Result<(Rows, Option<Wall>), !> {
         let (mut rows, next) = self.past.page(&request);
         self.rows_read += rows.len();
         if self.hides_coverage {

@@ -1,6 +1,5 @@
 //! `GET /v1/fuse` and `/v1/fuse/watch`: estimates of the newest readings, or those of a committed checkpoint.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::Json;
@@ -331,7 +330,7 @@ pub(super) async fn watch(State(api): State<Api>, Query(query): Query<WatchQuery
         let mut events = Vec::new();
         for one in sent.update(fused, &api.node.rules().get(), now) {
             let data = serde_json::to_string(&labelled(&api, one, now)).expect("a row is JSON");
-            events.push(Ok::<_, Infallible>(Event::default().event("estimate").data(data)));
+            events.push(Ok::<_, !>(Event::default().event("estimate").data(data)));
         }
         Some((stream::iter(events), (api, wanted, ticks, sent)))
     });

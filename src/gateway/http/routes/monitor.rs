@@ -1,6 +1,5 @@
 //! `GET /v1/monitor`: this gateway's messages as they are sent and received, as server-sent events.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -44,7 +43,7 @@ pub(super) async fn monitor(State(api): State<Api>, Query(query): Query<MonitorQ
 
     let events = stream::unfold(monitor, |mut monitor| async move {
         let events = monitor.next_events().await?;
-        Some((Ok::<_, Infallible>(events), monitor))
+        Some((Ok::<_, !>(events), monitor))
     });
     Ok(Live(Body::from_stream(events)))
 }

@@ -1,5 +1,6 @@
 //! `GET` and `POST /v1/readings`.
 
+use core::fmt::NumBuffer;
 use std::time::Duration;
 
 use axum::Json;
@@ -244,7 +245,8 @@ pub(super) async fn await_disk(api: &Api, timeout: Duration) -> Result<(), Failu
 
 /// The same as `to_string`, which takes several times as long.
 fn stamp_text(stamp: Hlc) -> String {
-    [itoa::Buffer::new().format(stamp.wall().as_millis()), ".", itoa::Buffer::new().format(stamp.counter())].concat()
+    let millis = stamp.wall().as_millis();
+    [millis.format_into(&mut NumBuffer::new()), ".", stamp.counter().format_into(&mut NumBuffer::new())].concat()
 }
 
 /// The error for an unconfirmed write: the gateway has the readings, and they may still reach the requested level.

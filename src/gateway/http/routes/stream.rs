@@ -1,7 +1,6 @@
 //! `POST /v1/readings/stream`: one request that stays open, and sends a reading a line as they come.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::time::Duration;
@@ -64,7 +63,7 @@ pub(super) async fn push(
 
     let answers = stream::unfold(ingest, |mut ingest| async move {
         let line = ingest.next().await?;
-        Some((Ok::<_, Infallible>(line), ingest))
+        Some((Ok::<_, !>(line), ingest))
     });
     Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(answers)).into_response())
 }

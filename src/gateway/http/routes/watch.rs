@@ -1,6 +1,5 @@
 //! `GET /v1/watch`: readings as they change, as server-sent events.
 
-use std::convert::Infallible;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -89,7 +88,7 @@ pub(super) async fn watch(State(api): State<Api>, Query(query): Query<WatchQuery
     });
 
     let mut watcher = Watcher { clock, region, pattern, changes, regions: known, rows, buffer, idle };
-    let live = stream::poll_fn(move |cx| watcher.poll(cx).map(|buffer| Some(Ok::<_, Infallible>(buffer))));
+    let live = stream::poll_fn(move |cx| watcher.poll(cx).map(|buffer| Some(Ok::<_, !>(buffer))));
     Ok(Live::with_others(Body::from_stream(live), others))
 }
 

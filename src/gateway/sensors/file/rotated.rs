@@ -86,7 +86,7 @@ pub(crate) fn files_since(
 /// Sibling files named like this one plus a number or date, newest first.
 fn rotated(path: &Path) -> Vec<ExistingFile> {
     let Some(name) = path.file_name() else { return Vec::new() };
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let dir = path.parent().filter(|dir| !dir.is_empty()).unwrap_or(Path::new("."));
 
     let beside = fs::read_dir(dir).into_iter().flatten().flatten().filter(|entry| {
         let other = entry.file_name();

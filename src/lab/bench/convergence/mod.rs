@@ -118,10 +118,9 @@ pub(super) struct ConvergenceArgs {
     #[arg(default_value_if("compare", "true", "10,30,100"), default_value_if("partition", IsPresent, "10,30,100"))]
     nodes: Option<List<usize>>,
     /// How the gateways are connected
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "tcp", default_value_if("compare", "true", "sim"))]
-    #[arg(default_value_if("partition", IsPresent, "sim"), default_value_if("hub", "true", "sim"))]
-    #[arg(default_value_if("joined", "true", "sim"), default_value_if("places", IsPresent, "sim"))]
-    #[arg(default_value_if("filtered", "true", "sim"))]
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "tcp")]
+    #[arg(default_value_ifs = ["compare", "hub", "joined", "filtered"].map(|flag| (flag, "true", "sim")))]
+    #[arg(default_value_ifs = ["partition", "places"].map(|option| (option, IsPresent, "sim")))]
     transport: Vec<Transport>,
     /// Run the gateways in this many processes, or each in its own if no number is given [default: all in this process]
     #[arg(long, value_name = "P", num_args = 0..=1, default_missing_value = "0")]

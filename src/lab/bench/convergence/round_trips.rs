@@ -167,7 +167,7 @@ fn is_blank(text: &str) -> bool {
 
 /// Parses `12`, `12ms` or `12 ms`.
 fn milliseconds(text: &str) -> Option<f64> {
-    text.strip_suffix("ms").unwrap_or(text).trim_end().parse().ok()
+    text.trim_suffix("ms").trim_end().parse().ok()
 }
 
 #[cfg(test)]

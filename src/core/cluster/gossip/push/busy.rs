@@ -6,7 +6,7 @@ use crate::id::LinkId;
 
 /// A sorted list of links. It changes with every entry that is passed on, and that costs less than in a `BTreeSet`.
 #[derive(Debug, Default)]
-pub(super) struct Busy(SmallVec<[LinkId; 8]>);
+pub(super) struct Busy(SmallVec<LinkId, 8>);
 
 impl Busy {
     pub(super) fn insert(&mut self, link: LinkId) {

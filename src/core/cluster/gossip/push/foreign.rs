@@ -71,7 +71,7 @@ impl Push {
     }
 
     /// The links to other regions and, if this node is a voter, those to the other voters. Sorted.
-    fn links_for_unmarked_entries(&self) -> SmallVec<[LinkId; 8]> {
+    fn links_for_unmarked_entries(&self) -> SmallVec<LinkId, 8> {
         let is_voter = self.is_sharing_voter(&self.params.node);
 
         let mut links = SmallVec::new();

@@ -201,7 +201,7 @@ impl Push {
         }
 
         let foreign = self.push_links.iter().filter(|(_, push_link)| push_link.foreign);
-        let foreign: SmallVec<[(LinkId, bool); 8]> =
+        let foreign: SmallVec<(LinkId, bool), 8> =
             foreign.map(|(link, push_link)| (*link, push_link.outbox.is_empty())).collect();
         if !foreign.is_empty() {
             let offer = match offer {
