@@ -39,7 +39,8 @@ impl Group {
 
     /// True while the check may still lead to a campaign.
     pub fn is_preparing_take_over(&self, now: Mono) -> bool {
-        self.take_over_check.as_ref().is_some_and(|check| check.term == self.hard.term && now < check.until)
+        self.may_campaign()
+            && self.take_over_check.as_ref().is_some_and(|check| check.term == self.hard.term && now < check.until)
     }
 
     /// Asks the voters, once the disk has answered. A pre-vote serves as the question, since it binds nobody.

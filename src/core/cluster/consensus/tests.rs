@@ -379,6 +379,20 @@ fn a_leader_that_is_no_longer_eligible_steps_down_and_campaigns_when_it_is_again
 }
 
 #[test]
+fn a_take_over_asks_for_votes_only_if_its_node_is_still_eligible_after_the_write() {
+    for is_eligible in [true, false] {
+        let mut fixture = Fixture::new('a', "abc");
+        fixture.with(|group, cx, _| {
+            group.prepare_take_over(cx);
+            group.set_eligible(cx, is_eligible);
+        });
+
+        assert_eq!(fixture.facts.iter().any(|fact| matches!(fact, Fact::Ask { .. })), is_eligible, "H1");
+        assert_eq!(fixture.group.is_preparing_take_over(fixture.now), is_eligible);
+    }
+}
+
+#[test]
 fn a_heartbeat_of_an_older_term_is_answered_with_the_newer_and_not_followed() {
     let mut fixture = Fixture::new('a', "abc");
     let last_seen = |fixture: &mut Fixture, leader: char, term: u64| {
