@@ -94,7 +94,9 @@ impl Node {
             return self.history.as_ref()?.lag().filter(|lag| !(lag.is_filling && is_alone()));
         }
 
-        let reported = self.replica().system::<LagReport>(node).and_then(|report| report.lag);
+        // Reports travel as readings do, so a site keeps an outdated one from before it had its uplink.
+        let report = if self.gets_readings_of(node) { self.replica().system::<LagReport>(node) } else { None };
+        let reported = report.and_then(|report| report.lag);
         // A link makes a gateway alive before its `@node` arrives.
         let linked = self.sessions.link_of(node).and_then(|link| self.sessions.peer_on(link));
         let has_new_store =

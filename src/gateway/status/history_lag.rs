@@ -24,7 +24,8 @@ pub(super) fn reason(lag: Option<&HistoryLag>) -> Option<String> {
         )
     } else if lag.waits_for_hub {
         format!(
-            "{progress}. It waits for the copy at the hub; to do without that, run `sensorctl regions copy REGION off`"
+            "{progress}. It waits for the copy at the hub, which must run and be reachable from it; a site that has \
+             joined the cluster can do without that by `sensorctl regions copy REGION off`"
         )
     } else {
         progress

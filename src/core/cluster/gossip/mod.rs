@@ -70,6 +70,8 @@ pub struct Gossip {
     repair: Repair,
     routes: Routes,
     uplinks: Uplinks,
+    /// The members whose `@node` says that their history is filling.
+    filling: BTreeSet<NodeId>,
     /// The node's scheduling lag.
     behind: Duration,
     anti_entropy: AntiEntropy,
@@ -95,6 +97,7 @@ impl Gossip {
             repair: Repair::new(params),
             routes: Routes::new(params.node.clone(), params.region.clone()),
             uplinks: Uplinks::default(),
+            filling: BTreeSet::new(),
             behind: Duration::ZERO,
             anti_entropy: AntiEntropy::default(),
             facts: Vec::new(),
@@ -196,6 +199,13 @@ impl Gossip {
             self.overlay.on_member_metered(node, &info.addr, foreign, metered);
         }
         self.overlay.on_member(node, &info.addr, &info.region, liveness);
+
+        // A site is unhealthy until it learns that a filling has ended, so that does not wait for the next batch (M5).
+        if info.filling {
+            self.filling.insert(node.clone());
+        } else if self.filling.remove(node) {
+            self.uplinks.flush_to_sites_soon();
+        }
     }
 
     /// A member's liveness has changed.
@@ -206,6 +216,7 @@ impl Gossip {
 
     /// A node's entries were forgotten, or are too old to be kept.
     pub(crate) fn on_forgotten(&mut self, node: &NodeId) {
+        self.filling.remove(node);
         self.overlay.on_forgotten(node);
         self.push.on_forgotten(node);
     }

@@ -319,6 +319,13 @@ impl Uplinks {
         }
     }
 
+    /// Makes the next batch to each site due at once.
+    pub(super) fn flush_to_sites_soon(&mut self) {
+        for uplink in self.0.values_mut().filter(|uplink| !uplink.is_own) {
+            uplink.due = Mono::ZERO;
+        }
+    }
+
     /// The network has taken the last batch.
     pub(crate) fn on_ready(&mut self, link: LinkId) {
         if let Some(uplink) = self.0.get_mut(&link) {

@@ -134,6 +134,30 @@ fn founders_that_are_all_metered_end_their_filling() {
     assert_eq!(voting(&world).len(), 1);
 }
 
+#[test]
+fn a_metered_founder_shows_another_as_filling_for_as_long_as_that_is() {
+    let mut world = World::empty();
+    world.metered = ["a1", "b1"].map(str::to_owned).into();
+    world.tamper = Box::new(|_, to, message| match message {
+        Message::History(_) | Message::Uplink(_) if to == "b1" => None,
+        other => Some(other),
+    });
+    let first = ["a", "b", "hub"].map(|id| (region(id), names(id, 1))).into();
+    for (store, home) in (1..).zip(["a", "b", "hub"]) {
+        world.pasts.insert(format!("{home}1"), MemoryHistory::default());
+        world.start_in(&format!("{home}1"), home, &first, store);
+    }
+    let is_shown = |w: &World| w.nodes["a1"].history_lag_of(&name("b1")).is_some_and(|lag| lag.is_filling);
+    world.run_until(SECONDS(30), |w| w.pasts["a1"].is_filled);
+    world.pass(SECONDS(5));
+    assert_eq!(voting(&world), ["hub"]);
+    assert!(!world.pasts["b1"].is_filled && is_shown(&world));
+
+    world.tamper = Box::new(|_, _, message| Some(message));
+    world.run_until(SECONDS(120), |w| w.pasts["b1"].is_filled);
+    world.run_until(SECONDS(1), |w| !is_shown(w));
+}
+
 /// A hub that announces its chains only in its region, and the filtered site `a`, which is to have a copy there. Both
 /// have one gateway, and have founded the cluster.
 fn filtered_founder() -> World {
