@@ -357,10 +357,10 @@ fn check_mail(send: &SendConfig, add: &mut impl FnMut(&str, &str)) {
         _ => add("server", "must be smtps://HOST, smtp://HOST for STARTTLS, or smtp+plain://HOST without TLS"),
     }
     if send.from.parse::<Mailbox>().is_err() {
-        add("from", "must be an e-mail address, such as \"sensors@example.org\"");
+        add("from", "must be an e-mail address, such as \"sensors@example.org\"; a domain cannot have _ or +");
     }
     if send.to.is_empty() || send.to.iter().any(|to| to.parse::<Mailbox>().is_err()) {
-        add("to", "must be a list of e-mail addresses, such as [\"duty@example.org\"]");
+        add("to", "must be a list of e-mail addresses, such as [\"duty@example.org\"]; a domain cannot have _ or +");
     }
 }
 
