@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
 
 const ENCODED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/').remove(b'*').remove(b':');
@@ -64,9 +65,9 @@ pub fn is_letter(c: char) -> bool {
     !c.is_ascii() && !selects_a_variant && (c.is_alphanumeric() || is_accent(c))
 }
 
-/// True for a combining character. The standard library escapes these only if they stand alone.
+/// True for a combining character.
 fn is_accent(c: char) -> bool {
-    c.escape_debug().len() > 1 && format!("a{c}").escape_debug().count() == 2
+    c.general_category_group() == GeneralCategoryGroup::Mark
 }
 
 /// Maximum number of characters of a label.
@@ -94,6 +95,8 @@ mod tests {
             ("B\u{fc}ro/temp", "B%C3%BCro/temp"),
             ("温度", "%E6%B8%A9%E5%BA%A6"),
             ("आर्द्रता", "%E0%A4%86%E0%A4%B0%E0%A5%8D%E0%A4%A6%E0%A5%8D%E0%A4%B0%E0%A4%A4%E0%A4%BE"),
+            ("Bu\u{308}ro", "Bu%CC%88ro"),
+            ("น้ำ", "%E0%B8%99%E0%B9%89%E0%B8%B3"),
             ("lobby/temp", "lobby/temp"),
         ] {
             assert_eq!((&*spelled(name), &*written(ascii)), (ascii, name));
@@ -104,6 +107,7 @@ mod tests {
     fn invisible_characters_and_non_letters_are_not_encoded() {
         let unseen = ['\u{200B}', '\u{202E}', '\u{FEFF}', '\u{A0}', '\u{3000}', '\u{AD}', '\u{FE0F}', '\u{85}'];
         assert!(!unseen.into_iter().any(is_letter));
+        assert!(!['\u{200C}', '\u{200D}', '\u{E0041}', '°'].into_iter().any(is_letter));
         assert_eq!(spelled("a\u{202E}b"), "a\u{202E}b");
     }
 
