@@ -71,6 +71,10 @@ def await_silent(viewer: Machine, region: str) -> None:
     eventually(is_named, 10)
 
 
+def check_copy_at(hub: list[Machine], sensor: str) -> None:
+    assert any(machine.get(f"/v1/history?here=true&pattern={sensor}")["rows"] for machine in hub), f"the hub lacks {sensor}"
+
+
 def main(bed: Fleet) -> None:
     hub, kiosk, shop = bed.hub("hub", 3), bed.site("kiosk", 1), bed.site("shop", 3)
     hub[0].sensorctl("init", "fleet", "--name", hub[0].name, "--region", "hub")
@@ -144,6 +148,8 @@ def main(bed: Fleet) -> None:
     hub[1].says("get kiosk-1:safe/temp --since 10m", "7.75", seconds=10)
     passed("after kill -9 at the hub the sites dial another gateway")
 
+    # The killed gateway may not have written its copy, and the next one gets it with a later batch.
+    eventually(lambda: check_copy_at(hub, "kiosk-1:safe/temp"), 120)
     kiosk[0].kill()
     shutil.rmtree(kiosk[0].home)
     kiosk[0].sensorctl("join", hub[0].token("gateway", "--name", kiosk[0].name))
