@@ -94,7 +94,7 @@ impl Node {
             return self.history.as_ref()?.lag().filter(|lag| !(lag.is_filling && is_alone()));
         }
 
-        // Reports travel as readings do, so a site keeps an outdated one from before it had its uplink.
+        // A site with an uplink gets no `@history` of other regions, so one that it still holds is outdated.
         let report = if self.gets_readings_of(node) { self.replica().system::<LagReport>(node) } else { None };
         let reported = report.and_then(|report| report.lag);
         // A link makes a gateway alive before its `@node` arrives.

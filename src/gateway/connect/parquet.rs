@@ -176,12 +176,15 @@ mod tests {
         };
         let source = ("gw-1".parse().unwrap(), "küche/temp".parse().unwrap());
         let samples = Series::from([(source, (0..5000).map(sample).collect())]);
+
         let write = || write_readings(&|_| "main", &samples, &|_, _| Extras::default());
         let bytes = write();
         assert_eq!(bytes, write());
+
         let file = SerializedFileReader::new(axum::body::Bytes::from(bytes)).unwrap();
         let mut encodings = file.metadata().row_group(0).columns().iter().flat_map(|column| column.encodings());
         assert!(encodings.all(|it| [Encoding::PLAIN, Encoding::RLE, Encoding::RLE_DICTIONARY].contains(&it)));
+
         let rows: Vec<String> = file.get_row_iter(None).unwrap().map(|row| row.unwrap().to_string()).collect();
         assert_eq!(rows.len(), 5000);
         assert!(

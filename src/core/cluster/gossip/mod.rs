@@ -200,7 +200,7 @@ impl Gossip {
         }
         self.overlay.on_member(node, &info.addr, &info.region, liveness);
 
-        // A site is unhealthy until it learns that a filling has ended, so that does not wait for the next batch (M5).
+        // Sites report a filling member as unhealthy, so they get the end of its filling at once (M5).
         if info.filling {
             self.filling.insert(node.clone());
         } else if self.filling.remove(node) {

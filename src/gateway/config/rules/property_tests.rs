@@ -74,5 +74,6 @@ alarm = [{ name = "load", group = "house", above = 1, unit = "kW" }]"#,
 fusion.derived = [{ name = "dew", operation = "dew-point", of = ["air/{room}:temp", "air/{room}:humidity"] }]
 alarm = [{ name = "damp", group = "dew/*", above = -9 }]"#,
     ];
+
     inputs::check("rules", entry::rules, &examples, 2000);
 }

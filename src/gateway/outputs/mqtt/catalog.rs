@@ -75,6 +75,7 @@ impl Catalog {
             }
             _ => self.replace_values(topics::sources(&views, sensors, cx, layout), sensors, cx),
         }
+
         self.views = Some(views);
     }
 

@@ -33,6 +33,7 @@ fn add_rooms(params: &mut Params) {
         of: vec![input.into()],
         quantity: None,
     };
+
     let fusion = FusionParams {
         ttl_ms: 20_000,
         groups: vec![group("cellar", "water_leak"), group("doors", "door"), group("store", "temp")],
@@ -50,6 +51,7 @@ fn add_rooms(params: &mut Params) {
         }],
         ..FusionParams::default()
     };
+
     params.fusion = Rules::new(fusion).unwrap();
     params.retain = SECONDS(RETAIN_S);
 }

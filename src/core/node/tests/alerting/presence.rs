@@ -191,6 +191,7 @@ fn the_expiry_of_the_warm_sensor_of_a_group_is_no_all_clear() {
             let reading = Reading { sigma: Some(0.3), ..Reading::new(value, fleet.world.now.wall) };
             fleet.put_reading(node, channel, reading);
         };
+
         put(&mut fleet, "gw-2", channel, 9.0);
         for _ in 0..9 {
             put(&mut fleet, "gw-1", "temp", 1.0);
@@ -200,6 +201,7 @@ fn the_expiry_of_the_warm_sensor_of_a_group_is_no_all_clear() {
                 fleet.world.notified.drain(..).all(|(_, it)| it.alarm.state != State::Over || it.alarm.ended.is_some())
             );
         }
+
         let alarm = fleet.world.nodes["gw-1"].alarms().unwrap().alarms.iter().find(|it| it.is_firing()).unwrap();
         if channel == "door" {
             // Like a sensor's, the alarm of a maximum outlasts an acknowledgement while its member is still listed.
@@ -207,6 +209,7 @@ fn the_expiry_of_the_warm_sensor_of_a_group_is_no_all_clear() {
         } else {
             assert!(alarm.missing.is_some(), "{alarm:?}");
         }
+
         put(&mut fleet, "gw-2", channel, 1.0);
         assert_eq!(fleet.states(10), [State::Over]);
     }
