@@ -55,9 +55,6 @@ const RETRANSMIT_US: u64 = 200_000;
 const DIAL_TIMEOUT_US: u64 = 3_000_000;
 /// Usual time until a write is durable, in µs.
 pub const DISK_US: u64 = 200;
-/// The version that gateways announce. It enters the hashes of entries, so the real one would give each seed another run
-/// with every release.
-const SOFTWARE: &str = "0.1.6";
 /// What all wall clocks show at the start, in ms since 1970.
 const WALL_MS: u64 = 1_700_000_000_000;
 
@@ -464,7 +461,7 @@ impl ScaleSim {
         let identity = StoreIdentity { id: store, fresh: true };
         let seed = self.rng.bits();
         let mut params = self.plan.params(node, self.first_regions);
-        params.software = SOFTWARE.to_owned();
+        params.software = crate::SOFTWARE.to_owned();
         params.key = self.key_of(node);
         if self.plan.region_of(node) >= self.first_regions {
             params.uplink.filtered = self.sites.are_filtered;

@@ -27,3 +27,7 @@ pub mod model;
 pub mod crowd;
 pub(crate) mod flight;
 pub mod flood;
+
+/// What simulated gateways announce as their software. It enters the hashes of entries, so a version would give each seed
+/// another run with every release.
+const SOFTWARE: &str = "sim";

@@ -187,6 +187,7 @@ impl Cluster {
         let Scenario { timing, top, .. } = scenario;
 
         let mut params = Params::new(CLUSTER, id.clone(), region.clone(), addr.clone());
+        params.software = crate::SOFTWARE.to_owned();
         let listed = initial.iter().take(if scenario.founded { FIRST_REGIONS } else { usize::MAX });
         params.initial_voters = listed.map(|(region, nodes)| (region.clone(), nodes.clone())).collect();
         let uplink = self.layout_of(region).uplink;
