@@ -235,7 +235,7 @@ impl History {
     }
 
     /// The chains of this region of which unsealed readings are held here: for each copy its newest incarnation, and for
-    /// the segments that are being returned their oldest.
+    /// the segments that are neither taken back nor adopted yet their oldest.
     pub(super) fn unsealed_copies(&self) -> Vec<(ChainId, Hlc)> {
         let copies = self.copies.iter().filter_map(|(chain, copy)| {
             let covered = self.covered_by_blocks(chain);
@@ -243,11 +243,8 @@ impl History {
             let (newest, _) = copy.segments.last_key_value()?;
             unsealed.any(|segment| series::count(&segment.samples) > 0).then_some((chain, newest.incarnation))
         });
-        let mut returning: Vec<_> =
-            self.returns.segments().map(|(chain, segment)| (chain, segment.position.incarnation)).collect();
-        returning.dedup_by_key(|(chain, _)| *chain);
 
-        let of_region = copies.chain(returning).filter(|(chain, _)| !self.is_guest(&chain.node));
+        let of_region = copies.chain(self.returns.unadopted()).filter(|(chain, _)| !self.is_guest(&chain.node));
         of_region.map(|(chain, incarnation)| (chain.clone(), incarnation)).collect()
     }
 
@@ -399,19 +396,19 @@ impl History {
     }
 
     /// Adopts the copies of lost stores and long-gone gateways: this node must store what their blocks lack. Right
-    /// after a start it is not yet known which are gone, unless they were removed.
+    /// after a start it is not yet known which are gone, unless they were removed or say that they keep no history.
     pub(super) fn adopt_lost_copies(
         &mut self,
         cx: &mut Cx<'_>,
         is_lost: impl Fn(&ChainId) -> bool,
-        is_removed: impl Fn(&NodeId) -> bool,
+        has_left: impl Fn(&NodeId) -> bool,
     ) {
         let is_starting = cx.now.mono.since(*self.started.get_or_insert(cx.now.mono)) < REPLACED_AFTER;
         let lost = self.copies.iter().filter(|(chain, copy)| {
             // Until it is adopted, the tail of a gateway's former store would override the corrections of its present one.
             let is_present = self.steady.has(&chain.node) || self.is_guest(&chain.node);
             let is_sure = !copy.is_from_disk || !is_starting || is_present;
-            self.has_begun && is_lost(chain) && (is_sure || is_removed(&chain.node))
+            self.has_begun && is_lost(chain) && (is_sure || has_left(&chain.node))
         });
 
         for chain in lost.map(|(chain, _)| chain.clone()).collect::<Vec<_>>() {

@@ -542,15 +542,20 @@ impl History {
         self.writers.absent = absent;
     }
 
+    /// Sets which gateways take back from this one the segments that they have lost. Those of all others are adopted.
+    pub(crate) fn return_to(&mut self, recipients: BTreeSet<NodeId>) {
+        self.returns.recipients = recipients;
+    }
+
     /// The set of gateways with a history has changed. `steady` is `alive` plus the recently dead. `is_lost` identifies
-    /// stores that will send nothing more, and `is_removed` gateways that an operator has removed.
+    /// stores that will send nothing more, and `has_left` gateways that are known to keep no history here any more.
     pub(crate) fn on_members(
         &mut self,
         cx: &mut Cx<'_>,
         alive: BTreeSet<NodeId>,
         steady: BTreeSet<NodeId>,
         is_lost: impl Fn(&ChainId) -> bool,
-        is_removed: impl Fn(&NodeId) -> bool,
+        has_left: impl Fn(&NodeId) -> bool,
     ) {
         self.members_due = Mono::NEVER;
         let before: VecSet<NodeId> = self.replicas().cloned().collect();
@@ -576,7 +581,7 @@ impl History {
 
         self.guests.retain(|_, until| cx.now.mono < *until);
         let guests: VecSet<ChainId> = self.guests.keys().cloned().collect();
-        self.adopt_lost_copies(cx, |chain| !guests.contains(chain) && is_lost(chain), is_removed);
+        self.adopt_lost_copies(cx, |chain| !guests.contains(chain) && is_lost(chain), has_left);
         self.catch_up(cx);
         self.query_former_origins(cx.now.mono);
         self.update_lag(cx.now.mono);

@@ -1,5 +1,6 @@
-//! Returns lost segments to their gateway, so that its chain and its query results are complete again. If it does not
-//! accept them, the replica adopts them into its own chain.
+//! Returns lost segments to their gateway, so that its chain and its query results are complete again. The replica adopts
+//! into its own chain those that the gateway does not take back: it is gone, keeps no history, does not confirm them in
+//! time, or accepts none from an outpost.
 //!
 //! Invariant: a chain takes a segment only if it has none with the same identity, and a later write stays the last.
 
@@ -7,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::data::hlc::Hlc;
 use crate::history::{Fact, History, MESSAGE_BYTES};
 use crate::id::{ChainId, Channel, NodeId};
 use crate::interface::cx::Cx;
@@ -18,8 +20,8 @@ use crate::time::{Mono, Wall};
 
 /// Segments that their gateway has not confirmed are sent again after this time.
 const RESEND_INTERVAL: Duration = Duration::from_secs(3);
-/// Segments are adopted after this time if their gateway is gone or cannot accept them. A gateway that has just started
-/// is known by then.
+/// Segments are adopted after this time if their gateway cannot take them back. A gateway that has just started is known
+/// by then.
 const ADOPT_UNKNOWN_AFTER: Duration = Duration::from_secs(6);
 /// Segments are adopted after this time in any case.
 const ADOPT_AFTER: Duration = Duration::from_secs(60);
@@ -33,6 +35,8 @@ pub(super) struct Returns {
     /// Our newest segments with corrections, which may be sealed before the readings that they correct return.
     corrections: VecDeque<Arc<Segment>>,
     pub due: Mono,
+    /// The gateways that take their segments back from this one.
+    pub recipients: BTreeSet<NodeId>,
 }
 
 #[derive(Debug)]
@@ -41,11 +45,13 @@ struct Pending {
     since: Mono,
     /// The first segment of the last message, and when that was sent.
     sent: Option<(TailPosition, Mono)>,
+    /// True if our own chain has all these segments. They are still offered, so that their gateway's chain becomes whole.
+    is_adopted: bool,
 }
 
 impl Default for Returns {
     fn default() -> Self {
-        Self { chains: BTreeMap::new(), corrections: VecDeque::new(), due: Mono::NEVER }
+        Self { chains: BTreeMap::new(), corrections: VecDeque::new(), due: Mono::NEVER, recipients: BTreeSet::new() }
     }
 }
 
@@ -59,14 +65,22 @@ impl Returns {
         self.chains.iter().flat_map(|(chain, pending)| pending.segments.values().map(move |segment| (chain, segment)))
     }
 
+    /// The chains with segments that are neither taken back nor adopted yet, each with the oldest incarnation of those.
+    pub(super) fn unadopted(&self) -> impl Iterator<Item = (&ChainId, Hlc)> {
+        let unadopted = self.chains.iter().filter(|(_, pending)| !pending.is_adopted);
+        unadopted.filter_map(|(chain, pending)| Some((chain, pending.segments.keys().next()?.incarnation)))
+    }
+
     pub(super) fn add(&mut self, now: Mono, chain: &ChainId, segments: &[Arc<Segment>]) {
         for segment in segments.iter().filter(|segment| series::count(&segment.samples) > 0) {
             let pending = self.chains.entry(chain.clone()).or_insert(Pending {
                 segments: BTreeMap::new(),
                 since: now,
                 sent: None,
+                is_adopted: false,
             });
-            pending.segments.insert(segment.position, Arc::clone(segment));
+            let is_new = pending.segments.insert(segment.position, Arc::clone(segment)).is_none();
+            pending.is_adopted &= !is_new;
             self.due = Mono::ZERO;
         }
     }
@@ -82,7 +96,7 @@ impl History {
 
         for (chain, pending) in &mut self.returns.chains {
             let node = &chain.node;
-            let can_take = *node != self.me.node && self.ring.has(node) && self.writers.confirming.contains(node);
+            let can_take = *node != self.me.node && self.ring.has(node) && self.returns.recipients.contains(node);
             let first = pending.segments.keys().next().copied();
             let is_on_its_way = pending
                 .sent
@@ -105,13 +119,14 @@ impl History {
     }
 
     fn adopt_overdue(&mut self, cx: &mut Cx<'_>) {
-        for (chain, pending) in std::mem::take(&mut self.returns.chains) {
+        for (chain, mut pending) in std::mem::take(&mut self.returns.chains) {
             let waited = cx.now.mono.since(pending.since);
-            let is_gone = !self.writers.confirming.contains(&chain.node) && waited >= ADOPT_UNKNOWN_AFTER;
-            let is_final = is_gone || chain.node == self.me.node;
-            if is_final || waited >= ADOPT_AFTER {
+            let is_refused = !self.returns.recipients.contains(&chain.node) && waited >= ADOPT_UNKNOWN_AFTER;
+            let is_final = is_refused || chain.node == self.me.node;
+            if !pending.is_adopted && (is_final || waited >= ADOPT_AFTER) {
                 self.take_segments(cx, &chain, pending.segments.values(), None);
                 self.delay_releases(&chain);
+                pending.is_adopted = true;
             }
             if !is_final {
                 self.returns.chains.insert(chain, pending);

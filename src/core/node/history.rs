@@ -209,6 +209,7 @@ pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: 
     let mut alive = BTreeSet::new();
     let mut steady = BTreeSet::new();
     let mut stores = BTreeSet::new();
+    let mut without_history = BTreeSet::new();
     let mut confirming = replication.confirming();
     let voters = topology.region.group().map(|group| group.voters().iter().map(|voter| voter.node.clone()).collect());
     let mut unheard: BTreeSet<NodeId> = voters.unwrap_or_default();
@@ -216,7 +217,9 @@ pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: 
     for member in replication.members_of_region(cx.now.mono) {
         unheard.remove(&member.voter.node);
         let is_present = member.alive || member.since < REPLACED_AFTER;
-        if is_present {
+        if !confirming.contains(&member.voter.node) {
+            without_history.insert(member.voter.node.clone());
+        } else if is_present {
             stores.insert(member.voter.chain());
         } else {
             confirming.remove(&member.voter.node);
@@ -235,10 +238,14 @@ pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: 
 
     let absent = confirming.iter().chain(&unheard).filter(|node| !alive.contains(*node) && **node != topology.me.node);
     let absent = if topology.region.group().is_some() { absent.count() } else { usize::MAX };
+    // An outpost may only write under its own name.
+    history.return_to(if topology.is_outpost(&topology.me.node) { BTreeSet::new() } else { confirming.clone() });
     history.expect(confirming, absent);
     history.on_starts(cx.now.mono, |node| Some(replication.info_of(node)?.start));
     history.drop_removed_guests(topology.access.roster());
-    history.on_members(cx, alive, steady, |chain| !stores.contains(chain), |node| topology.is_removed(node));
+
+    let has_left = |node: &NodeId| without_history.contains(node) || topology.is_removed(node);
+    history.on_members(cx, alive, steady, |chain| !stores.contains(chain), has_left);
 }
 
 /// The copies in the history that an acknowledgement promises. `None` if it promises none.

@@ -154,6 +154,7 @@ impl Cluster {
         let voter = Voter { node: id.clone(), store };
         self.members.push(Gateway {
             store: HistoryStore::new(&voter.chain(), size_max),
+            keeps_history: self.plan.scenario.history,
             voter,
             key: key_of(store),
             id,
@@ -297,7 +298,7 @@ impl Cluster {
         member.paused_until = 0;
 
         let (identity, mut recovered) = member.disk.recover();
-        recovered.history = self.plan.scenario.history.then(|| member.store.reopen(&member.voter.chain()));
+        recovered.history = member.keeps_history.then(|| member.store.reopen(&member.voter.chain()));
         let acknowledged = self.oracles.acks.recovered(&member.id, member.disk.store());
         let now = member.clock.now(at);
         let agreed: Vec<KeyedEntry> =
@@ -320,7 +321,7 @@ impl Cluster {
 
         self.note_start(m);
         self.note_filling(m);
-        if self.plan.scenario.history && !self.plan.scenario.year {
+        if self.members[m].keeps_history && !self.plan.scenario.year {
             self.start_delivery(m);
         }
         self.step(m, Event::Wake);

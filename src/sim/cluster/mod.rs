@@ -359,6 +359,7 @@ impl Cluster {
         self.check_rules(m);
         if cut.is_none() {
             self.check_filling_is_shown(m);
+            self.check_filling_ends(m);
         } else {
             self.injected[Fault::CrashMidStep] += 1;
             self.crash_for_a_while(m, true);

@@ -1,12 +1,16 @@
-//! Disks are replaced amid long outages and damaged blocks. The filling oracle judges each step.
+//! Disks are replaced amid long outages, damaged blocks, outposts and gateways without a history.
+//! The filling oracle judges each step.
 
 use std::ops::RangeInclusive;
 
 use crate::cluster::inject::pairs;
+use crate::cluster::state::Gateway;
 use crate::cluster::test_site::{SECOND, Site};
+use crate::oracles::history::Times;
 use sensorctl_core::event::{Ack, Command};
 use sensorctl_core::id::ChainId;
 use sensorctl_core::rng::Rng;
+use sensorctl_core::series;
 use sensorctl_core::view::Liveness;
 use sensorctl_runtime::history::BlockPart;
 
@@ -17,16 +21,34 @@ const FILLED_WITHIN: u64 = 120 * SECOND;
 impl Site {
     /// One voter and some observers. Each has sealed several blocks, and has a short tail.
     fn with_blocks(gateways: usize, seed: u64) -> Self {
-        let mut site = Self::with_history(gateways - 1, seed);
+        Self::with_history(gateways - 1, seed).measure()
+    }
+
+    /// Lets each gateway seal several blocks, and leaves it a short tail.
+    fn measure(mut self) -> Self {
         for round in 0..8 {
-            for member in 0..gateways {
+            for member in 0..self.0.members.len() {
                 let sensors = if round < 7 { 60 } else { 1 };
-                site.0.put_values(member, (0..sensors).map(|n| format!("shelf-{n}/temp")), Ack::Memory);
+                self.0.put_values(member, (0..sensors).map(|n| format!("shelf-{n}/temp")), Ack::Memory);
             }
-            site.pass(2 * SECOND);
+            self.pass(2 * SECOND);
         }
-        site.pass(10 * SECOND);
-        site
+        self.pass(10 * SECOND);
+        self
+    }
+
+    /// Restarts a gateway with this value of `history.keep`.
+    fn keep_history(&mut self, member: usize, keeps: bool) {
+        self.0.crash(member, true);
+        self.0.members[member].keeps_history = keeps;
+        self.0.start(member);
+    }
+
+    /// The readings of a gateway's sensors that another one has.
+    fn readings_of(&self, origin: usize, holder: usize) -> Times {
+        let mut stored = self.0.stored_by(holder);
+        stored.retain(|((node, _), _)| *node == self.0.members[origin].id);
+        stored
     }
 
     fn replace_disk(&mut self, member: usize) {
@@ -40,7 +62,9 @@ impl Site {
     }
 
     fn is_filling(&self, member: usize) -> bool {
-        self.node(member).history_lag_of(&self.0.members[member].id).is_some_and(|lag| lag.is_filling)
+        // In a closed cluster, a new disk starts only once it has been admitted.
+        let Gateway { node, id, .. } = &self.0.members[member];
+        node.as_ref().is_none_or(|node| node.history_lag_of(id).is_some_and(|lag| lag.is_filling))
     }
 
     fn await_filled(&mut self, member: usize) {
@@ -103,6 +127,81 @@ fn a_disk_that_is_replaced_amid_faults_gets_all_that_is_intact() {
 #[ignore = "long"]
 fn many_disks_that_are_replaced_amid_faults_get_all_that_is_intact() {
     (3..=24).for_each(replace_a_disk_amid_faults);
+}
+
+/// One seed: a disk is replaced beside an outpost, beside a gateway that has turned its history off, or beside both.
+fn replace_a_disk_beside_other_kinds_of_gateway(seed: u64) {
+    println!("seed {seed}");
+    let mut rng = Rng::new(seed);
+    let observers = 2 + rng.below(3);
+    let has_outpost = seed % 3 != 0;
+    let site = if has_outpost { Site::with_outpost(observers, seed) } else { Site::with_history(observers, seed) };
+    let mut site = site.measure();
+    let new = 1 + rng.below(site.0.members.len() - 1);
+
+    if seed % 3 != 1 {
+        let others: Vec<usize> = (1..site.0.members.len()).filter(|other| *other != new).collect();
+        site.keep_history(*rng.pick(&others).unwrap(), false);
+    }
+    if rng.chance(0.5) {
+        site.0.crash(0, true);
+        site.0.start(0);
+    }
+    site.pass(rng.below_u64(20 * SECOND));
+    site.replace_disk(new);
+
+    site.pass(2 * FILLED_WITHIN);
+    assert!(!site.is_filling(new));
+}
+
+#[test]
+fn filling_ends_beside_outposts_and_gateways_without_a_history() {
+    (1..=3).for_each(replace_a_disk_beside_other_kinds_of_gateway);
+}
+
+#[test]
+#[ignore = "long"]
+fn filling_ends_beside_outposts_and_gateways_without_a_history_in_many_seeds() {
+    (4..=30).for_each(replace_a_disk_beside_other_kinds_of_gateway);
+}
+
+#[test]
+fn a_new_disk_waits_for_an_outpost_that_has_the_only_copy_and_takes_it_from_the_outposts_own_chain() {
+    let mut site = Site::with_outpost(1, 1);
+    site.0.crash(0, true);
+    site.0.put_values(1, ["kuehlraum/temp".to_owned()].into_iter(), Ack::Memory);
+    site.pass(10 * SECOND);
+    let measured = site.readings_of(1, 1);
+    assert_eq!(measured.len(), 1);
+
+    site.0.crash(1, false);
+    site.0.crash(2, true);
+    site.0.start(0);
+    site.replace_disk(1);
+    site.pass(2 * FILLED_WITHIN);
+    assert!(site.is_filling(1));
+
+    site.0.start(2);
+    site.await_filled(1);
+    assert_eq!(site.readings_of(1, 1), measured);
+    let own_tail = site.node(1).history().unwrap().segments_after(&site.0.members[1].voter.chain(), Default::default());
+    assert!(own_tail.iter().all(|segment| series::count(&segment.samples) == 0), "an outpost has written for another");
+}
+
+#[test]
+fn a_reading_is_stored_once_however_often_its_gateway_turns_the_history_off_and_on() {
+    let mut site = Site::with_blocks(3, 1);
+    let measured = site.readings_of(1, 1);
+
+    for keeps in [false, true, false, true] {
+        site.keep_history(1, keeps);
+        site.pass(30 * SECOND);
+    }
+
+    for holder in 0..3 {
+        assert_eq!(site.readings_of(1, holder), measured);
+    }
+    assert_eq!(site.0.stored_twice(), None);
 }
 
 #[test]

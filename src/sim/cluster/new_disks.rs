@@ -10,11 +10,14 @@ use sensorctl_core::id::NodeId;
 use sensorctl_core::keeping::Keep;
 use sensorctl_core::series::Kind;
 
+/// The rounds of a long scenario that a filling may take.
+const FILLING_ROUNDS: u64 = 10;
+
 impl Cluster {
     /// A process starts. The first one of a store begins its filling.
     pub(super) fn note_filling(&mut self, m: usize) {
         let store = &self.members[m].voter;
-        if self.keeps_all_readings() && !self.oracles.filling.has_begun(store) {
+        if self.keeps_all_readings() && self.members[m].keeps_history && !self.oracles.filling.has_begun(store) {
             let elsewhere = self.stored_elsewhere(m);
             self.oracles.filling.begin(store, elsewhere);
         }
@@ -52,6 +55,32 @@ impl Cluster {
         }
     }
 
+    /// Checks that a gateway does not go on filling although all gateways run and are linked.
+    pub(super) fn check_filling_ends(&mut self, m: usize) {
+        let member = &self.members[m];
+        if !self.oracles.filling.is_filling(&member.voter) {
+            return;
+        }
+
+        let now = self.queue.now();
+        let is_whole = self.members.iter().all(|member| member.node.is_some())
+            && self.expelled.is_empty()
+            && self.episodes.iter().all(Option::is_none)
+            && self.net.blocked().is_empty();
+        if !is_whole {
+            return self.oracles.filling.on_obstacle(now);
+        }
+
+        // In a long scenario, each exchange of messages may take a round.
+        let rounds_us = self.plan.scenario.round_us().map_or(0, |round| FILLING_ROUNDS * round);
+        let calm_since = self.oracles.history.last_disturbance();
+        if self.oracles.filling.is_overdue(now.saturating_sub(rounds_us), calm_since) {
+            let lag = member.node.as_ref().and_then(|node| node.history_lag_of(&member.id));
+            let why = format!("{} is still filling, although all gateways run and are linked: {lag:?}", member.id);
+            self.check("filling", Err(why));
+        }
+    }
+
     /// Tells a gateway of the damage that its store has found.
     pub(super) fn report_damage(&mut self, m: usize) {
         for (chain, number, id) in self.members[m].store.history.take_damaged() {
@@ -59,10 +88,11 @@ impl Cluster {
         }
     }
 
-    /// The other members of a gateway's region.
+    /// The other members of a gateway's region that keep a history.
     fn neighbours_of(&self, m: usize) -> impl Iterator<Item = usize> {
         let region = &self.members[m].params.region;
-        (0..self.members.len()).filter(move |other| *other != m && self.members[*other].params.region == *region)
+        let others = (0..self.members.len()).filter(move |other| *other != m && self.members[*other].keeps_history);
+        others.filter(move |other| self.members[*other].params.region == *region)
     }
 
     /// What is on the disks of the other members of a gateway's region, and the hub's copy of its blocks.

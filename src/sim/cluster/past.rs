@@ -159,13 +159,8 @@ impl Cluster {
             return None;
         }
 
-        for Gateway { voter, store, .. } in &self.members {
-            let [tail, _] = store.history.stored_segments();
-            if let Some(why) =
-                self.oracles.history.duplicate(&voter.chain(), &store.history.all_blocks().collect::<Vec<_>>(), &tail)
-            {
-                return Some(("stored once", why));
-            }
+        if let Some(why) = self.stored_twice() {
+            return Some(("stored once", why));
         }
 
         for Gateway { id, node, .. } in &self.members {
@@ -188,6 +183,14 @@ impl Cluster {
         }
 
         Some(("delivered", oracle.undelivered(&self.target.has)?))
+    }
+
+    /// A reading that some chain has more often than its sensor reported it.
+    pub(super) fn stored_twice(&self) -> Option<String> {
+        self.members.iter().find_map(|Gateway { voter, store, .. }| {
+            let [tail, _] = store.history.stored_segments();
+            self.oracles.history.duplicate(&voter.chain(), &store.history.all_blocks().collect::<Vec<_>>(), &tail)
+        })
     }
 
     fn region_size_min(&self) -> usize {

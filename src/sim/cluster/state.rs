@@ -118,6 +118,8 @@ pub(super) struct Gateway {
     pub clock: NodeClock,
     pub disk: Disk,
     pub store: HistoryStore,
+    /// False if its processes start with `history.keep = false`. Its store stays on its disk.
+    pub keeps_history: bool,
     /// Mean time of a write, in microseconds.
     pub disk_us: u64,
     /// The time of each flush while the disk is steadily slow, in microseconds.

@@ -1,6 +1,7 @@
 //! One region with default timeouts, for tests that script their own faults.
 
 use super::*;
+use crate::cluster::layout::{OUTPOST_SUFFIX, node_id};
 use crate::scenario::{Load, Scenario, Timing};
 use crate::swarm::Cut;
 use sensorctl_core::event::{Ack, Command};
@@ -26,9 +27,20 @@ impl Site {
 
     /// One voter and these observers, with a history.
     pub(super) fn with_history(observers: usize, seed: u64) -> Self {
+        Self::start(Self::history_scenario(observers), seed)
+    }
+
+    /// Like `with_history`, in a closed cluster that has an outpost too. The outpost is the last member.
+    pub(super) fn with_outpost(observers: usize, seed: u64) -> Self {
+        let mut cluster = Self::cluster(&Scenario { closed: true, ..Self::history_scenario(observers) }, seed);
+        cluster.layout[0].outpost = Some(node_id(&format!("barn{OUTPOST_SUFFIX}")));
+        Self::run(cluster)
+    }
+
+    fn history_scenario(observers: usize) -> Scenario {
         let scenario = Self::scenario(CHECKPOINT_MS);
         let timing = Timing { voters_max: 1, ..scenario.timing.clone() };
-        Self::start(Scenario { voters: 1, observers, history: true, timing, ..scenario }, seed)
+        Scenario { voters: 1, observers, history: true, timing, ..scenario }
     }
 
     fn scenario(checkpoint_ms: u64) -> Scenario {
@@ -38,7 +50,15 @@ impl Site {
     }
 
     fn start(scenario: Scenario, seed: u64) -> Self {
-        let mut site = Self(Cluster::new(&Plan::draw(&scenario, seed, &Cut::default()), Trace::default()));
+        Self::run(Self::cluster(&scenario, seed))
+    }
+
+    fn cluster(scenario: &Scenario, seed: u64) -> Cluster {
+        Cluster::new(&Plan::draw(scenario, seed, &Cut::default()), Trace::default())
+    }
+
+    fn run(cluster: Cluster) -> Self {
+        let mut site = Self(cluster);
         site.0.populate();
 
         site.pass(10 * SECOND);

@@ -179,6 +179,11 @@ impl History {
         self.disturbed = self.disturbed.max(Some(now));
     }
 
+    /// When a fault struck or ended last, or a process started or died.
+    pub(crate) fn last_disturbance(&self) -> u64 {
+        self.disturbed.unwrap_or_default()
+    }
+
     /// A disk persists these items. `stored_id` gives the id of a block that it has already.
     ///
     /// # Errors
