@@ -20,11 +20,11 @@ use crate::alerting::other_readers::Superseded;
 use crate::alerting::presence::Presence;
 use crate::alerting::replay::{Recent, Replayed};
 use crate::alerting::{Fact, Inputs, Leadership};
-use crate::data::alarm::about::About;
 use crate::data::alarm::cache::Cache;
 use crate::data::alarm::carried;
 use crate::data::alarm::receipt::{Receipt, Receipts};
 use crate::data::alarm::rule::{Checked, When, position_of};
+use crate::data::alarm::selection::Alarmed;
 use crate::data::alarm::state::flapping;
 use crate::data::alarm::state::{Alarm, Alarms, Ending};
 use crate::data::ledger::rules_report::{RuleWarnings, WARNINGS_MAX};
@@ -174,8 +174,7 @@ impl Evaluator {
             return self.pause();
         }
         note_departing(alarms, inputs, cx.now.wall);
-        let groups = alarms.alarms.iter().filter(|alarm| alarm.is_on() && alarm.about.group.is_some());
-        let alarmed = groups.map(|alarm| alarm.about.clone()).collect();
+        let alarmed = alarms.active().into_iter().collect();
         self.start(cx, inputs, superseded, rules, alarmed);
     }
 
@@ -226,7 +225,7 @@ impl Evaluator {
         inputs: &Inputs<'_>,
         superseded: &Superseded,
         rules: Vec<Checked>,
-        alarmed: BTreeSet<About>,
+        alarmed: Alarmed,
     ) {
         let mut entries = Vec::new();
         if rules.iter().any(|rule| !rule.watches_gateways()) {
@@ -260,6 +259,7 @@ impl Evaluator {
             gateways: self.presence.lost_gateways(),
             regions: self.presence.lost_regions(),
             absences: self.presence.absences(),
+            finders: inputs.local_members().cloned().collect(),
             rules: rules.into(),
             cache: self.cache.take().unwrap_or_default(),
             alarmed,
@@ -402,7 +402,7 @@ fn apply(
 ) {
     let rules = evaluation.rules.clone();
     intake.prepare(alarms, &mut evaluation);
-    let before = flapping::Before::new(alarms, &rules, &evaluation.found);
+    let before = flapping::Before::new(alarms, &rules, &evaluation.found, intake.aliases());
     step(alarms, inputs, presence, evaluation);
     intake.adopt(alarms, &rules, replayed, now);
     alarms.hold_flapping(&rules, &before, now);
@@ -411,7 +411,7 @@ fn apply(
 
 /// Ends the alarms that are no longer watched, and advances the others by their findings.
 fn step(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, evaluation: Looked) {
-    let Looked { rules, at, mut found, excursions, .. } = evaluation;
+    let Looked { rules, at, mut found, discarded, excursions, .. } = evaluation;
     let fixed = rules.iter().filter(|rule| !rule.units.is_empty() && rule.rule().unit.is_none());
     let units = fixed.map(|rule| (&rule.rule().name, &rule.units));
     if !units.clone().eq(&alarms.units) {
@@ -421,7 +421,7 @@ fn step(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, evaluatio
 
     alarms.end_where(at, |alarm| ending(alarm, &rules[position_of(&rules, &alarm.rule)?], inputs, presence));
     alarms.remove_members(|key| is_sensor_removed(inputs, key), at);
-    alarms.advance(&rules, found, at);
+    alarms.advance_selected(&rules, found, discarded, at);
 }
 
 /// Why an alarm ends without a good value, if it does.
@@ -505,7 +505,8 @@ fn overdue(
 /// The rules that match nothing, and those with a receiver that no live gateway has.
 fn warnings(inputs: &Inputs<'_>, alarms: &Alarms, evaluation: &Looked) -> RuleWarnings {
     let mut warnings = RuleWarnings::default();
-    let matched: VecSet<usize> = evaluation.found.keys().map(|(index, _)| *index).collect();
+    let found = evaluation.found.keys().map(|(index, _)| index);
+    let matched: VecSet<usize> = found.chain(&evaluation.discarded.rules).copied().collect();
     let unmatched = evaluation.rules.iter().enumerate().filter(|(index, _)| !matched.contains(index));
     for (_, rule) in unmatched.take(WARNINGS_MAX) {
         let list = if rule.is_regional { &mut warnings.unmatched_here } else { &mut warnings.unmatched };

@@ -20,6 +20,7 @@ use crate::data::alarm::adoption::Report;
 use crate::data::alarm::episode::{COPY_WITHIN, Episode};
 use crate::data::alarm::finding::{Finding, Verdict};
 use crate::data::alarm::rule::{Checked, position_of};
+use crate::data::alarm::selection::Aliases;
 use crate::data::alarm::state::{Alarm, Alarms};
 use crate::id::NodeId;
 use crate::interface::work::Looked;
@@ -36,8 +37,7 @@ pub(super) struct Intake<'a> {
     finder: &'a Finder,
     uninterrupted: OnceCell<Uninterrupted<'a>>,
     listed: Vec<(&'a NodeId, EpisodeList)>,
-    /// All names of each device that several gateways read.
-    aliases: BTreeMap<About, Vec<About>>,
+    aliases: Aliases,
 }
 
 impl<'a> Intake<'a> {
@@ -50,20 +50,19 @@ impl<'a> Intake<'a> {
                 .entry(node.to_owned())
                 .or_insert_with(|| NodeId::new(node).is_ok_and(|node| inputs.info(&node).is_some()))
         };
-        evaluation.excursions.retain(|(_, about), _| !has_finder(about));
-
-        let mut aliases = BTreeMap::new();
         for ((_, about), finding) in &mut evaluation.found {
             finding.has_finder = finding.observation.is_beyond_limit() && has_finder(about);
-            if !finding.aliases.is_empty() {
-                let names: Vec<About> = finding.aliases.iter().chain([about]).cloned().collect();
-                aliases.extend(names.iter().map(|name| (name.clone(), names.clone())));
-            }
         }
 
+        let aliases = std::mem::take(&mut evaluation.aliases);
         let lists = inputs.replica.system_values::<EpisodeList>();
         let local = lists.filter(|(node, _)| inputs.info(node).is_some_and(|info| info.region == inputs.params.region));
         Self { inputs, finder, uninterrupted: OnceCell::new(), listed: local.collect(), aliases }
+    }
+
+    /// The sensors that several gateways read.
+    pub(super) fn aliases(&self) -> &Aliases {
+        &self.aliases
     }
 
     /// Before an evaluation is applied: lets the listed episodes say since when their conditions hold.

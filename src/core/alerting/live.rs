@@ -67,8 +67,9 @@ impl Live {
         };
 
         if self.series.has_changed && previous.is_some_and(|(time, _)| time < reading.time) {
+            let about = About::of_sensor(key);
             let begun = self.series.open.values_mut().filter(|episode| episode.since == reading.time);
-            for episode in begun.filter(|episode| episode.about.sensor_key().as_ref() == Some(key)) {
+            for episode in begun.filter(|episode| episode.about == about) {
                 episode.previous = previous;
             }
         }

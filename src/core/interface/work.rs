@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use crate::data::alarm::about::About;
 use crate::data::alarm::absence::Absences;
-use crate::data::alarm::cache::{Cache, Evaluated};
+use crate::data::alarm::cache::{Cache, Changes, Evaluated};
 use crate::data::alarm::evaluation::{ARCHIVE_AGE, add_expired};
 use crate::data::alarm::finding::Findings;
 use crate::data::alarm::queued;
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::scene::Scene;
+use crate::data::alarm::selection::{Alarmed, Aliases, Discarded, Selected, Wanted};
 use crate::data::fusion::document::{Chosen, Fused, Summary, fuse_region, summarize};
 use crate::data::fusion::params::Rules;
 use crate::data::hlc::Hlc;
@@ -90,8 +90,10 @@ pub struct EvaluationInput {
     pub expired: Vec<(Key, Entry)>,
     /// The gateways whose values have stopped coming.
     pub(crate) absences: Absences,
-    /// The groups that have an alarm.
-    pub(crate) alarmed: BTreeSet<About>,
+    /// The gateways that report the excursions of their own sensors.
+    pub(crate) finders: BTreeSet<NodeId>,
+    /// The subjects that have an alarm.
+    pub(crate) alarmed: Alarmed,
     /// What the last evaluation has kept.
     pub(crate) cache: Box<Cache>,
 }
@@ -103,8 +105,12 @@ pub struct Looked {
     pub rules: Arc<[Checked]>,
     /// The evaluation time.
     pub at: Wall,
-    /// What they found.
+    /// What they found about the subjects that have an alarm, or may get one.
     pub found: Findings,
+    /// What remains of their other findings.
+    pub discarded: Discarded,
+    /// The sensors that several gateways read.
+    pub(crate) aliases: Aliases,
     /// Limit violations since the last evaluation.
     pub excursions: Findings,
     /// What is kept for the next evaluation.
@@ -198,8 +204,10 @@ impl Work {
             Self::Seal { segments } | Self::SealRetained { segments, .. } => {
                 segments.iter().map(|segment| segment.samples.len()).sum::<usize>() * 100
             }
-            // At worst, each reading is assigned to its group, and included in the group's estimate.
-            Self::Look(input) => (input.entries.len() + input.changes.len()) * 3000,
+            // At worst, each reading is assigned to its group and included in its estimate, or compared with each rule.
+            Self::Look(input) => {
+                (input.entries.len() + input.changes.len()).saturating_mul((input.rules.len() * 100).max(3000))
+            }
         };
         nanos as u64 / 1000
     }
@@ -230,18 +238,23 @@ impl EvaluationInput {
             regions: &self.regions,
         };
 
-        let Evaluated { mut found, excursions } =
-            cache.evaluate(&mut rules, &scene, &recent_readings(&self.changes), &self.alarmed);
-        self.absences.qualify(&rules, &scene, &mut found);
+        // Lost gateways and expired readings can change a good finding about a group.
+        let corrects_groups = !self.absences.lost.is_empty() || !self.expired.is_empty();
+        let wanted = if corrects_groups { Wanted::AlarmsAndGroups(self.alarmed) } else { Wanted::Alarms(self.alarmed) };
+        let changes = Changes { readings: &recent_readings(&self.changes), finders: &self.finders };
+        let Evaluated { mut selected, excursions } = cache.evaluate(&mut rules, &scene, changes, &wanted);
+
+        self.absences.qualify(&rules, &scene, &mut selected.found);
         if !self.expired.is_empty() {
             let still_read: VecSet<_> = readings.iter().filter_map(|(_, reading)| reading.device.as_ref()).collect();
             let mut expired = recent_readings(&self.expired);
             expired.retain(|(_, reading)| reading.device.as_ref().is_none_or(|device| !still_read.contains(device)));
-            add_expired(&rules, &scene, &expired, &mut found);
+            selected = add_expired(&rules, &scene, &expired, &wanted, selected);
         }
 
         cache.keep(readings);
-        Looked { found, excursions, at, rules, cache }
+        let Selected { found, discarded, aliases } = selected;
+        Looked { found, discarded, aliases, excursions, at, rules, cache }
     }
 }
 

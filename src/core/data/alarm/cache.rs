@@ -10,16 +10,17 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::data::alarm::about::About;
-use crate::data::alarm::evaluation::{GroupFindings, evaluate_beside, excursions, update_groups};
+use crate::data::alarm::evaluation::{GroupFindings, excursions, select_beside, update_groups};
 use crate::data::alarm::finding::Findings;
 use crate::data::alarm::index::AlarmIndex;
-use crate::data::alarm::limit_units;
+use crate::data::alarm::limit_units::NewUnits;
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::scene::Scene;
+use crate::data::alarm::selection::{Selected, Wanted};
 use crate::data::fusion::groups::{Groups, SteadyCache};
 use crate::data::fusion::partial::Sensor;
 use crate::data::state::entry::Key;
+use crate::id::NodeId;
 use crate::reading::Reading;
 
 /// The inputs of the last evaluation, and what it has made of them.
@@ -35,29 +36,41 @@ pub(crate) struct Cache {
 
 /// The result of an evaluation.
 pub(crate) struct Evaluated {
-    pub found: Findings,
+    pub selected: Selected,
     /// The limit violations since the last evaluation.
     pub excursions: Findings,
 }
 
+/// The readings since the last evaluation.
+#[derive(Clone, Copy)]
+pub(crate) struct Changes<'a> {
+    /// In the order of their arrival.
+    pub readings: &'a [(Key, Reading)],
+    /// The gateways that report the excursions of their own sensors.
+    pub finders: &'a BTreeSet<NodeId>,
+}
+
 impl Cache {
-    /// Evaluates the rules, which adopt the units that are new to them. `changes` are the readings since the last evaluation
-    /// in the order of their arrival, and `alarmed` the groups that have an alarm.
+    /// Evaluates the rules, which adopt the units that are new to them.
     ///
     /// [`Cache::keep`] must follow.
     pub(crate) fn evaluate(
         &mut self,
         rules: &mut Arc<[Checked]>,
         scene: &Scene<'_>,
-        changes: &[(Key, Reading)],
-        alarmed: &BTreeSet<About>,
+        changes: Changes<'_>,
+        wanted: &Wanted,
     ) -> Evaluated {
         // An alarm shows its group's value, and so does its all-clear.
-        self.findings.invalidate(|group| alarmed.contains(&group.about));
+        self.findings.invalidate(|group| wanted.has_alarm_about(&group.about));
 
-        let evaluated = self.evaluate_once(rules, scene, changes);
-        let has_new_units = limit_units::fix(Arc::make_mut(rules), &evaluated.found);
-        if has_new_units { self.evaluate_once(rules, scene, changes) } else { evaluated }
+        let (evaluated, new_units) = self.evaluate_once(rules, scene, changes, wanted);
+        if !new_units.fix(Arc::make_mut(rules)) {
+            return evaluated;
+        }
+
+        drop(evaluated);
+        self.evaluate_once(rules, scene, changes, wanted).0
     }
 
     /// Takes the readings of the scene that was just evaluated.
@@ -65,7 +78,13 @@ impl Cache {
         self.readings = if self.groups.is_some() { readings } else { Vec::new() };
     }
 
-    fn evaluate_once(&mut self, rules: &Arc<[Checked]>, scene: &Scene<'_>, changes: &[(Key, Reading)]) -> Evaluated {
+    fn evaluate_once(
+        &mut self,
+        rules: &Arc<[Checked]>,
+        scene: &Scene<'_>,
+        Changes { readings: changes, finders }: Changes<'_>,
+        wanted: &Wanted,
+    ) -> (Evaluated, NewUnits) {
         self.follow_rules(rules, scene);
         let indexed = self.index.with(rules);
 
@@ -74,14 +93,17 @@ impl Cache {
         if let Some(groups) = &mut replay_into {
             add_first_readings(groups, &self.readings, changes, scene);
         }
-        let excursions = excursions(indexed, scene, replay_into, changes);
+        let excursions = excursions(indexed, scene, replay_into, changes, finders);
 
         if let Some(groups) = &mut self.groups {
             let replayed = if replays_groups { changes } else { &[] };
             follow_readings(groups, &self.readings, replayed, scene);
             update_groups(indexed, scene, groups, &mut self.findings);
         }
-        Evaluated { found: evaluate_beside(indexed, scene, &self.findings), excursions }
+
+        let wanted = wanted.clone().with(rules, excursions.keys());
+        let (selected, new_units) = select_beside(indexed, scene, &self.findings, &wanted);
+        (Evaluated { selected, excursions }, new_units)
     }
 
     /// Starts anew if the rules of alarms or of fusion have changed.

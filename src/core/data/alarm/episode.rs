@@ -9,12 +9,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::data::alarm::about::{About, Detail, Observation};
-use crate::data::alarm::evaluation::{evaluate, of_groups_with, of_reading};
+use crate::data::alarm::evaluation::{of_groups_with, of_reading, select};
 use crate::data::alarm::finding::{Finding, Findings, Verdict};
 use crate::data::alarm::index::{IndexedRules, Watchers};
 use crate::data::alarm::queued;
 use crate::data::alarm::rule::{Checked, position_of};
 use crate::data::alarm::scene::Scene;
+use crate::data::alarm::selection::{ALARMS_MAX, RESERVED_PER_RULE, Wanted};
 use crate::data::alarm::state::{Alarm, State, is_zero, next_state};
 use crate::data::fusion::groups::Groups;
 use crate::data::fusion::params::Rules;
@@ -27,6 +28,10 @@ use crate::time::Wall;
 pub(crate) const COPY_WITHIN: Duration = Duration::from_secs(5);
 /// Readings that are closer together than this may have waited at a broker, and have the times of their arrival.
 const BURST_SPACING: Duration = Duration::from_millis(500);
+
+/// Maximum number of open episodes of sensors in a series, besides a few for each rule. The region's table is full long
+/// before. The evaluator still finds the other violations, as long as they last.
+const OPEN_MAX: usize = 8 * ALARMS_MAX;
 
 /// A time in which a value was beyond a limit, or another alarm condition held.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -63,7 +68,7 @@ pub(crate) struct Episode {
     /// Whether it was reported as past while it went on.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_reported: bool,
-    /// Whether it may be the rest of an episode that its gateway has forgotten.
+    /// Whether it may be the rest of an episode that its gateway has forgotten, or had no room for.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub may_continue: bool,
 }
@@ -197,7 +202,7 @@ impl Limits {
         let watching = if as_group {
             self.watchers.on_groups_of(&self.region, key, &self.fusion)
         } else {
-            self.indexed().of_sensor(&self.region, key)
+            self.indexed().patterns_of(&self.region, key)
         };
         !watching.is_empty() && !key.channel.is_system()
     }
@@ -243,6 +248,8 @@ pub(crate) struct Series {
     pub ended: Vec<Episode>,
     /// Whether an episode has begun or ended, or a pending one has lost its value, since the caller reset this.
     pub has_changed: bool,
+    /// Whether a violation has found no room since the series last had no open episode.
+    has_overflowed: bool,
 }
 
 impl Series {
@@ -263,14 +270,42 @@ impl Series {
 
     /// Compares a reading that arrives `now` with the limits on its sensor.
     pub(crate) fn check_sensor(&mut self, limits: &Limits, key: &Key, reading: &Reading, now: Wall) {
-        let found = of_reading(limits.indexed(), Checked::has_limit, key, reading, &limits.scene(reading.time));
+        self.has_overflowed &= !self.open.is_empty();
+
+        let mut subject = (String::new(), About::of_sensor(key));
+        let mut has_overflowed = false;
+        let concerns_episode = |rule: &Checked, is_beyond_limit: bool| {
+            if self.open.is_empty() {
+                return is_beyond_limit;
+            }
+            subject.0.clone_from(&rule.rule().name);
+            if self.open.contains_key(&subject) {
+                return true;
+            }
+
+            let may_begin = is_beyond_limit && self.has_room_for(rule);
+            has_overflowed |= is_beyond_limit && !may_begin;
+            may_begin
+        };
+        let found = of_reading(limits.indexed(), concerns_episode, key, reading, &limits.scene(reading.time));
+
+        self.has_overflowed |= has_overflowed;
         self.apply(limits, found, key, reading, now.millis_after(reading.time).max(0) as u64);
+    }
+
+    fn has_room_for(&self, rule: &Checked) -> bool {
+        if self.open.len() < OPEN_MAX {
+            return true;
+        }
+        let name = &rule.rule().name;
+        let last_reserved = self.open.range((name.clone(), About::default())..).nth(RESERVED_PER_RULE - 1);
+        last_reserved.is_none_or(|((other, _), _)| other != name)
     }
 
     /// Continues or ends the open episodes of the sensor `own` by a reading that another gateway has taken of it.
     pub(crate) fn check_other_reader(&mut self, limits: &Limits, own: &Key, other: &OtherReading<'_>) {
         let reading = &other.reading;
-        let mut found = of_reading(limits.indexed(), Checked::has_limit, own, reading, &limits.scene(reading.time));
+        let mut found = of_reading(limits.indexed(), |_, _| true, own, reading, &limits.scene(reading.time));
         found.retain(|(index, about), finding| {
             let rule = &limits.rules[*index];
             let subject = (rule.rule().name.clone(), about.clone());
@@ -370,7 +405,9 @@ impl Series {
 
     /// Ends the episodes in queued readings whose subjects are no longer beyond their limits in the `newest` readings.
     pub(crate) fn check_newest(&mut self, limits: &Limits, newest: &[(Key, Reading)], now: Wall) {
-        for ((index, about), finding) in evaluate(&limits.rules, &Scene { readings: newest, ..limits.scene(now) }) {
+        let open = Wanted::Alarms(self.open.keys().map(|(rule, about)| (rule.as_str(), about)).collect());
+        let (selected, _) = select(&limits.rules, &Scene { readings: newest, ..limits.scene(now) }, &open);
+        for ((index, about), finding) in selected.found {
             let rule = &limits.rules[index];
             let subject = (rule.rule().name.clone(), about);
             if self.open.get(&subject).is_some_and(|episode| episode.is_ended_by(&finding))
@@ -477,6 +514,7 @@ impl Series {
             let mut episode =
                 Episode { rule: name, about, since: time, until: time, peak: observation, ..Episode::default() };
             episode.is_pending = true;
+            episode.may_continue = self.has_overflowed;
             episode.advance(rule, verdict, time);
             self.resume(Episode { valid: Some(expiry), lag_ms, ..episode });
             self.has_changed = true;
@@ -554,6 +592,33 @@ mod tests {
             }
         }
         series.ended.iter().map(|it| (it.since.as_millis() / 60_000, it.until.as_millis() / 60_000)).collect()
+    }
+
+    #[test]
+    fn a_flood_of_violations_fills_a_series_and_leaves_room_for_another_rule_and_for_all_clears() {
+        let on = |name: String, pattern: &str| {
+            Rule { name, sensor: Some(pattern.into()), above: Some(0.5), ..Rule::default() }.check().unwrap()
+        };
+        let rules = (0..10).map(|n| on(n.to_string(), "*/temp")).chain([on("leak".into(), "leak")]).collect();
+        let limits = Limits::new(rules, RegionId::new("main").unwrap(), Arc::default());
+        let mut series = Series::default();
+        let check = |series: &mut Series, channel: &str, value: f64, second: u64| {
+            let key = Key::new(NodeId::new("gw-1").unwrap(), Channel::new(channel).unwrap());
+            let time = Wall::from_millis(second * 1000);
+            series.check_sensor(&limits, &key, &Reading::new(value, time), time);
+        };
+        let channels = Vec::from_iter((0..OPEN_MAX / 5).map(|n| format!("{n}/temp")));
+
+        for channel in &channels {
+            check(&mut series, channel, 9.0, 1);
+        }
+        check(&mut series, "leak", 1.0, 1);
+        assert!((OPEN_MAX..OPEN_MAX + 20).contains(&series.open.len()), "{}", series.open.len());
+
+        for channel in &channels {
+            check(&mut series, channel, 0.0, 2);
+        }
+        assert_eq!(Vec::from_iter(series.open.keys().map(|(rule, _)| rule.as_str())), ["leak"]);
     }
 
     #[test]

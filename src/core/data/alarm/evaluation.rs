@@ -3,55 +3,71 @@
 mod groups;
 mod left_out;
 mod members;
+mod sensors;
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::finding::{Combination, Finding, Findings, Verdict, violation};
 use crate::data::alarm::index::{AlarmIndex, IndexedRules};
+use crate::data::alarm::limit_units::NewUnits;
 use crate::data::alarm::rule::{Checked, Condition, Names, Selector};
 use crate::data::alarm::scene::Scene;
-use crate::data::alarm::{gap, limit_units, queued, readers};
+use crate::data::alarm::selection::{Alarmed, Selected, Selection, Wanted};
+use crate::data::alarm::{gap, limit_units};
 use crate::data::fusion::groups::{Groups, SteadyCache};
 use crate::data::fusion::units;
 use crate::data::state::entry::Key;
+use crate::id::NodeId;
 use crate::reading::{Quality, Reading};
 
-pub(super) use groups::{GroupFindings, evaluate_groups, is_member, of_groups_with, update_groups};
+pub(super) use groups::{GroupFindings, evaluate_groups, is_member, of_groups_with, update_groups, watching_rules};
 
 /// Readings that are older than this when they are written are archives, and notify nobody.
 pub(crate) const ARCHIVE_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Evaluates the rules for all their subjects.
+/// Evaluates the rules for all their subjects. The result grows with rules times sensors, so this is for a few rules.
 pub fn evaluate(rules: &[Checked], scene: &Scene<'_>) -> Findings {
-    let index = AlarmIndex::new(rules);
-    let mut of_groups = SteadyCache::default();
-    if rules.iter().any(Checked::watches_groups) {
-        update_groups(index.with(rules), scene, &scene.groups(rules), &mut of_groups);
-    }
-    evaluate_beside(index.with(rules), scene, &of_groups)
+    select(rules, scene, &Wanted::All).0.found
 }
 
-/// Like [`evaluate`], given the current findings about groups.
-pub(super) fn evaluate_beside(
+/// Like [`evaluate`]. A rule that states no unit first takes that of the values it is compared with, and keeps it.
+pub fn evaluate_with_units(rules: &mut [Checked], scene: &Scene<'_>) -> Findings {
+    select_with_units(rules, scene, &Wanted::All)
+}
+
+/// Like [`evaluate_with_units`], for any number of rules. It leaves out findings that an empty table has no use for.
+pub fn evaluate_violations(rules: &mut [Checked], scene: &Scene<'_>) -> Findings {
+    select_with_units(rules, scene, &Wanted::Alarms(Alarmed::default()))
+}
+
+fn select_with_units(rules: &mut [Checked], scene: &Scene<'_>, wanted: &Wanted) -> Findings {
+    let (selected, new_units) = select(rules, scene, wanted);
+    if !new_units.fix(rules) {
+        return selected.found;
+    }
+
+    drop(selected);
+    select(rules, scene, wanted).0.found
+}
+
+/// Evaluates the rules, and keeps the findings that are `wanted` or may begin an alarm.
+pub(super) fn select(rules: &[Checked], scene: &Scene<'_>, wanted: &Wanted) -> (Selected, NewUnits) {
+    let index = AlarmIndex::new(rules);
+    select_beside(index.with(rules), scene, &groups::of_all(index.with(rules), scene), wanted)
+}
+
+/// Like [`select`], given the current findings about groups.
+pub(super) fn select_beside(
     rules: IndexedRules<'_>,
     scene: &Scene<'_>,
     of_groups: &SteadyCache<GroupFindings>,
-) -> Findings {
-    let mut found = Findings::new();
-    let (unitless, others): (Vec<_>, Vec<_>) = of_groups.results().partition(|group| group.is_unitless);
-    for (subject, finding) in others.into_iter().flat_map(GroupFindings::to_findings) {
-        add_worst(&mut found, subject, finding);
-    }
-    for (subject, finding) in unitless.into_iter().flat_map(GroupFindings::to_findings) {
-        found.entry(subject).or_insert(finding);
-    }
-
-    if rules.all.iter().any(|rule| matches!(*rule.selector, Selector::Sensors(_))) {
-        evaluate_sensors(rules, scene, &mut found);
-    }
+    wanted: &Wanted,
+) -> (Selected, NewUnits) {
+    let mut selection = Selection::new(rules.all, wanted, Selected::default());
+    groups::select(of_groups, &mut selection);
+    sensors::select(rules, scene, &mut selection);
 
     for (index, rule) in rules.all.iter().enumerate() {
         match &*rule.selector {
@@ -61,44 +77,17 @@ pub(super) fn evaluate_beside(
                     let about = About { gateway: Some(node.to_string()), ..About::default() };
                     let observation = Observation { cause: is_lost.then_some(Cause::Lost), ..Observation::default() };
                     let verdict = if *is_lost { Verdict::Wrong } else { Verdict::Right };
-                    add_worst(&mut found, (index, about), Finding::new(verdict, observation));
+                    selection.keep(index, &about, Finding::new(verdict, observation));
                 }
             }
             Selector::Regions(names) => {
                 for (about, finding) in of_regions(names, scene) {
-                    add_worst(&mut found, (index, about), finding);
+                    selection.keep(index, &about, finding);
                 }
             }
         }
     }
-    found
-}
-
-/// Adds a finding, unless its rule and subject have one with the same or a higher verdict.
-fn add_worst(found: &mut Findings, subject: (usize, About), finding: Finding) {
-    match found.entry(subject) {
-        Entry::Vacant(entry) => drop(entry.insert(finding)),
-        Entry::Occupied(mut entry) if finding.verdict > entry.get().verdict => drop(entry.insert(finding)),
-        Entry::Occupied(_) => {}
-    }
-}
-
-/// Adds the findings about sensors.
-fn evaluate_sensors(rules: IndexedRules<'_>, scene: &Scene<'_>, found: &mut Findings) {
-    let mut watched = Vec::new();
-    for sensor in scene.readings {
-        watched.extend(rules.of_sensor(scene.region, &sensor.0).into_iter().map(|index| (index, sensor)));
-    }
-    watched.sort_by_key(|(index, _)| *index);
-
-    for of_rule in watched.chunk_by(|(a, _), (b, _)| a == b) {
-        let index = of_rule[0].0;
-        for readers::Sensor { key, reading, aliases } in readers::sensors(of_rule.iter().map(|(_, sensor)| *sensor)) {
-            let mut finding = Finding { aliases, ..of_sensor(&rules.all[index], key, reading, scene) };
-            queued::qualify(&mut finding, [(key, reading)].into_iter(), true, scene);
-            add_worst(found, (index, About::of_sensor(key)), finding);
-        }
-    }
+    selection.finish()
 }
 
 /// The findings about the regions with these names, and about a named one that does not exist.
@@ -118,34 +107,49 @@ fn of_regions(names: &Names, scene: &Scene<'_>) -> impl Iterator<Item = (About, 
     })
 }
 
-/// Like [`evaluate`]. A rule that states no unit first takes that of the values it is compared with, and keeps it.
-pub fn evaluate_with_units(rules: &mut [Checked], scene: &Scene<'_>) -> Findings {
-    let found = evaluate(rules, scene);
-    if limit_units::fix(rules, &found) { evaluate(rules, scene) } else { found }
+/// Adds the subjects and the members of groups whose last readings have `expired`, and so are not in the scene. Their alarms
+/// become pending, so documents record them from then on. `selected` must have the findings about all groups.
+pub(crate) fn add_expired(
+    rules: &[Checked],
+    scene: &Scene<'_>,
+    expired: &[(Key, Reading)],
+    wanted: &Wanted,
+    mut selected: Selected,
+) -> Selected {
+    let index = AlarmIndex::new(rules);
+    let indexed = index.with(rules);
+    add_expired_members(indexed, scene, expired, &mut selected.found);
+
+    for (subject, last) in groups::all_findings(indexed, &Scene { readings: expired, ..scene.clone() }) {
+        if let Some(finding) = of_expired(&rules[subject.0], last) {
+            selected.found.entry(subject).or_insert(finding);
+        }
+    }
+
+    // A sensor that has reported again has its finding already.
+    let present: BTreeSet<&Key> = scene.readings.iter().map(|(key, _)| key).collect();
+    let gone: BTreeMap<_, _> = expired.iter().filter(|(key, _)| !present.contains(key)).cloned().collect();
+    let mut selection = Selection::new(rules, wanted, selected);
+    sensors::select_expired(indexed, &Scene { readings: &Vec::from_iter(gone), ..scene.clone() }, &mut selection);
+    selection.finish().0
 }
 
-/// Adds the subjects and the members of groups whose last readings have `expired`, and so are not in the scene. Their alarms
-/// become pending, so documents record them from then on.
-pub(crate) fn add_expired(rules: &[Checked], scene: &Scene<'_>, expired: &[(Key, Reading)], found: &mut Findings) {
-    add_expired_members(rules, scene, expired, found);
-
-    for ((index, about), last) in evaluate(rules, &Scene { readings: expired, ..scene.clone() }) {
-        let finding = match rules[index].condition {
-            // The sensor has been silent since its last reading. That reading must not resolve the alarm when its
-            // gateway republishes it.
-            Condition::Silent => {
-                let margin = Duration::from_millis(u64::from(last.verdict != Verdict::Wrong));
-                violation(last.observation, Cause::Silent, last.evidence.map(|time| time + margin))
-            }
-            Condition::Beyond { .. } => Finding::missing(&last.observation),
-            Condition::Disagree | Condition::Lost | Condition::Unhealthy => continue,
-        };
-        found.entry((index, about)).or_insert(finding);
+/// The finding about a subject whose readings have expired, given the `last` finding about those readings.
+fn of_expired(rule: &Checked, last: Finding) -> Option<Finding> {
+    match rule.condition {
+        // The sensor has been silent since its last reading. That reading must not resolve the alarm when its
+        // gateway republishes it.
+        Condition::Silent => {
+            let margin = Duration::from_millis(u64::from(last.verdict != Verdict::Wrong));
+            Some(violation(last.observation, Cause::Silent, last.evidence.map(|time| time + margin)))
+        }
+        Condition::Beyond { .. } => Some(Finding::missing(&last.observation)),
+        Condition::Disagree | Condition::Lost | Condition::Unhealthy => None,
     }
 }
 
 /// Lets the groups whose members do not stand in for each other have the `expired` sensors as failed members.
-fn add_expired_members(rules: &[Checked], scene: &Scene<'_>, expired: &[(Key, Reading)], found: &mut Findings) {
+fn add_expired_members(rules: IndexedRules<'_>, scene: &Scene<'_>, expired: &[(Key, Reading)], found: &mut Findings) {
     let needs_all = |finding: &Finding| finding.members.as_ref().is_some_and(|it| it.combination != Combination::Mean);
     if !found.values().any(needs_all) {
         return;
@@ -160,7 +164,7 @@ fn add_expired_members(rules: &[Checked], scene: &Scene<'_>, expired: &[(Key, Re
     let readings: Vec<_> = readings.into_iter().collect();
 
     // `evaluate_groups` would leave out a sum that lacks a term, as unitless.
-    for (subject, whole) in evaluate(rules, &Scene { readings: &readings, ..scene.clone() }) {
+    for (subject, whole) in groups::all_findings(rules, &Scene { readings: &readings, ..scene.clone() }) {
         if let Some(finding) = found.get_mut(&subject).filter(|finding| needs_all(finding) && needs_all(&whole)) {
             finding.members = whole.members;
         }
@@ -171,18 +175,22 @@ fn add_expired_members(rules: &[Checked], scene: &Scene<'_>, expired: &[(Key, Re
 const EXCURSION_ESTIMATES_MAX: usize = 2000;
 
 /// The limit violations of rules without delay that occur while `changes` arrive, in order. They are put into `groups`,
-/// which hold the readings from before them.
+/// which hold the readings from before them. The gateways in `finders` report the excursions of their own sensors.
 pub(super) fn excursions(
     rules: IndexedRules<'_>,
     scene: &Scene<'_>,
     mut groups: Option<&mut Groups>,
     changes: &[(Key, Reading)],
+    finders: &BTreeSet<NodeId>,
 ) -> Findings {
     let mut found = Findings::new();
     let mut estimates = 0;
 
     for (key, reading) in changes {
-        let mut findings = of_reading(rules, Checked::is_instant, key, reading, scene);
+        let mut findings = Findings::new();
+        if !finders.contains(&key.origin) {
+            findings = of_reading(rules, |rule, is_beyond| rule.is_instant() && is_beyond, key, reading, scene);
+        }
         if estimates < EXCURSION_ESTIMATES_MAX
             && let Some(groups) = &mut groups
         {
@@ -207,17 +215,25 @@ pub(super) fn excursions(
     found
 }
 
-/// Evaluates the selected sensor rules for one reading.
+/// Evaluates the selected limits on a sensor for one reading. `is_selected` is also told whether the reading's value is
+/// beyond the rule's limit, which takes much less time to find than a finding.
 pub(super) fn of_reading(
     rules: IndexedRules<'_>,
-    is_selected: fn(&Checked) -> bool,
+    mut is_selected: impl FnMut(&Checked, bool) -> bool,
     key: &Key,
     reading: &Reading,
     scene: &Scene<'_>,
 ) -> Findings {
+    let observation = scene.observation(key, reading);
+    let is_difference = units::names_difference(key.channel.as_str());
+
     let mut found = Findings::new();
-    for index in rules.of_sensor(scene.region, key).into_iter().filter(|index| is_selected(&rules.all[*index])) {
-        found.insert((index, About::of_sensor(key)), of_sensor(&rules.all[index], key, reading, scene));
+    for index in rules.of_sensor(scene.region, key) {
+        let rule = &rules.all[index];
+        let value = limit_units::convert_value(rule, &observation, is_difference);
+        if rule.has_limit() && is_selected(rule, value.is_some_and(|value| crossed_limit(rule, value).is_some())) {
+            found.insert((index, About::of_sensor(key)), of_sensor(rule, key, reading, scene));
+        }
     }
     found
 }
@@ -281,20 +297,24 @@ pub(super) fn is_still_beyond(rule: &Checked, about: &About, observation: &Obser
 
 /// Compares a value with the limits. Without a value the cause is `CannotTell`.
 fn compare(rule: &Checked, observation: Observation, is_difference: bool) -> Finding {
-    let Condition::Beyond { above, below, until } = rule.condition else {
+    let Condition::Beyond { above, until, .. } = rule.condition else {
         return Finding::new(Verdict::Between, observation);
     };
     let observation = limit_units::convert(rule, observation, is_difference);
     let Some(value) = observation.value else { return violation(observation, Cause::CannotTell, None) };
 
-    let is_back = until.is_none_or(|until| if above.is_some() { value <= until } else { value >= until });
-    if above.is_some_and(|limit| value > limit) {
-        violation(Observation { limit: above, ..observation }, Cause::Above, None)
-    } else if below.is_some_and(|limit| value < limit) {
-        violation(Observation { limit: below, ..observation }, Cause::Below, None)
-    } else {
-        Finding::new(if is_back { Verdict::Right } else { Verdict::Between }, observation)
+    if let Some((cause, limit)) = crossed_limit(rule, value) {
+        return violation(Observation { limit: Some(limit), ..observation }, cause, None);
     }
+    let is_back = until.is_none_or(|until| if above.is_some() { value <= until } else { value >= until });
+    Finding::new(if is_back { Verdict::Right } else { Verdict::Between }, observation)
+}
+
+/// The limit that a value in the rule's unit is beyond, and on which side.
+fn crossed_limit(rule: &Checked, value: f64) -> Option<(Cause, f64)> {
+    let Condition::Beyond { above, below, .. } = rule.condition else { return None };
+    let too_high = above.filter(|limit| value > *limit).map(|limit| (Cause::Above, limit));
+    too_high.or(below.filter(|limit| value < *limit).map(|limit| (Cause::Below, limit)))
 }
 
 #[cfg(test)]

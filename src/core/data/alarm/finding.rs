@@ -3,6 +3,7 @@
 mod members;
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -135,8 +136,17 @@ impl Finding {
     }
 }
 
-/// All findings, by rule index and subject.
+/// Findings, by rule index and subject.
 pub type Findings = BTreeMap<(usize, About), Finding>;
+
+/// Adds a finding, unless its rule and subject have one with the same or a higher verdict.
+pub(super) fn add_worst(found: &mut Findings, subject: (usize, About), finding: Finding) {
+    match found.entry(subject) {
+        Entry::Vacant(entry) => drop(entry.insert(finding)),
+        Entry::Occupied(mut entry) if finding.verdict > entry.get().verdict => drop(entry.insert(finding)),
+        Entry::Occupied(_) => {}
+    }
+}
 
 /// A probe that is left out of its room's value, and is beyond a rule's limit.
 #[derive(Clone, Debug, PartialEq)]

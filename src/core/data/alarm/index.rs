@@ -1,5 +1,7 @@
 //! Finds the rules that watch a sensor or a group, so that a reading costs no more with 10,000 rules than with one.
 
+use std::collections::BTreeMap;
+
 use crate::data::alarm::rule::{Checked, Selector};
 use crate::data::fusion::params::{RuleIndex, Rules};
 use crate::data::state::entry::Key;
@@ -8,7 +10,10 @@ use crate::id::RegionId;
 /// The positions of rules in their list, by what their patterns name.
 #[derive(Clone, Debug, Default)]
 pub(super) struct AlarmIndex {
-    sensors: RuleIndex,
+    /// The rules on sensors, in one list for each pattern. Rules with the same pattern share the work of matching it.
+    by_pattern: Vec<Vec<usize>>,
+    /// The positions of those lists.
+    patterns: RuleIndex,
     groups: RuleIndex,
 }
 
@@ -63,10 +68,16 @@ impl Watchers {
 impl AlarmIndex {
     pub(super) fn new(rules: &[Checked]) -> Self {
         let mut index = Self::default();
+        let mut positions = BTreeMap::new();
         for (at, rule) in rules.iter().enumerate() {
             match &*rule.selector {
                 Selector::Sensors(pattern) => {
-                    index.sensors.add(at, pattern.only_node().unwrap_or("*"), pattern.channel_glob());
+                    let position = *positions.entry(&rule.rule().sensor).or_insert(index.by_pattern.len());
+                    if position == index.by_pattern.len() {
+                        index.patterns.add(position, pattern.only_node().unwrap_or("*"), pattern.channel_glob());
+                        index.by_pattern.push(Vec::new());
+                    }
+                    index.by_pattern[position].push(at);
                 }
                 Selector::Groups(names) => index.groups.add(at, "*", names.as_str()),
                 Selector::Gateways(_) | Selector::Regions(_) => {}
@@ -81,13 +92,27 @@ impl AlarmIndex {
     }
 }
 
-impl IndexedRules<'_> {
+impl<'a> IndexedRules<'a> {
     /// The positions of the rules on sensors that watch this one, in order.
     pub(super) fn of_sensor(self, region: &RegionId, key: &Key) -> Vec<usize> {
+        let patterns = self.patterns_of(region, key);
+        let mut found: Vec<usize> = patterns.iter().flat_map(|pattern| &self.by_pattern()[*pattern]).copied().collect();
+        found.sort_unstable();
+        found
+    }
+
+    /// The positions of the rules on sensors, in one list for each pattern.
+    pub(super) fn by_pattern(self) -> &'a [Vec<usize>] {
+        &self.index.by_pattern
+    }
+
+    /// The positions in [`by_pattern`](Self::by_pattern) of the patterns that match this sensor.
+    pub(super) fn patterns_of(self, region: &RegionId, key: &Key) -> Vec<usize> {
         let (node, channel) = (key.origin.as_str(), key.channel.written());
-        let mut found = self.index.sensors.candidates(node, &channel);
-        found.retain(|at| {
-            matches!(&*self.all[*at].selector, Selector::Sensors(pattern) if pattern.matches(region.as_str(), node, &channel))
+        let mut found = self.index.patterns.candidates(node, &channel);
+        found.retain(|position| {
+            let first_rule = &self.all[self.by_pattern()[*position][0]];
+            matches!(&*first_rule.selector, Selector::Sensors(pattern) if pattern.matches(region.as_str(), node, &channel))
         });
         found
     }

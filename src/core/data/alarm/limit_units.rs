@@ -2,8 +2,9 @@
 //!
 //! Invariant: a limit keeps its unit when sensors with other units join, and when the limit is edited.
 
+use std::collections::BTreeMap;
+
 use crate::data::alarm::about::Observation;
-use crate::data::alarm::finding::Findings;
 use crate::data::alarm::rule::Checked;
 use crate::data::fusion::units::{self, Conversion};
 
@@ -23,9 +24,8 @@ impl Checked {
 /// Converts an observation to the unit of the rule's limits. The result has no value if the rule states a unit and the
 /// conversion is impossible.
 pub(super) fn convert(rule: &Checked, observation: Observation, is_difference: bool) -> Observation {
-    let stated = rule.rule().unit.as_ref();
     let Some(from) = observation.unit.as_deref() else { return observation };
-    let Some(to) = stated.or_else(|| rule.units.iter().find(|to| is_convertible(from, to))) else { return observation };
+    let Some(to) = unit_for(rule, from) else { return observation };
     match Conversion::between(Some(from), to).map(|conversion| conversion.for_differences(is_difference)) {
         Ok(conversion) => Observation {
             value: observation.value.map(|value| conversion.value(value)).filter(|value| value.is_finite()),
@@ -40,30 +40,54 @@ pub(super) fn convert(rule: &Checked, observation: Observation, is_difference: b
     }
 }
 
-/// Assigns each rule the most common unit of each dimension that is new to it. Returns true if any was assigned.
-pub(super) fn fix(rules: &mut [Checked], found: &Findings) -> bool {
-    let mut new: Vec<Vec<&str>> = vec![Vec::new(); rules.len()];
-    for ((at, _), finding) in found {
-        let rule = &rules[*at];
-        if let Some(unit) = &finding.observation.unit
-            && rule.has_limit()
-            && rule.rule().unit.is_none()
-            && !rule.units.contains(unit)
-        {
-            new[*at].push(unit);
+/// The value that [`convert`] gives, without making an observation.
+pub(super) fn convert_value(rule: &Checked, observation: &Observation, is_difference: bool) -> Option<f64> {
+    let value = observation.value?;
+    let from = observation.unit.as_deref();
+    let Some(to) = from.and_then(|from| unit_for(rule, from)) else { return Some(value) };
+    let conversion = Conversion::between(from, to).ok()?.for_differences(is_difference);
+    Some(conversion.value(value)).filter(|value| value.is_finite())
+}
+
+/// The unit in which a rule compares values that are in the unit `from`. `None` if it has none for their dimension yet.
+pub(super) fn unit_for<'a>(rule: &'a Checked, from: &str) -> Option<&'a String> {
+    rule.rule().unit.as_ref().or_else(|| rule.units.iter().find(|to| is_convertible(from, to)))
+}
+
+/// For each rule by its index: how many of its subjects have each unit that is new to it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct NewUnits(BTreeMap<usize, BTreeMap<String, u64>>);
+
+impl NewUnits {
+    /// Counts the unit of an observation that the rule with this index has compared.
+    pub(super) fn count(&mut self, index: usize, rule: &Checked, observation: &Observation) {
+        let Some(unit) = &observation.unit else { return };
+        if !rule.has_limit() || rule.rule().unit.is_some() || rule.units.contains(unit) {
+            return;
+        }
+
+        let counts = self.0.entry(index).or_default();
+        match counts.get_mut(unit) {
+            Some(count) => *count += 1,
+            None => drop(counts.insert(unit.clone(), 1)),
         }
     }
-    let mut has_fixed = false;
-    for (rule, mut new) in rules.iter_mut().zip(new) {
-        while rule.units.len() < UNITS_MAX
-            && let Some(unit) = units::common(new.iter().map(|unit| (*unit, 1)))
-        {
-            new.retain(|other| !is_convertible(other, &unit));
-            rule.units.push(unit);
-            has_fixed = true;
+
+    /// Assigns each rule the most common unit of each dimension that is new to it. Returns true if any was assigned.
+    pub(super) fn fix(self, rules: &mut [Checked]) -> bool {
+        let mut has_fixed = false;
+        for (index, mut counts) in self.0 {
+            let rule = &mut rules[index];
+            while rule.units.len() < UNITS_MAX
+                && let Some(unit) = units::common(counts.iter().map(|(unit, count)| (unit.as_str(), *count)))
+            {
+                counts.retain(|other, _| !is_convertible(other, &unit));
+                rule.units.push(unit);
+                has_fixed = true;
+            }
         }
+        has_fixed
     }
-    has_fixed
 }
 
 fn is_convertible(from: &str, to: &str) -> bool {

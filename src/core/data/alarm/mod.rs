@@ -8,6 +8,8 @@
 //! - [`scene`]: what rules are evaluated against.
 //! - [`finding`]: the results of an evaluation.
 //! - [`evaluation`]: evaluates the rules at one instant.
+//! - [`selection`]: which findings an evaluation keeps.
+//! - [`pairs`]: how many sensors the rules may watch together.
 //! - `index`: finds the rules that watch a sensor or a group.
 //! - `cache`: what one evaluation keeps for the next.
 //! - [`state`]: the state machine of pending, firing and resolved alarms, and the hold of those that flap.
@@ -36,6 +38,8 @@ pub mod config;
 pub mod scene;
 pub mod finding;
 pub mod evaluation;
+pub mod selection;
+pub mod pairs;
 mod index;
 pub(crate) mod cache;
 pub(crate) mod incident;

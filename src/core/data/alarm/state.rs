@@ -27,6 +27,7 @@ use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::config::AlarmConfig;
 use crate::data::alarm::finding::{Finding, Verdict};
 use crate::data::alarm::rule::{Checked, Severity};
+pub(crate) use crate::data::alarm::selection::ALARMS_MAX;
 use crate::data::state::entry::Value;
 use crate::id::{ClusterId, NodeId};
 use crate::time::Wall;
@@ -37,9 +38,6 @@ pub use transition::due;
 pub(crate) use transition::repeat;
 pub(super) use transition::{end, fire, next_state, resolve};
 
-/// Maximum number of pending or firing alarms. Beyond it, each rule gets a few reserved alarms, and one overflow alarm
-/// that counts its remaining violations.
-pub(crate) const ALARMS_MAX: usize = 512;
 /// How long a resolved alarm is kept to notify a receiver that is not configured on any gateway. For configured
 /// receivers there is no limit.
 pub(crate) const RESOLVED_RETENTION: Duration = Duration::from_secs(2 * 3600);

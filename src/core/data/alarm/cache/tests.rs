@@ -8,16 +8,18 @@ use crate::data::alarm::absence::Absences;
 use crate::data::alarm::evaluation::evaluate_with_units;
 use crate::data::alarm::finding::Verdict;
 use crate::data::alarm::rule::{Rule, When};
+use crate::data::alarm::selection::Alarmed;
 use crate::data::alarm::state::Alarms;
 use crate::data::fusion::derived::{DerivedRule, Operation};
 use crate::data::fusion::params::{FusionParams, GroupRule, Rules};
-use crate::id::{Channel, NodeId, RegionId};
+use crate::id::{Channel, RegionId};
 use crate::reading::Quality;
 use crate::rng::Rng;
 use crate::time::Wall;
 
 const ROOMS: usize = 3;
 const GATEWAYS: usize = 3;
+const NO_FINDERS: &BTreeSet<NodeId> = &BTreeSet::new();
 const START: Wall = Wall::from_millis(1_700_000_000_000);
 
 /// The rooms are fridges. Their usual temperature, the upper limit of their alarms, and where such an alarm ends, in °C.
@@ -191,8 +193,9 @@ impl Site {
         for (key, reading) in start_of_replay(before, &self.changes, scene) {
             groups.put(scene.region, &key.origin, &key.channel, reading);
         }
-        let excursions = excursions(AlarmIndex::new(&rules).with(&rules), scene, Some(&mut groups), &self.changes);
-        (rules, Evaluated { found, excursions })
+        let excursions =
+            excursions(AlarmIndex::new(&rules).with(&rules), scene, Some(&mut groups), &self.changes, NO_FINDERS);
+        (rules, Evaluated { selected: Selected { found, ..Selected::default() }, excursions })
     }
 }
 
@@ -255,9 +258,9 @@ fn random_rules(rng: &mut Rng) -> Arc<[Checked]> {
 }
 
 fn advance(alarms: &mut Alarms, rules: &[Checked], evaluated: Evaluated, now: Wall) {
-    let Evaluated { mut found, excursions } = evaluated;
+    let Evaluated { selected: Selected { mut found, discarded, .. }, excursions } = evaluated;
     alarms.add_excursions(rules, &mut found, excursions);
-    alarms.advance(rules, found, now);
+    alarms.advance_selected(rules, found, discarded, now);
 }
 
 /// The reading with which each sensor begins: a current one from `before`, else its first change, else any that it has.
@@ -308,14 +311,23 @@ fn alarms_are_the_same_as_without_a_cache_after_any_readings_rules_losses_and_ti
 
             let (rules, expected) = site.evaluate_anew(&scene, &before);
 
-            let alarmed = alarms.active().into_iter().map(|(_, about)| about.clone()).collect();
-            let mut evaluated = cache.evaluate(&mut site.rules, &scene, &site.changes, &alarmed);
-            site.absences.qualify(&site.rules, &scene, &mut evaluated.found);
+            // Most steps keep all findings about groups, since only those show whether the cache is right.
+            let alarmed = alarms.active().into_iter().collect();
+            let keeps_groups = step % 4 != 0 || !site.absences.lost.is_empty();
+            let wanted = if keeps_groups { Wanted::AlarmsAndGroups(alarmed) } else { Wanted::Alarms(alarmed) };
+            let changes = Changes { readings: &site.changes, finders: NO_FINDERS };
+            let mut evaluated = cache.evaluate(&mut site.rules, &scene, changes, &wanted);
+            site.absences.qualify(&site.rules, &scene, &mut evaluated.selected.found);
 
+            let found = &evaluated.selected.found;
+            let mut needed = expected.selected.found.clone();
+            needed.retain(|key, finding| {
+                found.contains_key(key) || finding.verdict == Verdict::Wrong || (keeps_groups && key.1.group.is_some())
+            });
             assert_eq!(*site.rules, *rules, "seed {seed}, step {step}");
-            assert_eq!(verdicts(&evaluated.found), verdicts(&expected.found), "seed {seed}, step {step}");
+            assert_eq!(verdicts(found), verdicts(&needed), "seed {seed}, step {step}");
             // A finding from the cache shows in its numbers, which are those of an earlier time.
-            cache_uses += usize::from(evaluated.found != expected.found);
+            cache_uses += usize::from(*found != needed);
 
             advance(&mut alarms, &rules, evaluated, site.now);
             advance(&mut expected_alarms, &rules, expected, site.now);
@@ -375,7 +387,8 @@ fn replayed_excursions(
     let at = changes.last().unwrap().1.time;
     let scene = Scene { at, region, rules: fusion, readings, gateways, regions };
 
-    let evaluated = cache.evaluate(&mut rules, &scene, changes, &BTreeSet::new());
+    let changes = Changes { readings: changes, finders: NO_FINDERS };
+    let evaluated = cache.evaluate(&mut rules, &scene, changes, &Wanted::Alarms(Alarmed::default()));
     cache.keep(readings.to_vec());
     evaluated.excursions.into_values().filter_map(|finding| finding.observation.value).collect()
 }

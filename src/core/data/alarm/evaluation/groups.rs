@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::members::Input;
-use super::{add_worst, compare, left_out, of_sensor, shows_excursion};
+use super::{compare, left_out, of_sensor, shows_excursion};
 use crate::data::alarm::about::{About, Cause, Observation, is_switch_value};
 use crate::data::alarm::contradiction::Contradiction;
-use crate::data::alarm::finding::{Combination, Finding, Findings, Members, Verdict, violation};
+use crate::data::alarm::finding::{Combination, Finding, Findings, Members, Verdict, add_worst, violation};
 use crate::data::alarm::index::{AlarmIndex, IndexedRules};
 use crate::data::alarm::rule::{Checked, Condition};
 use crate::data::alarm::scene::Scene;
+use crate::data::alarm::selection::{Selected, Selection, Wanted};
 use crate::data::alarm::{gap, queued};
 use crate::data::fusion::derived::Operation;
 use crate::data::fusion::estimate::{Contribution, Estimate, Status};
@@ -29,7 +30,8 @@ use crate::time::Wall;
 #[derive(Clone, Debug)]
 pub(in crate::data::alarm) struct GroupFindings {
     pub about: About,
-    by_rule: Vec<(usize, Finding)>,
+    /// Rules that find the same share one finding.
+    by_rule: Vec<(usize, Arc<Finding>)>,
     /// Whether they count only if their subject has no other: a failed sensor reports no unit, so it is grouped apart from
     /// the others.
     pub(super) is_unitless: bool,
@@ -37,8 +39,7 @@ pub(in crate::data::alarm) struct GroupFindings {
 
 /// The findings about groups, except the unitless ones.
 pub(in crate::data::alarm) fn evaluate_groups(rules: &[Checked], scene: &Scene<'_>) -> Findings {
-    let mut of_groups = SteadyCache::default();
-    update_groups(AlarmIndex::new(rules).with(rules), scene, &scene.groups(rules), &mut of_groups);
+    let of_groups = of_all(AlarmIndex::new(rules).with(rules), scene);
 
     let mut found = Findings::new();
     for (subject, finding) in
@@ -47,6 +48,46 @@ pub(in crate::data::alarm) fn evaluate_groups(rules: &[Checked], scene: &Scene<'
         add_worst(&mut found, subject, finding);
     }
     found
+}
+
+/// The findings about groups, the unitless ones included.
+pub(super) fn all_findings(rules: IndexedRules<'_>, scene: &Scene<'_>) -> Findings {
+    let mut selection = Selection::new(rules.all, &Wanted::All, Selected::default());
+    select(&of_all(rules, scene), &mut selection);
+    selection.selected.found
+}
+
+/// Evaluates each group of a scene.
+pub(super) fn of_all(rules: IndexedRules<'_>, scene: &Scene<'_>) -> SteadyCache<GroupFindings> {
+    let mut of_groups = SteadyCache::default();
+    if rules.all.iter().any(Checked::watches_groups) {
+        update_groups(rules, scene, &scene.groups(rules.all), &mut of_groups);
+    }
+    of_groups
+}
+
+/// Gives `selection` the worst finding of each rule and subject. Estimates in several units may have the same subject.
+pub(super) fn select(of_groups: &SteadyCache<GroupFindings>, selection: &mut Selection<'_>) {
+    let mut estimates: BTreeMap<&About, usize> = BTreeMap::new();
+    for group in of_groups.results() {
+        *estimates.entry(&group.about).or_default() += 1;
+    }
+
+    let (unitless, others): (Vec<_>, Vec<_>) = of_groups.results().partition(|group| group.is_unitless);
+    for group in others {
+        let is_alone = estimates[&group.about] == 1;
+        for (index, finding) in &group.by_rule {
+            if is_alone {
+                selection.offer_group(*index, &group.about, finding);
+            } else {
+                selection.keep(*index, &group.about, Finding::clone(finding));
+            }
+        }
+    }
+
+    for (subject, finding) in unitless.into_iter().flat_map(GroupFindings::to_findings) {
+        selection.selected.found.entry(subject).or_insert(finding);
+    }
 }
 
 /// Brings the findings about `groups`, which hold the readings of the scene, up to date.
@@ -103,7 +144,7 @@ fn evaluate_group<'a>(
     };
 
     let watching = watching_rules(rules, key, scene.region);
-    let mut by_rule = Vec::with_capacity(watching.len());
+    let mut by_rule: Vec<(usize, Arc<Finding>)> = Vec::with_capacity(watching.len());
     for index in watching {
         let rule = &rules.all[index];
         let finding = of_group(rule, &estimate, || &parts, || &left_out);
@@ -146,7 +187,9 @@ fn evaluate_group<'a>(
             let needs_all = estimate.derived.is_some() || estimate.kind == Kind::Alarm || has_only_switches;
             queued::qualify(&mut finding, members, needs_all, scene);
         }
-        by_rule.push((index, finding));
+
+        let same = by_rule.last().map(|(_, last)| last).filter(|last| ***last == finding).cloned();
+        by_rule.push((index, same.unwrap_or_else(|| Arc::new(finding))));
     }
 
     // Only good findings are kept: the others tell ages. A queued value counts or not by its age, too.
@@ -210,7 +253,7 @@ fn stays_right(rule: &Checked, estimate: &Estimate, steady: &Steady) -> bool {
 
 impl GroupFindings {
     pub(super) fn to_findings(&self) -> impl Iterator<Item = ((usize, About), Finding)> {
-        self.by_rule.iter().map(|(index, finding)| ((*index, self.about.clone()), finding.clone()))
+        self.by_rule.iter().map(|(index, finding)| ((*index, self.about.clone()), Finding::clone(finding)))
     }
 }
 
@@ -331,7 +374,7 @@ pub(in crate::data::alarm) fn of_groups_with(
 }
 
 /// The indexes of the rules that watch a group.
-fn watching_rules(rules: IndexedRules<'_>, key: &GroupKey, region: &RegionId) -> Vec<usize> {
+pub(in crate::data::alarm) fn watching_rules(rules: IndexedRules<'_>, key: &GroupKey, region: &RegionId) -> Vec<usize> {
     let name = key.rule.as_deref().unwrap_or(region.as_str());
     let mut indices = rules.of_group(name);
     indices.retain(|index| rules.all[*index].watches_group(name, key.rule.is_some(), &key.quantity));

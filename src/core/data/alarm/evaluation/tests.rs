@@ -75,9 +75,14 @@ fn a_value_that_is_back_before_the_next_look_is_found_by_rules_without_delay() {
     let (gateways, regions) = (&BTreeMap::new(), &BTreeMap::new());
     let scene = Scene { at: NOW, region: &region, rules: &rules, readings: &[], gateways, regions };
     let changes = [0.0, 1.0, 0.0].map(|value| reading("gw-1", "door", value, 0));
-    let found =
-        excursions(AlarmIndex::new(&checked).with(&checked), &scene, Some(&mut scene.groups(&checked)), &changes)
-            .into_iter();
+    let found = excursions(
+        AlarmIndex::new(&checked).with(&checked),
+        &scene,
+        Some(&mut scene.groups(&checked)),
+        &changes,
+        &BTreeSet::new(),
+    )
+    .into_iter();
     let found: Vec<_> = found.map(|((at, _), finding)| (at, finding.observation.value)).collect();
     assert_eq!(found, [(0, Some(1.0)), (1, Some(1.0))]);
 }

@@ -1,28 +1,36 @@
 //! Advances a region's list of alarms by the findings of one evaluation, and keeps the list within its limits.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::finding::{Finding, Findings, Verdict};
 use crate::data::alarm::gap;
 use crate::data::alarm::rule::Checked;
+use crate::data::alarm::selection::{Discarded, RESERVED_PER_RULE};
 use crate::data::alarm::state::transition::{end, fire, step};
 use crate::data::alarm::state::{ALARMS_MAX, Alarm, Alarms, Delivery, Ending, State, is_later};
 use crate::time::Wall;
 use crate::vec_map::{VecMap, VecSet};
 
-/// Number of alarms that each rule can always have, however many the other rules have.
-const RESERVED_PER_RULE: usize = 4;
-
 impl Alarms {
-    /// Advances the alarms to `now`, given the rules' findings.
-    pub fn advance(&mut self, rules: &[Checked], mut found: Findings, now: Wall) {
+    /// Advances the alarms to `now`, given all findings of the rules.
+    pub fn advance(&mut self, rules: &[Checked], found: Findings, now: Wall) {
+        self.advance_selected(rules, found, Discarded::default(), now);
+    }
+
+    /// Advances the alarms to `now`, given the findings that a selection has kept, and what remains of the others.
+    pub(crate) fn advance_selected(
+        &mut self,
+        rules: &[Checked],
+        mut found: Findings,
+        mut discarded: Discarded,
+        now: Wall,
+    ) {
         let indices: VecMap<&str, usize> =
             rules.iter().enumerate().map(|(index, rule)| (rule.rule().name.as_str(), index)).collect();
         let groups = self.add_members(rules, &mut found);
         self.keep_subject_names(rules, &mut found, now);
-        let matched: BTreeSet<usize> = found.keys().map(|(index, _)| *index).collect();
+        let matched: BTreeSet<usize> = found.keys().map(|(index, _)| index).chain(&discarded.rules).copied().collect();
 
         // A rule that names a single subject gets an alarm if that does not exist.
         let active = self.alarms.iter().filter(|alarm| alarm.is_on());
@@ -35,10 +43,10 @@ impl Alarms {
 
         self.advance_listed(rules, &indices, &matched, &mut found, now);
 
-        let omitted = self.admit(rules, found, now);
+        self.admit(rules, found, &mut discarded, now);
         self.update_bases(rules, &groups, now);
-        self.omitted = omitted.iter().map(|graces| graces.len() as u64).sum();
-        self.count_omitted(rules, &omitted, now);
+        self.omitted = discarded.violations.values().map(|overflow| overflow.count).sum();
+        self.count_omitted(rules, &discarded, now);
         self.merge_oldest_ends(now);
 
         debug_assert_eq!(
@@ -158,20 +166,19 @@ impl Alarms {
         });
     }
 
-    /// Opens an alarm for each violation that fits. Returns the graces of the omitted ones, by rule.
-    fn admit(&mut self, rules: &[Checked], found: Findings, now: Wall) -> Vec<Vec<Duration>> {
+    /// Opens an alarm for each violation that fits, and counts the others in `discarded`.
+    fn admit(&mut self, rules: &[Checked], found: Findings, discarded: &mut Discarded, now: Wall) {
         let mut of_rule: BTreeMap<String, usize> = BTreeMap::new();
         for alarm in self.alarms.iter().filter(|alarm| alarm.is_on() && !alarm.is_overflow()) {
             *of_rule.entry(alarm.rule.clone()).or_default() += 1;
         }
         let mut total: usize = of_rule.values().sum();
 
-        let mut omitted = vec![Vec::new(); rules.len()];
         for ((index, about), finding) in found.into_iter().filter(|(_, finding)| finding.verdict == Verdict::Wrong) {
             let rule = &rules[index];
             let own = of_rule.entry(rule.rule().name.clone()).or_default();
             if total >= ALARMS_MAX && *own >= RESERVED_PER_RULE {
-                omitted[index].push(finding.grace);
+                discarded.count(index, finding.grace);
                 continue;
             }
 
@@ -181,7 +188,6 @@ impl Alarms {
             step(&mut alarm, rule, finding, now, &mut self.last);
             self.alarms.push(alarm);
         }
-        omitted
     }
 
     /// Whether a rule can have no further alarm.
@@ -192,27 +198,20 @@ impl Alarms {
 
     /// Maintains one overflow alarm for each rule with omitted violations. The overflow alarm becomes pending and fires
     /// like any other alarm of the rule.
-    fn count_omitted(&mut self, rules: &[Checked], omitted: &[Vec<Duration>], now: Wall) {
+    fn count_omitted(&mut self, rules: &[Checked], discarded: &Discarded, now: Wall) {
         let listed = self.alarms.iter().filter(|alarm| alarm.is_overflow());
         let listed: VecSet<String> = listed.map(|alarm| alarm.rule.clone()).collect();
 
-        for (rule, graces) in rules.iter().zip(omitted) {
-            if graces.is_empty() && !listed.contains(&rule.rule().name) {
-                continue;
-            }
-
-            let observation = Observation {
-                value: Some(graces.len() as f64),
-                cause: Some(Cause::Overflow),
-                ..Observation::default()
-            };
-            let finding = match graces.iter().min() {
-                None => Finding::new(Verdict::Right, Observation::default()),
-                Some(&grace) => Finding {
-                    grace,
-                    awaits_retry: grace > gap::grace(None),
-                    ..Finding::new(Verdict::Wrong, observation)
-                },
+        for (index, rule) in rules.iter().enumerate() {
+            let finding = match discarded.violations.get(&index) {
+                Some(overflow) => {
+                    let value = Some(overflow.count as f64);
+                    let observation = Observation { value, cause: Some(Cause::Overflow), ..Observation::default() };
+                    let awaits_retry = overflow.grace > gap::grace(None);
+                    Finding { grace: overflow.grace, awaits_retry, ..Finding::new(Verdict::Wrong, observation) }
+                }
+                None if listed.contains(&rule.rule().name) => Finding::new(Verdict::Right, Observation::default()),
+                None => continue,
             };
 
             let existing = self.alarms.iter().position(|alarm| alarm.is_overflow() && alarm.rule == rule.rule().name);

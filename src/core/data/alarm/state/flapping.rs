@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::data::alarm::about::{About, Detail, Observation, is_switch_value};
 use crate::data::alarm::finding::Findings;
 use crate::data::alarm::rule::{Checked, Rule, position_of};
+use crate::data::alarm::selection::Aliases;
 use crate::data::alarm::state::{ALARMS_MAX, Alarm, Alarms, Ending, State, is_zero};
 use crate::time::Wall;
 
@@ -70,10 +71,9 @@ pub(crate) struct Before {
 }
 
 impl Before {
-    pub(crate) fn new(alarms: &Alarms, rules: &[Checked], found: &Findings) -> Self {
+    pub(crate) fn new(alarms: &Alarms, rules: &[Checked], found: &Findings, aliases: &Aliases) -> Self {
         let firing = alarms.alarms.iter().filter(|alarm| alarm.is_firing());
         let mut excesses = BTreeMap::new();
-        let mut shared_names = BTreeMap::new();
         let mut switch_groups = BTreeSet::new();
         for ((index, about), finding) in found {
             if let Some(excess) = finding.worst_excess {
@@ -82,12 +82,10 @@ impl Before {
             if finding.has_only_switches {
                 switch_groups.insert(about.clone());
             }
-            if let Some(first_alias) = finding.aliases.iter().min() {
-                let names = finding.aliases.iter().chain([about]);
-                shared_names.extend(names.map(|name| (name.clone(), first_alias.min(about).clone())));
-            }
         }
 
+        let first_names = aliases.iter().filter_map(|(name, all)| Some((name.clone(), all.iter().min()?.clone())));
+        let shared_names = first_names.collect();
         let firing = firing.filter_map(|alarm| alarm.number).collect();
         Self { last: alarms.last, firing, excesses, shared_names, switch_groups }
     }

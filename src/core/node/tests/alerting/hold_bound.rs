@@ -40,7 +40,7 @@ impl Table {
         let rules = self.alarms.rules();
         let found =
             evaluate(&rules, &Scene { at: now, region, rules: &self.fusion, readings: &readings, gateways, regions });
-        let before = Before::new(&self.alarms, &rules, &found);
+        let before = Before::new(&self.alarms, &rules, &found, &Default::default());
         self.alarms.advance(&rules, found, now);
         self.alarms.hold_flapping(&rules, &before, now);
         self.alarms.silence(&self.silences, region, &(), now);

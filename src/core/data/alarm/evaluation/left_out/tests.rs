@@ -76,7 +76,7 @@ impl Room {
     fn step(&mut self, values: &str) -> Option<Alarm> {
         let found = self.read(values).findings();
         let rules = slice::from_ref(&self.rule);
-        let before = Before::new(&self.alarms, rules, &found);
+        let before = Before::new(&self.alarms, rules, &found, &Default::default());
         self.alarms.advance(rules, found, self.now);
         self.alarms.hold_flapping(rules, &before, self.now);
         self.alarms.alarms.iter().rfind(|alarm| alarm.number.is_some()).cloned()

@@ -1,0 +1,228 @@
+//! Selects the findings that a table of alarms needs, so that memory does not grow with rules times sensors.
+//!
+//! A finding is kept if its subject has an alarm of that rule, or may get one. Violations that cannot fit into the table
+//! are only counted.
+//!
+//! Invariant: a table advances by the kept findings and the counts exactly as it would by all findings.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::data::alarm::about::{About, Observation};
+use crate::data::alarm::finding::{Finding, Findings, Verdict, add_worst};
+use crate::data::alarm::limit_units::{self, NewUnits};
+use crate::data::alarm::rule::Checked;
+
+/// Maximum number of pending or firing alarms. Beyond it, each rule gets a few reserved alarms, and one overflow alarm
+/// that counts its remaining violations.
+pub(crate) const ALARMS_MAX: usize = 512;
+/// Number of alarms that each rule can always have, however many the other rules have.
+pub(super) const RESERVED_PER_RULE: usize = 4;
+
+/// For each name of a sensor that several gateways read: all its names.
+pub(crate) type Aliases = BTreeMap<About, Vec<About>>;
+
+/// The subjects that have an alarm, each with the names of its rules.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Alarmed(BTreeMap<About, BTreeSet<String>>);
+
+/// Which findings are kept, whatever their verdict.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Wanted {
+    All,
+    /// Those about these alarms.
+    Alarms(Alarmed),
+    /// Those about these alarms, and all about groups, whose verdicts may yet be corrected.
+    AlarmsAndGroups(Alarmed),
+}
+
+/// What remains of the findings that were not kept.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Discarded {
+    /// The indices of their rules.
+    pub(crate) rules: BTreeSet<usize>,
+    /// The violations among them, by the index of their rule.
+    pub(super) violations: BTreeMap<usize, Overflow>,
+}
+
+/// The violations of one rule for which the table has no room.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Overflow {
+    pub count: u64,
+    /// The shortest of their graces.
+    pub grace: Duration,
+}
+
+/// The result of an evaluation.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Selected {
+    pub found: Findings,
+    pub discarded: Discarded,
+    pub aliases: Aliases,
+}
+
+/// Collects the findings of one evaluation.
+pub(super) struct Selection<'a> {
+    rules: &'a [Checked],
+    wanted: &'a Wanted,
+    pub selected: Selected,
+    /// For each rule: how many of its reserved alarms have a violation.
+    reserved: Vec<usize>,
+    /// The first of the other violations, in the order in which the table admits them.
+    candidates: Findings,
+    new_units: NewUnits,
+}
+
+impl Alarmed {
+    pub(crate) fn insert(&mut self, rule: &str, about: &About) {
+        self.0.entry(about.clone()).or_default().insert(rule.to_owned());
+    }
+
+    /// The names of the rules that have an alarm about this subject.
+    pub(super) fn rules_of(&self, about: &About) -> impl Iterator<Item = &str> {
+        self.0.get(about).into_iter().flatten().map(String::as_str)
+    }
+}
+
+impl<'a> FromIterator<(&'a str, &'a About)> for Alarmed {
+    fn from_iter<T: IntoIterator<Item = (&'a str, &'a About)>>(alarms: T) -> Self {
+        let mut alarmed = Self::default();
+        for (rule, about) in alarms {
+            alarmed.insert(rule, about);
+        }
+        alarmed
+    }
+}
+
+impl Wanted {
+    /// Also wants the findings with these keys.
+    pub(super) fn with<'a>(mut self, rules: &[Checked], keys: impl Iterator<Item = &'a (usize, About)>) -> Self {
+        if let Self::Alarms(alarmed) | Self::AlarmsAndGroups(alarmed) = &mut self {
+            for (index, about) in keys {
+                alarmed.insert(&rules[*index].rule().name, about);
+            }
+        }
+        self
+    }
+
+    /// The rules whose findings are wanted for a sensor with these names. `None` stands for all.
+    pub(super) fn rules_of_sensor<'a>(&self, names: impl Iterator<Item = &'a About>) -> Option<BTreeSet<&str>> {
+        match self {
+            Self::All => None,
+            Self::Alarms(alarmed) | Self::AlarmsAndGroups(alarmed) => {
+                Some(names.flat_map(|name| alarmed.rules_of(name)).collect())
+            }
+        }
+    }
+
+    /// Whether some rule has an alarm about this subject, as far as that is known.
+    pub(super) fn has_alarm_about(&self, about: &About) -> bool {
+        match self {
+            Self::All => false,
+            Self::Alarms(alarmed) | Self::AlarmsAndGroups(alarmed) => alarmed.0.contains_key(about),
+        }
+    }
+
+    fn has_group(&self, rule: &Checked, about: &About) -> bool {
+        match self {
+            Self::All | Self::AlarmsAndGroups(_) => true,
+            Self::Alarms(alarmed) => alarmed.rules_of(about).any(|name| name == rule.rule().name),
+        }
+    }
+}
+
+impl Discarded {
+    /// Counts a violation of the rule with this index.
+    pub(super) fn count(&mut self, index: usize, grace: Duration) {
+        let overflow = self.violations.entry(index).or_insert(Overflow { count: 0, grace });
+        overflow.count += 1;
+        overflow.grace = overflow.grace.min(grace);
+    }
+}
+
+impl<'a> Selection<'a> {
+    /// Adds to what is `selected` already.
+    pub(super) fn new(rules: &'a [Checked], wanted: &'a Wanted, selected: Selected) -> Self {
+        let reserved = vec![0; rules.len()];
+        Self { rules, wanted, selected, reserved, candidates: Findings::new(), new_units: NewUnits::default() }
+    }
+
+    pub(super) fn wanted(&self) -> &'a Wanted {
+        self.wanted
+    }
+
+    /// Keeps a finding, unless its rule and subject have one with the same or a higher verdict.
+    pub(super) fn keep(&mut self, index: usize, about: &About, finding: Finding) {
+        add_worst(&mut self.selected.found, (index, about.clone()), finding);
+    }
+
+    /// Takes the only finding of a rule about a group.
+    pub(super) fn offer_group(&mut self, index: usize, about: &About, finding: &Finding) {
+        // Members get alarms of their own, and the hold of flapping alarms reads the other two fields.
+        let has_more_to_say = finding.members.is_some() || finding.has_only_switches || finding.worst_excess.is_some();
+        if finding.verdict != Verdict::Right || has_more_to_say || self.wanted.has_group(&self.rules[index], about) {
+            self.keep(index, about, finding.clone());
+        } else {
+            self.discard(index, &finding.observation);
+        }
+    }
+
+    /// Takes a finding about a sensor that has no alarm of this rule. Each rule's sensors must come in the order of their
+    /// names.
+    pub(super) fn offer_sensor(&mut self, index: usize, about: &About, finding: Finding) {
+        if finding.verdict != Verdict::Wrong {
+            return self.discard(index, &finding.observation);
+        }
+        if self.reserved[index] < RESERVED_PER_RULE {
+            self.reserved[index] += 1;
+            return self.keep(index, about, finding);
+        }
+
+        let is_full = self.candidates.len() >= ALARMS_MAX;
+        let is_last = self.candidates.keys().next_back().is_some_and(|last| (last.0, &last.1) < (index, about));
+        if is_full && is_last {
+            return self.discard_violation(index, &finding);
+        }
+
+        self.candidates.insert((index, about.clone()), finding);
+        if self.candidates.len() > ALARMS_MAX
+            && let Some(((index, _), displaced)) = self.candidates.pop_last()
+        {
+            self.discard_violation(index, &displaced);
+        }
+    }
+
+    /// Takes a sensor without an alarm whose value is within the rule's limits. `observation` has the sensor's unit.
+    pub(super) fn skip_good_sensor(&mut self, index: usize, observation: &Observation) {
+        self.selected.discarded.rules.insert(index);
+
+        let rule = &self.rules[index];
+        if observation.unit.as_ref().is_some_and(|unit| limit_units::unit_for(rule, unit).is_none()) {
+            self.new_units.count(index, rule, observation);
+        }
+    }
+
+    /// The result, and the units in all findings that are new to their rules.
+    pub(super) fn finish(mut self) -> (Selected, NewUnits) {
+        for (subject, finding) in self.candidates {
+            add_worst(&mut self.selected.found, subject, finding);
+        }
+        for ((index, _), finding) in &self.selected.found {
+            self.new_units.count(*index, &self.rules[*index], &finding.observation);
+        }
+        (self.selected, self.new_units)
+    }
+
+    fn discard_violation(&mut self, index: usize, finding: &Finding) {
+        self.selected.discarded.count(index, finding.grace);
+        self.discard(index, &finding.observation);
+    }
+
+    fn discard(&mut self, index: usize, observation: &Observation) {
+        self.selected.discarded.rules.insert(index);
+        self.new_units.count(index, &self.rules[index], observation);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,119 @@
+//! A table that advances by the selected findings equals one that advances by all.
+
+use super::*;
+use crate::data::alarm::evaluation::{add_expired, select};
+use crate::data::alarm::rule::{Rule, When};
+use crate::data::alarm::scene::Scene;
+use crate::data::alarm::state::Alarms;
+use crate::data::fusion::params::Rules;
+use crate::data::state::entry::Key;
+use crate::id::{Channel, NodeId, RegionId};
+use crate::reading::{Quality, Reading};
+use crate::rng::Rng;
+use crate::time::Wall;
+
+const START: Wall = Wall::from_millis(1_700_000_000_000);
+const SENSORS: usize = 400;
+const GOOD: f64 = 4.0;
+const TOO_WARM: f64 = 90.0;
+
+/// A table, and the rules with the units that they have adopted.
+struct Table {
+    alarms: Alarms,
+    rules: Vec<Checked>,
+    keeps_all: bool,
+}
+
+impl Table {
+    fn new(keeps_all: bool) -> Self {
+        let on = |pattern: &str| Rule { sensor: Some(pattern.into()), above: Some(8.0), ..Rule::default() };
+        let rules = [
+            on("**/temp"),
+            Rule { above: None, when: Some(When::Silent), ..on("gw-1:**") },
+            Rule { until: Some(2.0), for_ms: 30_000, ..on("**/temp") },
+            Rule { above: Some(46.0), unit: Some("°F".into()), ..on("kühlraum-1*/*") },
+            on("gw-1:kühlraum-0/temp"),
+            on("nothing"),
+        ];
+        let named = rules.into_iter().enumerate().map(|(index, rule)| Rule { name: index.to_string(), ..rule });
+        Self { alarms: Alarms::default(), rules: named.map(|rule| rule.check().unwrap()).collect(), keeps_all }
+    }
+
+    /// Returns the number of findings that the evaluation has kept.
+    fn evaluate(&mut self, readings: &[(Key, Reading)], expired: &[(Key, Reading)], at: Wall) -> usize {
+        let (region, gateways, regions) = (&RegionId::new("main").unwrap(), &BTreeMap::new(), &BTreeMap::new());
+        let scene = Scene { at, region, rules: &Rules::default(), readings, gateways, regions };
+        let alarmed = self.alarms.active().into_iter().collect();
+        let wanted = if self.keeps_all { Wanted::All } else { Wanted::AlarmsAndGroups(alarmed) };
+
+        let (_, new_units) = select(&self.rules, &scene, &wanted);
+        new_units.fix(&mut self.rules);
+        let (selected, _) = select(&self.rules, &scene, &wanted);
+        let Selected { found, discarded, .. } = add_expired(&self.rules, &scene, expired, &wanted, selected);
+
+        let kept = found.len();
+        self.alarms.advance_selected(&self.rules, found, discarded, at);
+        kept
+    }
+}
+
+#[test]
+fn the_table_is_the_same_as_with_all_findings_also_when_it_overflows() {
+    let mut has_overflowed = false;
+    for seed in 0..3 {
+        let mut rng = Rng::new(seed);
+        let (mut table, mut expected) = (Table::new(false), Table::new(true));
+        for step in 0..8 {
+            let at = START + Duration::from_secs(20 * step);
+            let share_wrong = *rng.pick(&[0.0, 0.1, 0.9, 1.0]).unwrap();
+            let all = readings(at, |_| if rng.chance(share_wrong) { TOO_WARM } else { GOOD });
+            let (mut expired, mut present): (Vec<_>, Vec<_>) = all.into_iter().partition(|_| rng.chance(0.05));
+            expired.push(present[0].clone());
+            for (_, reading) in &mut present {
+                vary(reading, &mut rng);
+            }
+
+            table.evaluate(&present, &expired, at);
+            expected.evaluate(&present, &expired, at);
+
+            assert_eq!(table.rules, expected.rules, "seed {seed}, step {step}");
+            assert_eq!(table.alarms, expected.alarms, "seed {seed}, step {step}");
+            has_overflowed |= table.alarms.omitted > 0;
+        }
+    }
+    assert!(has_overflowed);
+}
+
+#[test]
+fn good_sensors_leave_no_finding_and_violations_no_more_than_the_table_can_take() {
+    let mut table = Table::new(false);
+    table.rules.retain(|rule| rule.rule().when.is_none());
+    assert_eq!(table.evaluate(&readings(START, |_| 1.0), &[], START), 0);
+    assert_eq!(table.alarms.alarms, [], "the sensor that a rule names is taken for a vanished one");
+
+    let kept = table.evaluate(&readings(START, |_| TOO_WARM), &[], START);
+    assert!((ALARMS_MAX..=ALARMS_MAX + table.rules.len() * RESERVED_PER_RULE).contains(&kept), "{kept}");
+}
+
+/// One reading of each sensor, in key order. `gw-1` comes before `gw-10` there, and after it in the names of alarms.
+fn readings(time: Wall, mut value: impl FnMut(usize) -> f64) -> Vec<(Key, Reading)> {
+    let readings = (0..SENSORS).map(|n| {
+        let node = NodeId::new(["gw-1", "gw-10"][n % 2]).unwrap();
+        let key = Key::new(node, Channel::new(&format!("kühlraum-{}/temp", n / 2)).unwrap());
+        (key, Reading { unit: Some("°C".into()), ..Reading::new(value(n), time) })
+    });
+    Vec::from_iter(BTreeMap::from_iter(readings))
+}
+
+/// Makes some readings failed, old, queued, of another unit, or of a device that other channels read too.
+fn vary(reading: &mut Reading, rng: &mut Rng) {
+    match rng.below(40) {
+        0 => *reading = Reading { value: None, quality: Quality::Bad, ..reading.clone() },
+        1 => reading.time = reading.time - Duration::from_secs(86_400),
+        2 => reading.queued_s = Some(30),
+        3 => reading.unit = Some("K".into()),
+        4 => reading.unit = Some("hPa".into()),
+        5 | 6 => reading.device = Some(format!("probe-{}", rng.below(8)).into()),
+        _ => {}
+    }
+}
