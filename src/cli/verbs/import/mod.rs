@@ -255,17 +255,18 @@ async fn check_stored(
     permission: Permission,
 ) -> Result<(Source, bool), CliError> {
     let Some(period) = plan.period() else { return Ok((source, false)) };
-    let known = match stored::channels(client, node, &period).await {
-        Ok(known) => known,
-        Err(error) if permission == Permission::Replace || stored::is_denied(client).await => {
-            print_note(&format!("not checked whether stored readings are replaced: {}", error.message));
-            BTreeSet::new()
-        }
-        Err(error) => {
-            print_note("the table cannot be compared with the stored readings; --replace imports it without that");
-            return Err(error);
-        }
-    };
+    let known =
+        match stored::channels(client, node, &Vec::from_iter(plan.channels().map(String::as_str)), &period).await {
+            Ok(known) => known,
+            Err(error) if permission == Permission::Replace || stored::is_denied(client).await => {
+                print_note(&format!("not checked whether stored readings are replaced: {}", error.message));
+                BTreeSet::new()
+            }
+            Err(error) => {
+                print_note("the table cannot be compared with the stored readings; --replace imports it without that");
+                return Err(error);
+            }
+        };
     if !plan.channels().any(|channel| known.contains(channel)) {
         Overlap::default().save(record);
         return Ok((source, false));

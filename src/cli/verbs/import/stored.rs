@@ -22,23 +22,48 @@ const CHANNELS_MAX: usize = 20;
 /// A gateway decodes the block in which a page ends twice, so pages should span several blocks.
 const PAGE_ROWS: usize = 50_000;
 
-/// The channels of which a gateway has readings around this time.
+/// The channels of which a gateway has readings around this time, at least those among `wanted`.
 pub(super) async fn channels(
     client: &Client,
     node: &str,
+    wanted: &[&str],
     period: &Range<Timestamp>,
 ) -> Result<BTreeSet<String>, CliError> {
     let every = if period.end.duration_since(period.start).as_hours() < 48 { "1h" } else { "30d" };
     let past = PastArgs { begin: None, until: Some(period.end), every: Some(every.to_owned()) };
-    let mut pages = Pages::new(client, &format!("{node}:**"), &past, period.start);
     let mut channels = BTreeSet::new();
-    while let Some(page) = pages.next().await? {
-        channels.extend(page.rows.into_iter().map(|row| row.channel));
+    let mut is_partial = false;
+    for pattern in patterns(wanted) {
+        let mut pages = Pages::new(client, &format!("{node}:{pattern}"), &past, period.start);
+        while let Some(page) = pages.next().await? {
+            channels.extend(page.rows.into_iter().map(|row| row.channel));
+        }
+        is_partial |= pages.silent.iter().any(|name| name == node);
     }
-    if pages.silent.iter().any(|name| name == node) {
+
+    if is_partial {
         print_note("a part of the stored readings cannot be read now, and is not compared with the table");
     }
     Ok(channels)
+}
+
+/// Patterns that match these channels. Each takes a pass over the history, so many channels get one for all: the start and
+/// the end that their names share.
+fn patterns(channels: &[&str]) -> Vec<String> {
+    let is_literal = |text: &str| !text.contains(['[', '*', '?']);
+    if channels.len() <= CHANNELS_MAX && channels.iter().all(|name| is_literal(name)) {
+        return channels.iter().map(|name| (*name).to_owned()).collect();
+    }
+
+    let first = channels[0];
+    let mut starts = first.rmatch_indices('/').map(|(end, _)| &first[..=end]);
+    let start = starts.find(|start| is_literal(start) && channels.iter().all(|name| name.starts_with(start)));
+    let last_part = |name: &str| name.rsplit('/').next().unwrap_or_default().to_owned();
+    let end = last_part(first);
+    let has_same_end = is_literal(&end) && channels.iter().all(|name| last_part(name) == end);
+
+    let start = start.unwrap_or_default();
+    vec![if has_same_end { format!("{start}**/{end}") } else { format!("{start}**") }]
 }
 
 /// Whether this client is refused the history, by its token or by a proxy that passes on only writes.
@@ -80,14 +105,9 @@ pub(super) async fn compare(
     let mut stored = Stored::default();
     let Some((since, until)) = imported.span() else { return Ok(stored) };
 
-    let mut patterns: Vec<&str> = imported.channels().collect();
-    if patterns.len() > CHANNELS_MAX || patterns.iter().any(|name| name.contains(['[', '*', '?'])) {
-        patterns = vec!["**"];
-    }
-
     let mut same = BTreeMap::new();
     let past = PastArgs { begin: None, until: Some(until), every: None };
-    for pattern in patterns {
+    for pattern in patterns(&Vec::from_iter(imported.channels())) {
         let mut pages = Pages::new(client, &format!("{node}:{pattern}"), &past, since).with_limit(PAGE_ROWS);
         while let Some(page) = pages.next_shared().await? {
             for PageRow { time, value, template: row } in &page.rows {
@@ -179,5 +199,19 @@ mod tests {
                 Client::of_mock(Router::new().fallback(async move || StatusCode::from_u16(status).unwrap())).await;
             assert_eq!(is_denied(&client).await, expected, "{status}");
         }
+    }
+
+    #[test]
+    fn a_few_channels_are_asked_for_by_name_and_many_in_one_pass() {
+        let of = |name: fn(usize) -> String, count: usize| {
+            let names = Vec::from_iter((0..count).map(name));
+            patterns(&Vec::from_iter(names.iter().map(String::as_str)))
+        };
+
+        assert_eq!(of(|n| format!("kühlraum/{n}"), 2), ["kühlraum/0", "kühlraum/1"]);
+        assert_eq!(of(|n| format!("kühlraum/{n}"), 2800), ["kühlraum/**"]);
+        assert_eq!(of(|n| format!("shop/{n}/temp"), 21), ["shop/**/temp"]);
+        assert_eq!(of(|n| n.to_string(), 21), ["**"]);
+        assert_eq!(of(|n| format!("a[1]/{n}"), 2), ["**"]);
     }
 }
