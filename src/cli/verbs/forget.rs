@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::client::Client;
 use crate::complete;
@@ -19,8 +18,6 @@ use sensorctl_gateway::api::model::ReadingRow;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum channels forgotten concurrently.
-const AT_ONCE: usize = 16;
 
 #[derive(Args)]
 pub struct ForgetArgs {
@@ -104,14 +101,7 @@ fn key(row: &ReadingRow) -> String {
 }
 
 async fn forget_batch(client: &Client, list: SensorList) -> Result<(), CliError> {
-    match client.try_command(&endpoints::FORGET_CHANNELS.body(&list), BATCH_TIMEOUT).await {
-        // During an upgrade, a gateway of 0.1.7 takes one channel at a time.
-        Err(error) if error.is("not_found") => {
-            let forgets = list.sensors.iter().map(|sensor| forget(client, sensor));
-            stream::iter(forgets).buffer_unordered(AT_ONCE).try_collect().await
-        }
-        outcome => Ok(outcome.map(drop)?),
-    }
+    client.command(&endpoints::FORGET_CHANNELS.body(&list), BATCH_TIMEOUT).await.map(drop)
 }
 
 async fn forget(client: &Client, what: &str) -> Result<(), CliError> {

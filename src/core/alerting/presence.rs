@@ -569,15 +569,15 @@ impl Survey<'_> {
         };
 
         let Health { reasons, keys } = inputs.replica.health_of(node);
-        let keys = keys.into_iter().map(Some).chain(std::iter::repeat(None));
-        let mut problems: Vec<(Option<u32>, String)> = keys.zip(reasons).collect();
+        // A reason must not be lost for lack of a key.
+        let keys = keys.into_iter().chain(std::iter::repeat(0));
+        let mut problems: Vec<Problem> = keys.zip(reasons).map(|(key, text)| Problem { key, text }).collect();
 
         let receivers = inputs.replica.system::<ReceiverStates>(node).unwrap_or_default();
         let is_failing = receivers.unreachable().next().is_some();
         if is_failing && self.has_lasted(Timer::Failing(node.clone()), FAILING_AFTER) {
             for (name, why) in receivers.unreachable() {
-                let problem = Problem::new("receiver", name, format!("it cannot send alarms to {name:?}: {why}"));
-                problems.push((Some(problem.key), problem.text));
+                problems.push(Problem::new("receiver", name, format!("it cannot send alarms to {name:?}: {why}")));
             }
         }
 
@@ -606,7 +606,7 @@ impl Survey<'_> {
         delay: Duration,
     ) -> Vec<ProblemId> {
         let now = self.now.mono;
-        let first = Timer::LastHad(node.clone(), ProblemId { key: None, text_hash: 0 });
+        let first = Timer::LastHad(node.clone(), ProblemId { key: 0, text_hash: 0 });
         let earlier = self.timers.range(first..).map_while(|(timer, time)| match timer {
             Timer::LastHad(of, id) if of == node => Some((*id, *time)),
             _ => None,
@@ -618,20 +618,20 @@ impl Survey<'_> {
         recent.into_keys().collect()
     }
 
-    /// The finding about a gateway with these problems, each with its key unless a released version reports it.
-    fn unhealthy(&mut self, node: &NodeId, problems: Vec<(Option<u32>, String)>) -> Finding {
+    /// The finding about a gateway with these problems.
+    fn unhealthy(&mut self, node: &NodeId, problems: Vec<Problem>) -> Finding {
         let failed_polls = FailedPolls::of(self.inputs, node);
 
         let mut graces = BTreeMap::new();
-        for (key, text) in &problems {
+        for Problem { key, text } in &problems {
             let id = ProblemId { key: *key, text_hash: text_hash(text) };
             let retry_s = failed_polls.retry_s_for(text);
-            let timer = Timer::Problem(node.clone(), key.unwrap_or(id.text_hash));
+            let timer = Timer::Problem(node.clone(), *key);
             let is_confirmed = retry_s.is_some() || self.has_lasted(timer, WITHDRAWN_WITHIN);
             graces.insert(id, if is_confirmed { gap::grace(retry_s) } else { UNCONFIRMED_GRACE });
         }
 
-        let texts: Vec<String> = problems.into_iter().map(|(_, text)| text).collect();
+        let texts: Vec<String> = problems.into_iter().map(|problem| problem.text).collect();
         let detail = Some(listed(&texts).into());
         let observation = Observation { cause: Some(Cause::Unhealthy), detail, ..Observation::default() };
         let grace = graces.values().copied().min().unwrap_or_default();

@@ -232,13 +232,9 @@ impl History {
         self.forget_holder(by);
         self.fetching.add_chains(by, &announced.chains);
 
-        let is_host = self.host() == Some(by);
-        if let Some(filling) = &mut self.filling {
+        if let Some(filling) = &self.filling {
             // Its answer to an inquiry may be newer than this announcement.
             self.fetching.add_chains(by, filling.holdings_of(by).map_or(&[], |holdings| &holdings.chains));
-            if is_host {
-                filling.set_has_chains_of_host(true);
-            }
         }
 
         // It may now have a block that was skipped.

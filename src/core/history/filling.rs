@@ -54,8 +54,6 @@ pub(crate) struct Sources {
 pub(super) struct Filling {
     sources: Sources,
     inquiries: BTreeMap<NodeId, Inquiry>,
-    /// True once the present host has said which blocks it has.
-    has_chains_of_host: bool,
     /// The write after which all that has arrived is on disk.
     flush: Option<u64>,
 }
@@ -86,8 +84,9 @@ impl Filling {
         }
     }
 
-    pub(super) fn set_has_chains_of_host(&mut self, has_chains: bool) {
-        self.has_chains_of_host = has_chains;
+    /// That gateway is no longer the host, so its answer does not count.
+    pub(super) fn on_host_left(&mut self, host: &NodeId) {
+        self.inquiries.remove(host);
     }
 
     pub(super) fn on_write_failed(&mut self) {
@@ -175,8 +174,7 @@ impl History {
 
     fn awaits_hub(&self, filling: &Filling) -> bool {
         let holdings = self.host().and_then(|host| filling.holdings_of(host));
-        let is_known = filling.has_chains_of_host && holdings.is_some_and(|holdings| !holdings.is_fetching);
-        filling.sources.has_hub && !is_known
+        filling.sources.has_hub && holdings.is_none_or(|holdings| holdings.is_fetching)
     }
 
     /// The members whose answer or tail is missing, and those that are away with blocks that are missing here.
@@ -317,15 +315,13 @@ impl History {
         self.facts.push(Fact::Send { to: from.clone(), message });
     }
 
-    /// A gateway has answered an inquiry. Version 0.1.7 sends no holdings, so only its announcement counts.
-    pub(super) fn on_holdings(&mut self, cx: &mut Cx<'_>, from: &NodeId, id: u64, holdings: Option<Box<Holdings>>) {
+    /// A gateway has answered an inquiry.
+    pub(super) fn on_holdings(&mut self, cx: &mut Cx<'_>, from: &NodeId, id: u64, mut holdings: Holdings) {
         let Some(filling) = &mut self.filling else { return };
         let Some(inquiry) = filling.inquiries.get_mut(from) else { return };
         let Some(request) = inquiry.request.take_if(|request| request.id == id) else { return };
 
         let is_host = inquiry.of.is_none();
-        filling.has_chains_of_host |= is_host && holdings.is_some();
-        let mut holdings = holdings.map(|holdings| *holdings).unwrap_or_default();
         holdings.chains.retain(|chain| !is_host || chain.node == self.me.node);
 
         self.fetching.add_chains(from, &holdings.chains);

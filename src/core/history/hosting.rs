@@ -18,9 +18,9 @@ impl History {
         }
         if let Some(former) = std::mem::replace(&mut self.host, host) {
             self.on_chains(cx, &former, &Chains::default());
-        }
-        if let Some(filling) = &mut self.filling {
-            filling.set_has_chains_of_host(false);
+            if let Some(filling) = &mut self.filling {
+                filling.on_host_left(&former);
+            }
         }
         // From the newest segment the host learns which ones it lacks.
         self.notify_host();

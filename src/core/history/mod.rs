@@ -41,7 +41,7 @@ use crate::interface::keeping::{
     Block, Head, Inventory, RecoveredHistory, Segment, TailPosition, Watermarks, missing_segments,
 };
 use crate::interface::message::HistoryMessage;
-use crate::interface::message::history::{HistoryFetch, HistoryTail, Part};
+use crate::interface::message::history::{HistoryBlock, HistoryFetch, HistoryTail, Part};
 use crate::interface::params::HistoryParams;
 use crate::reading::Reading;
 use crate::series;
@@ -521,8 +521,8 @@ impl History {
             HistoryMessage::HistoryFetch(HistoryFetch { chain, part: Part::Block(number, offset) }) => {
                 self.on_block_request(cx, from, chain, number, offset);
             }
-            HistoryMessage::HistoryBlock(answer) if Part::is_inquiry(answer.number) => {
-                self.on_holdings(cx, from, answer.number, answer.holdings);
+            HistoryMessage::HistoryBlock(HistoryBlock { number, holdings: Some(holdings), .. }) => {
+                self.on_holdings(cx, from, number, *holdings);
             }
             HistoryMessage::HistoryBlock(chunk) => self.on_block(cx, from, chunk),
             HistoryMessage::HistoryConfirm(confirm) if confirm.chain == self.me => {

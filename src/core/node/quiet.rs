@@ -48,7 +48,7 @@ impl Quiet {
 
         let mut members = topology.replication.local_members().map(|(_, info)| info).filter(|info| !info.left);
         let metered = topology.params.uplink.metered && members.all(|info| info.metered.is_some());
-        let claim = LeaderClaim { region: topology.params.region.clone(), term: lead.term, quiet: true, metered };
+        let claim = LeaderClaim { region: topology.params.region.clone(), term: lead.term, metered };
 
         if self.claim.as_ref() == Some(&claim) {
             return None;

@@ -127,8 +127,6 @@ impl Turn {
         match granter.try_command(&endpoints::TAKE_REMOVAL_TURN.at(&self.id), REQUEST_TIMEOUT).await {
             Ok(_) => Ok(()),
             Err(error) if error.is("no_turn") => Err(Obstacle::Taken),
-            // Version 0.1.7 knows no turns.
-            Err(error) if error.is("not_found") => Ok(()),
             Err(error) => Err(Obstacle::Failed(error.into())),
         }
     }

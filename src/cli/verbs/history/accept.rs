@@ -34,25 +34,13 @@ pub(super) async fn run(cx: &Context, AcceptArgs { gateway }: AcceptArgs) -> Res
     // Each gateway knows what its own disk has lost.
     let mut has_accepted = false;
     let mut has_asked = false;
-    let mut older = Vec::new();
     for node in status.nodes.iter().filter(|node| node.region == region && node.is_alive()) {
-        match client.of_gateway(node).try_command(&endpoints::ACCEPT_LOSS.at(&gateway), TIMEOUT).await {
-            Ok(answer) => has_accepted |= answer.accepted,
-            Err(error) if error.is("not_found") => older.push(node.id.as_str()),
-            Err(error) => return Err(error.into()),
-        }
+        has_accepted |= client.of_gateway(node).command(&endpoints::ACCEPT_LOSS.at(&gateway), TIMEOUT).await?.accepted;
         has_asked = true;
     }
 
     if !has_asked {
         return Err(CliError::unreachable(format!("no gateway of region {region} runs")));
-    }
-    if !older.is_empty() {
-        let why = format!("an older version runs on {}, and cannot accept a loss", older.join(", "));
-        if !has_accepted {
-            return Err(CliError::failed(why).hint("finish the upgrade first"));
-        }
-        print_note(&why);
     }
     if !has_accepted {
         return Err(CliError::failed(format!("no readings of {gateway} are known to be lost; nothing was changed"))

@@ -170,7 +170,7 @@ pub(crate) struct Cached {
 /// What tells a problem from others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ProblemId {
-    pub key: Option<u32>,
+    pub key: u32,
     /// See `system::text_hash`.
     pub text_hash: u32,
 }

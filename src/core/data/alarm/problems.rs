@@ -1,6 +1,6 @@
 //! The problems of an unhealthy gateway that its alarm has sent. Each further one is sent, and has to be acknowledged.
 //!
-//! A released leader keeps only `Alarm::problems`, and a released gateway reports no keys. So a problem also counts as
+//! An alarm that version 0.1.7 has stored has only `Alarm::problems`, and no keys. So a problem also counts as
 //! sent if the hash of its text is stored, and belongs to no other key.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,9 +45,7 @@ impl Alarm {
 
     /// Forgets the problems that are over, so that they are sent again if they return.
     pub(super) fn retain_problems(&mut self, recent: &[ProblemId]) {
-        let is_recent = |(key, hash): &&(u32, u32)| {
-            recent.iter().any(|id| id.key.map_or(id.text_hash == *hash, |recent| recent == *key))
-        };
+        let is_recent = |(key, _): &&(u32, u32)| recent.iter().any(|id| id.key == *key);
         let (kept, over): (BTreeSet<(u32, u32)>, BTreeSet<_>) = self.problem_keys.iter().partition(is_recent);
 
         // A new problem may have the same words as one that is over.
@@ -70,12 +68,12 @@ impl Alarm {
             && other
                 .problem_keys
                 .iter()
-                .all(|(key, text_hash)| self.knows(&ProblemId { key: Some(*key), text_hash: *text_hash }))
+                .all(|(key, text_hash)| self.knows(&ProblemId { key: *key, text_hash: *text_hash }))
     }
 
     fn knows(&self, id: &ProblemId) -> bool {
-        let has_key = self.problem_keys.iter().any(|(key, _)| id.key == Some(*key));
-        let is_of_other_key = id.key.is_some() && self.problem_keys.iter().any(|(_, hash)| *hash == id.text_hash);
+        let has_key = self.problem_keys.iter().any(|(key, _)| id.key == *key);
+        let is_of_other_key = self.problem_keys.iter().any(|(_, hash)| *hash == id.text_hash);
         has_key || (self.problems.contains(&id.text_hash) && !is_of_other_key) || self.is_full()
     }
 
@@ -85,7 +83,7 @@ impl Alarm {
                 return;
             }
             self.problems.insert(id.text_hash);
-            self.problem_keys.extend(id.key.map(|key| (key, id.text_hash)));
+            self.problem_keys.insert((id.key, id.text_hash));
         }
     }
 
@@ -100,12 +98,12 @@ mod tests {
     use crate::data::alarm::rule::{Rule, When};
     use crate::data::system::{Problem, text_hash};
 
-    /// Whether a firing alarm is sent again when these sources fail. A released gateway reports no keys.
-    fn is_sent(alarm: &mut Alarm, sources: &[&str], has_keys: bool) -> bool {
+    /// Whether a firing alarm is sent again when these sources fail.
+    fn is_sent(alarm: &mut Alarm, sources: &[&str]) -> bool {
         let rule = Rule { name: "n".into(), gateway: Some("*".into()), when: Some(When::Unhealthy), ..Rule::default() };
         let id = |name: &&str| {
             let problem = Problem::new("source", name, format!("source {name} fails: no answer"));
-            ProblemId { key: has_keys.then_some(problem.key), text_hash: text_hash(&problem.text) }
+            ProblemId { key: problem.key, text_hash: text_hash(&problem.text) }
         };
         let problems = sources.iter().map(|name| (id(name), Duration::ZERO)).collect();
 
@@ -115,17 +113,15 @@ mod tests {
     }
 
     #[test]
-    fn released_gateways_and_leaders_in_turn_send_nothing_again() {
+    fn an_alarm_that_was_stored_without_keys_sends_only_further_problems() {
         let mut alarm = Alarm { state: State::Ringing, ..Alarm::default() };
-        is_sent(&mut alarm, &["freezer 1"], false);
-        assert!(!is_sent(&mut alarm, &["freezer 1"], true));
-        assert!(is_sent(&mut alarm, &["freezer 1", "freezer 2"], true));
-        assert!(!is_sent(&mut alarm, &["freezer 1", "freezer 2"], false));
+        is_sent(&mut alarm, &["freezer 1"]);
+        assert!(!is_sent(&mut alarm, &["freezer 1"]));
+        assert!(is_sent(&mut alarm, &["freezer 1", "freezer 2"]));
 
-        // A released leader finds its hash, and drops the keys.
         assert_eq!(alarm.problems, [xxhash_rust::xxh3::xxh3_64(b"sourcefreezer") as u32].into());
         alarm.problem_keys.clear();
-        assert!(!is_sent(&mut alarm, &["freezer 1", "freezer 2"], true));
-        assert!(is_sent(&mut alarm, &["freezer 3"], true));
+        assert!(!is_sent(&mut alarm, &["freezer 1", "freezer 2"]));
+        assert!(is_sent(&mut alarm, &["freezer 3"]));
     }
 }

@@ -98,7 +98,7 @@ impl Roster {
         self.lines.iter().filter(|(_, line)| line.holds()).filter_map(|(id, line)| Loss::of_line(id, line))
     }
 
-    /// Whether a note covers this loss. A removed note counts too, since version 0.1.7 may remove one.
+    /// Whether a note covers this loss. A removed note counts too, since rosters that version 0.1.7 has stored may have one.
     pub fn accepts(&self, loss: &AcceptedLoss) -> bool {
         self.lines.iter().any(|(id, line)| {
             let Some(RosterNote::AcceptedLoss { first }) = line.note() else { return false };

@@ -39,8 +39,8 @@ pub enum RosterNote<'a> {
     Superseded,
     /// The period of a [`Loss`](super::Loss).
     Loss(Range<Wall>),
-    /// An [`AcceptedLoss`](super::AcceptedLoss) begins with this block. It is written as a loss whose period ends at 0:
-    /// in an open cluster, version 0.1.7 passes on only losses.
+    /// An [`AcceptedLoss`](super::AcceptedLoss) begins with this block. It is written as a loss whose period ends at 0,
+    /// as version 0.2.0 stores it.
     AcceptedLoss { first: u64 },
     /// The text of a note of a later version.
     Unknown(&'a str),

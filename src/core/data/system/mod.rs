@@ -128,9 +128,6 @@ pub struct LeaderClaim {
     pub region: RegionId,
     /// The term in which it leads.
     pub term: Term,
-    /// Always true. Without it, versions 0.1.6 and 0.1.7 link all leaders, and give sites their votes back.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub quiet: bool,
     /// True if all of them have a metered uplink (M1).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub metered: bool,
@@ -277,7 +274,7 @@ pub struct ForgetChannel {
 pub struct Health {
     /// One sentence for each thing that is wrong.
     pub reasons: Vec<String>,
-    /// The key of each reason, in the same order. Released versions have none.
+    /// The key of each reason, in the same order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<u32>,
 }

@@ -19,13 +19,12 @@ fn tick(gateway: &mut Gateway, alive: &[&str], dead: &[&str]) {
     gateway.act(|history, cx| history.advance_filling(cx, sources));
 }
 
-/// Answers the open inquiries, with no holdings as version 0.1.7 does. Other requests stay.
+/// Answers the open inquiries, by default with empty holdings. Other requests stay.
 fn answer(gateway: &mut Gateway, holdings: Option<&Holdings>) {
     for (to, fetch) in gateway.take_requests() {
         match fetch.part {
             Part::Block(id, _) if Part::is_inquiry(id) => {
-                let answer = HistoryBlock::answer_to_inquiry(fetch.chain, id, Holdings::default());
-                let answer = HistoryBlock { holdings: holdings.cloned().map(Box::new), ..answer };
+                let answer = HistoryBlock::answer_to_inquiry(fetch.chain, id, holdings.cloned().unwrap_or_default());
                 gateway.receive(to.as_str(), HistoryMessage::HistoryBlock(answer));
             }
             Part::Block(..) => {
@@ -83,17 +82,15 @@ fn an_empty_history_is_filling_until_it_has_caught_up_once() {
 }
 
 #[test]
-fn the_history_of_a_new_cluster_is_filled_after_two_round_trips_with_either_version() {
-    for holdings in [None, Some(&Holdings::default())] {
-        let mut gateway = start(true);
-        for _ in 0..2 {
-            tick(&mut gateway, &["gw-2", "gw-3"], &[]);
-            assert!(gateway.history.is_filling());
-            answer(&mut gateway, holdings);
-        }
+fn the_history_of_a_new_cluster_is_filled_after_two_round_trips() {
+    let mut gateway = start(true);
+    for _ in 0..2 {
         tick(&mut gateway, &["gw-2", "gw-3"], &[]);
-        assert_eq!(gateway.history.lag(), None);
+        assert!(gateway.history.is_filling());
+        answer(&mut gateway, None);
     }
+    tick(&mut gateway, &["gw-2", "gw-3"], &[]);
+    assert_eq!(gateway.history.lag(), None);
 }
 
 #[test]
@@ -163,12 +160,6 @@ fn a_site_waits_for_what_its_host_has_or_is_fetching() {
 
     let of_host = Holdings { chains: vec![head_of(&blocks("hub-1", 5, 1))], ..Holdings::default() };
     assert!(settle(&mut site(), &[], &[], Some(&of_host)), "the hub's own history is not for the site");
-
-    // A host of version 0.1.7 only announces its chains.
-    let mut gateway = site();
-    assert!(!settle(&mut gateway, &[], &[], None));
-    gateway.act(|history, cx| history.on_chains(cx, &name("hub-1"), &Chains::default()));
-    assert!(settle(&mut gateway, &[], &[], None));
 }
 
 #[test]

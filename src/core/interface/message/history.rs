@@ -78,7 +78,7 @@ pub enum Part {
 
 /// The offset that stands for a block without its payload.
 const HEADER_ONLY: u64 = u64::MAX;
-/// The lowest block number that stands for an inquiry. Version 0.1.7 answers that it has no such block.
+/// The lowest block number that stands for an inquiry.
 const FIRST_INQUIRY: u64 = 1 << 63;
 
 impl Part {

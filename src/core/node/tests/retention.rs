@@ -55,8 +55,7 @@ fn introduce(node: &mut Node, other: &str) {
 #[test]
 fn membership_entries_are_renewed_and_readings_expire() {
     let key = Key::new(name("gw-1"), system::channel(system::LEADER));
-    let claim =
-        system::LeaderClaim { region: RegionId::new("main").unwrap(), term: Term(1), metered: false, quiet: false };
+    let claim = system::LeaderClaim { region: RegionId::new("main").unwrap(), term: Term(1), metered: false };
     let stamp = Hlc::new(Wall::from_millis(WALL_MS), 0);
     let claim = KeyedEntry::new(&key, &Entry { value: Value::of(&claim), stamp, scope: Scope::Global });
     let own = vec![reading_of("gw-1", WALL_MS - 1, 1.0), claim];

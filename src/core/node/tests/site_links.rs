@@ -148,7 +148,7 @@ fn a_link_that_an_unwanted_partner_dials_stays_open_and_carries_no_readings() {
     let mut chain = Chain::new(1, |params| params.uplink.direct_links = Some(params.region.as_str() != "a"));
     chain.join(&["a", "b"], 1);
 
-    // Version 0.1.6 keeps a link to every joined region, whatever that has chosen.
+    // A partner that has not learned of the choice keeps its link.
     for _ in 0..300 {
         chain.world.nodes.get_mut("b1").unwrap().replication.gossip_mut().pin_if_reachable(&[name("a1")]);
         chain.world.pass(Duration::from_millis(100));

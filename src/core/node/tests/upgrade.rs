@@ -36,9 +36,9 @@ fn joined_by(software: &str) -> World {
 }
 
 #[test]
-fn a_gateway_older_than_0_1_6_is_refused_with_the_way_out() {
-    let advice = "gw-2 runs 0.1.5; upgrade it to 0.1.7 first, or stop all gateways and upgrade them together";
-    let mut world = joined_by("0.1.5+4837962");
+fn a_gateway_older_than_0_2_0_is_refused_with_the_way_out() {
+    let advice = "gw-2 runs 0.1.7; upgrade it to 0.2.0 first, or stop all gateways and upgrade them together";
+    let mut world = joined_by("0.1.7+996cd6b");
     world.pass(SECONDS(20));
 
     let is_refusal = |message: &Message| matches!(message, Message::Session(SessionMessage::Error(error)) if error.code == ErrorCode::Version);
@@ -51,7 +51,7 @@ fn a_gateway_older_than_0_1_6_is_refused_with_the_way_out() {
 
 #[test]
 fn later_releases_and_other_implementations_are_admitted() {
-    for software in ["0.1.6", "0.1.10+abc", "peer.py"] {
+    for software in ["0.2.0", "0.10.0+abc", "peer.py"] {
         let mut world = joined_by(software);
         world.run_until(SECONDS(20), |w| w.committed("gw-2") >= Some(Index(1)));
         assert!(world.nodes["gw-1"].view(world.now).condition.refusals.is_empty(), "{software}");
@@ -71,7 +71,6 @@ fn the_fields_that_0_1_7_reads_are_sent() {
     assert!(info["level"].as_u64() >= Some(6), "{info}");
     assert_eq!(info["checkpoint_ms"], node.params().consensus.checkpoint_interval.as_millis() as u64);
     assert_eq!((&info["cross_ms"], &info["regional"]), (&json!([5_000, 12_000]), &json!(true)));
-    assert_eq!(published(system::LEADER)["quiet"], true);
 
     let own = node.replica().member(&name("r0-1")).unwrap().clone();
     let info = json!(system::NodeInfo { signs: true, confirms: true, ..own });

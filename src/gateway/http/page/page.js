@@ -118,8 +118,7 @@ function selectionOf(screen, place) {
 async function select(screen, place) {
   const of = selectionOf(screen, place);
   if (!of || (place.at != null && held.selected?.of === of)) return;
-  // An older gateway refuses to select rooms.
-  const rooms = await askRoomsWith(screen.selects(place, held.overview), place).catch(error => (error.status === 400 ? [] : Promise.reject(error)));
+  const rooms = await askRoomsWith(screen.selects(place, held.overview), place);
   if (location.hash === place.hash) held.selected = { of, rooms };
 }
 
