@@ -61,7 +61,7 @@ const RUNTIME: Layers = &[
 ];
 
 const GATEWAY: Layers = &[
-    &["text", "offload", "file_times", "test_poll", "version"],
+    &["text", "offload", "candidates", "file_times", "test_poll", "version"],
     &["tls", "machine", "membership"],
     &["api", "config", "fusion"],
     &["connect", "intake", "names", "own_address", "preflight", "spans"],
@@ -76,8 +76,8 @@ const GATEWAY: Layers = &[
 
 const HTTP: Layers = &[
     &["chart_cache", "compress", "error", "region_cache", "ringing_groups", "shutdown"],
-    &["budget", "extract"],
-    &["auth", "body", "signature"],
+    &["budget", "extract", "pattern_limit"],
+    &["answers", "auth", "body", "signature"],
     &["openapi", "stream_limit", "tls"],
     &["state"],
     &["admission", "ask", "page", "remote", "removals"],

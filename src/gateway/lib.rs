@@ -5,6 +5,7 @@
 // Helpers.
 pub mod text;
 pub(crate) mod offload;
+mod candidates;
 mod file_times;
 #[cfg(test)]
 mod test_poll;

@@ -266,7 +266,7 @@ impl Client {
             announce(cluster);
         }
 
-        match self.authenticated(|| build(addr)).await {
+        match retry::while_busy(request.method(), || self.authenticated(|| build(addr))).await {
             Ok(response) => Ok(response),
             Err(error) if error.is_connect() => Err(NoAnswer::Http(error)),
             Err(error) => Err(NoAnswer::Unanswered(error)),

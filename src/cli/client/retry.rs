@@ -1,7 +1,10 @@
-//! Retries that let long-running commands survive a gateway restart.
+//! Retries that let commands survive a gateway that is busy, or restarts.
 
 use std::cell::Cell;
 use std::time::Duration;
+
+use reqwest::header::RETRY_AFTER;
+use reqwest::{Method, Response, StatusCode};
 
 use crate::error::{CliError, Kind};
 use crate::poll::until_every;
@@ -11,6 +14,38 @@ use crate::print::output::print_note;
 const DOWNTIME_MAX: Duration = Duration::from_secs(60);
 /// Time between attempts.
 const INTERVAL: Duration = Duration::from_millis(200);
+
+/// How long a read waits for a busy gateway, which disconnects stalled clients after 30 s.
+const BUSY_MAX: Duration = Duration::from_secs(45);
+
+/// Sends a read again while the gateway answers 503 with `Retry-After`. Returns the last answer.
+pub(super) async fn while_busy<F: Future<Output = reqwest::Result<Response>>>(
+    method: &Method,
+    send: impl Fn() -> F,
+) -> reqwest::Result<Response> {
+    let mut waited = Duration::ZERO;
+    loop {
+        let response = send().await?;
+        let Some(wait) = retry_after(&response).filter(|wait| method == Method::GET && waited + *wait <= BUSY_MAX)
+        else {
+            return Ok(response);
+        };
+
+        if waited.is_zero() {
+            print_note(&format!("the gateway is busy; trying again for up to {} s", BUSY_MAX.as_secs()));
+        }
+        tokio::time::sleep(wait).await;
+        waited += wait;
+    }
+}
+
+fn retry_after(response: &Response) -> Option<Duration> {
+    if response.status() != StatusCode::SERVICE_UNAVAILABLE {
+        return None;
+    }
+    let seconds: u32 = response.headers().get(RETRY_AFTER)?.to_str().ok()?.parse().ok()?;
+    Some(Duration::from_secs(seconds.max(1).into()))
+}
 
 /// Whether a retry can succeed once the gateway is back.
 pub(crate) fn is_transient(error: &CliError) -> bool {

@@ -71,6 +71,12 @@ impl<'a> Members<'a> {
         unseen
     }
 
+    /// The members of the live estimates with their latest readings, one by one.
+    pub(crate) fn live_ones(mut self) -> impl Iterator<Item = (&'a Sensor, &'a Reading)> {
+        let members = self.sensors.latest().filter(move |(region, sensor, reading)| self.put(region, sensor, reading));
+        members.map(|(_, sensor, reading)| (sensor, reading))
+    }
+
     /// The times in which all sensors of an estimate have a gap.
     pub(crate) fn outages(&self, gaps: &Gaps) -> impl Iterator<Item = Outage> + Send {
         self.by_subject.iter().flat_map(|(subject, sensors)| {

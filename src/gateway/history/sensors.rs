@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use crate::api::history_page::PageRow;
+use crate::candidates::pattern_candidates;
 use crate::history::Record;
 use crate::membership::regions::Regions;
 use crate::names::{PASSES_MAX, covering_pattern};
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::id::RegionId;
-use sensorctl_core::node::Node;
 use sensorctl_core::pattern::{LOAD_PREFIX, Pattern};
 use sensorctl_core::reading::Reading;
+use sensorctl_runtime::runner::{AskError, NodeHandle};
 
 #[derive(Default)]
 pub(crate) struct Sensors {
@@ -20,19 +21,27 @@ pub(crate) struct Sensors {
 
 impl Sensors {
     /// The sensors of a node's replica, at least those that match one of these patterns.
-    pub(crate) fn known_to(node: &Node, patterns: &[String]) -> Self {
+    pub(crate) async fn known_to(node: &NodeHandle, patterns: &[String]) -> Result<Self, AskError> {
         let covering = covering(patterns);
+        let wanted = covering.clone();
+        let copied = node.inspect(move |node, _| (pattern_candidates(node, &wanted), Regions::known_to(node)));
+        let (entries, regions) = copied.await?;
+
         let mut latest = BTreeMap::new();
-        for (key, entry) in node.replica().iter() {
-            let has_history = !key.channel.is_system() && !key.channel.as_str().starts_with(LOAD_PREFIX);
+        for (key, entry) in entries {
+            let has_history = !key.channel.as_str().starts_with(LOAD_PREFIX);
             if has_history
                 && covering.matches_in_any_region(key.origin.as_str(), &key.channel.written())
                 && let Some(reading) = entry.value.reading()
             {
-                latest.insert(Sensor { node: key.origin.clone(), channel: key.channel.clone() }, reading);
+                latest.insert(Sensor { node: key.origin, channel: key.channel }, reading);
             }
         }
-        Self { latest, regions: Regions::known_to(node) }
+        Ok(Self { latest, regions })
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.latest.len()
     }
 
     /// The record of a row, with the metadata that the history omits. `None` if the row has no readings.

@@ -1,4 +1,4 @@
-//! One budget of memory for the bodies of all requests.
+//! A budget of memory that many bodies share: those of requests, or those of answers.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::http::error::Failure;
 
 /// Bytes that long bodies may take together, packed and unpacked.
-const BYTES_MAX: usize = 64 * 1024 * 1024;
+pub(super) const BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bodies up to this size bypass the budget, so that uploads cannot block sensor writes.
 pub(super) const SHORT_BYTES_MAX: usize = 64 * 1024;
 
@@ -32,6 +32,11 @@ impl Default for Budget {
 impl Budget {
     pub(super) fn buffer(&self) -> Buffer {
         Buffer { bytes: Vec::new(), budget: self.clone(), permit: None }
+    }
+
+    /// A share for a body of this length, if that is free. A body that is longer than the budget takes all of it.
+    pub(super) fn claim(&self, length: usize) -> Option<OwnedSemaphorePermit> {
+        self.0.clone().try_acquire_many_owned(length.min(BYTES_MAX) as u32).ok()
     }
 }
 

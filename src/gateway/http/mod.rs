@@ -11,6 +11,7 @@ pub(crate) mod service;
 pub(crate) mod shutdown;
 pub mod state;
 
+mod answers;
 mod ask;
 mod body;
 mod budget;
@@ -19,6 +20,7 @@ mod compress;
 mod error;
 mod extract;
 mod openapi;
+mod pattern_limit;
 mod region_cache;
 mod ringing_groups;
 mod leader_requests;

@@ -19,7 +19,7 @@ use crate::http::relay::{self, Via};
 use crate::http::signature::Signature;
 use crate::http::state::Api;
 use crate::http::stream_limit::StreamLimit;
-use crate::http::{body, error, leader_requests, page, stream_limit};
+use crate::http::{body, error, leader_requests, page, pattern_limit, stream_limit};
 use sensorctl_core::roster::Role;
 use sensorctl_core::spelling::encode;
 
@@ -152,6 +152,11 @@ async fn guard(
         Err(refusal) => return *refusal,
     };
     caller.requester = head.extensions.remove();
+    if !caller.is_forwarded()
+        && let Err(failure) = pattern_limit::check(&head.uri)
+    {
+        return failure.into_response();
+    }
 
     // A stream ends when its caller loses the role.
     let admitted = if streaming != Streaming::Neither {

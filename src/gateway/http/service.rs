@@ -9,8 +9,8 @@ use std::task::Poll;
 
 use axum::body::{Body, HttpBody as _};
 use axum::extract::{DefaultBodyLimit, State};
-use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderValue, Method};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router, middleware};
 use futures_util::{StreamExt as _, stream};
@@ -72,10 +72,17 @@ impl ApiService {
             return failure.into_response();
         }
 
+        let is_limited = has_limited_answer(&request);
+        let disconnect = request.extensions_mut().remove();
         request.extensions_mut().insert(connection);
         // Boxed, to shrink the future that is moved for each posted reading.
         let Ok(response) = Box::pin(offload(self.router.call(request))).await;
-        response
+        if !is_limited {
+            return response;
+        }
+
+        let admitted = self.api.answers.admit(response, connection.forwarded.is_some(), disconnect);
+        admitted.unwrap_or_else(IntoResponse::into_response)
     }
 
     async fn take(&self, connection: Connection, request: Request<Body>) -> Result<Response, Box<Response>> {
@@ -91,6 +98,14 @@ impl ApiService {
         let answer = if is_long { Box::pin(offload(push)).await } else { push.await };
         Ok(answer.map_or_else(IntoResponse::into_response, |Json(reply)| json(&reply)))
     }
+}
+
+/// Whether a long answer to this request counts against the budget. The status must be known in any case, and the files of
+/// the page take no memory for each client.
+fn has_limited_answer(request: &Request<Body>) -> bool {
+    let path = request.uri().path();
+    let is_data = path.starts_with("/v1/") || path == endpoints::METRICS.request.path;
+    request.method() == Method::GET && is_data && path != endpoints::STATUS.request.path
 }
 
 /// Makes a response under the guard. A panic gives a 500, or aborts a body that is already being streamed.

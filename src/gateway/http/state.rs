@@ -17,6 +17,7 @@ use crate::config::AccessConfig;
 use crate::events::{Audit, Events};
 use crate::fusion::Fuser;
 use crate::history::checkpointed::SharedRecord;
+use crate::http::answers::Answers;
 use crate::http::auth::access::{Access, Caller, Connection, OwnGatewayOnly};
 use crate::http::auth::origin::OriginCheck;
 use crate::http::auth::session::Links;
@@ -56,7 +57,9 @@ pub struct Parts {
     pub(super) gate: Arc<OriginCheck>,
     pub(super) keyring: Arc<Keyring>,
     pub(super) access: Arc<Access>,
+    /// For the bodies of requests.
     pub(super) budget: Budget,
+    pub(super) answers: Answers,
     pub(super) audit: Audit,
     /// Who may show the page in a frame.
     pub(super) embed_in: Vec<String>,
@@ -126,6 +129,7 @@ impl Api {
             keyring,
             access,
             budget: Budget::default(),
+            answers: Answers::default(),
             audit: Audit::new(events.clone()),
             embed_in,
             file_with_secrets,

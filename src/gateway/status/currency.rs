@@ -21,7 +21,7 @@ use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::message::uplink::BATCH_INTERVAL;
 use sensorctl_core::node::Node;
 use sensorctl_core::reading::Reading;
-use sensorctl_core::state::entry::Key;
+use sensorctl_core::state::entry::{Key, Value};
 use sensorctl_core::time::{Now, Wall};
 use sensorctl_core::view::{Liveness, MemberView, View};
 
@@ -42,18 +42,25 @@ pub(crate) struct Currency {
     replaced: BTreeSet<Key>,
 }
 
-impl Currency {
+/// What a [`Currency`] needs of the node.
+pub(crate) struct CurrencyInput {
+    currency: Currency,
+    /// The values that may name a device, by region.
+    of_devices: BTreeMap<RegionId, Vec<(Key, Value)>>,
+}
+
+impl CurrencyInput {
     /// As of now. `view` is that of [`super::members::view`].
     pub(crate) fn of(node: &Node, view: &View, rules: Arc<Rules>, now: Now) -> Self {
         let home = &node.params().region;
-        let mut currency = Self::with_lost(view, lost_gateways(node, view, now), rules, now.wall);
+        let mut currency = Currency::with_lost(view, lost_gateways(node, view, now), rules, now.wall);
 
         let metered = view.regions.iter().filter(|region| region.id != *home && region.pays_for_traffic());
         let overdue = now.wall - (BATCH_INTERVAL + BATCH_TRANSIT_MAX);
         currency.received_until = metered.map(|region| (region.id.clone(), overdue)).collect();
 
         let regions = Regions::known_to(node);
-        let mut of_devices: BTreeMap<&RegionId, Vec<(Key, Reading)>> = BTreeMap::new();
+        let mut of_devices: BTreeMap<RegionId, Vec<(Key, Value)>> = BTreeMap::new();
         for (key, entry) in node.replica().iter().filter(|(key, _)| !key.channel.is_system()) {
             let region = regions.get(key.origin).unwrap_or(home);
             if let Some(until) = currency.received_until.get_mut(region) {
@@ -64,17 +71,25 @@ impl Currency {
                 currency.lost.insert(key.origin.clone());
             }
             if entry.value.as_str().contains("device") {
-                of_devices.entry(region).or_default().extend(entry.value.reading().map(|it| (key.to_key(), it)));
+                of_devices.entry(region.clone()).or_default().push((key.to_key(), entry.value.clone()));
             }
         }
+        Self { currency, of_devices }
+    }
 
-        for (region, readings) in of_devices {
-            let replaced = currency.in_scene(region, &readings, |scene| replaced_sensors(&currency.lost, scene));
+    /// Finds the channels that other gateways have taken over. The node need not wait for that.
+    pub(crate) fn finish(self) -> Currency {
+        let Self { mut currency, of_devices } = self;
+        for (region, values) in of_devices {
+            let readings = Vec::from_iter(values.into_iter().filter_map(|(key, value)| Some((key, value.reading()?))));
+            let replaced = currency.in_scene(&region, &readings, |scene| replaced_sensors(&currency.lost, scene));
             currency.replaced.extend(replaced);
         }
         currency
     }
+}
 
+impl Currency {
     /// As of a time at which the readings of the `lost` gateways did not arrive.
     pub(crate) fn with_lost(view: &View, lost: BTreeSet<NodeId>, rules: Arc<Rules>, at: Wall) -> Self {
         let (gone, running): (Vec<_>, Vec<_>) = view.members.iter().partition(|member| lost.contains(&member.node));

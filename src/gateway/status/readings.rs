@@ -1,7 +1,10 @@
 //! The latest readings that a node holds, as rows of the API.
 
+use std::collections::BTreeMap;
+
 use crate::api::model::{ReadingRow, Stopped};
 use crate::api::rfc3339;
+use crate::candidates::pattern_candidates;
 use crate::membership::regions::Regions;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::node::Node;
@@ -11,40 +14,79 @@ use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_core::time::Wall;
 use sensorctl_core::view::Liveness;
 
-/// Rows of what the node holds, by node and channel.
-pub fn matching(node: &Node, pattern: &Pattern, now: Wall) -> Vec<ReadingRow> {
-    judged(node, pattern, now, |_, _, _| None)
-}
+/// No row is shorter in JSON.
+const ROW_BYTES_MIN: usize = 150;
 
-/// Like [`matching`], and `judge` says which readings are not current.
-pub(crate) fn judged(
-    node: &Node,
-    pattern: &Pattern,
+/// A copy of the latest readings that a pattern may match. The node is held only to make it: matching the pattern's globs
+/// and making rows take many times as long.
+pub struct Candidates {
+    pattern: Pattern,
+    entries: Vec<(Key, Entry)>,
+    origins: BTreeMap<NodeId, Origin>,
     now: Wall,
-    judge: impl Fn(&RegionId, &Key, &Reading) -> Option<Stopped>,
-) -> Vec<ReadingRow> {
-    let regions = Regions::known_to(node);
-    let own = &node.params().region;
-    let entries = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
-    entries
-        .filter_map(|(key, entry)| {
-            let region = regions.get(key.origin).unwrap_or(own);
-            if !pattern.matches(region.as_str(), key.origin.as_str(), &key.channel.written()) {
-                return None;
-            }
-            let key = key.to_key();
-            let reading = entry.value.reading()?;
-            let stopped = judge(region, &key, &reading);
-            let row = row(&key, entry, reading, region.as_str(), now);
-            Some(ReadingRow { liveness: liveness(node, &key.origin), stopped, ..row })
-        })
-        .collect()
 }
 
-/// The liveness of a reading's gateway. The responding node is always alive.
-fn liveness(node: &Node, origin: &NodeId) -> Option<String> {
-    let liveness = if *origin == node.params().node { Some(Liveness::Alive) } else { node.liveness_of(origin) };
-    liveness.map(|liveness| liveness.as_str().to_owned())
+/// The latest readings that a pattern matches.
+pub struct Matching(Candidates);
+
+/// What a row says about the gateway of its reading.
+struct Origin {
+    region: RegionId,
+    liveness: Option<Liveness>,
+}
+
+impl Candidates {
+    /// Copies them from a node.
+    pub fn of(node: &Node, pattern: Pattern, now: Wall) -> Self {
+        let entries = pattern_candidates(node, &pattern);
+
+        let regions = Regions::known_to(node);
+        let mut origins = BTreeMap::new();
+        for of_origin in entries.chunk_by(|(a, _), (b, _)| a.origin == b.origin) {
+            let origin = &of_origin[0].0.origin;
+            let region = regions.get(origin).unwrap_or(&node.params().region).clone();
+            // The responding node is always alive.
+            let liveness = if *origin == node.params().node { Some(Liveness::Alive) } else { node.liveness_of(origin) };
+            origins.insert(origin.clone(), Origin { region, liveness });
+        }
+        Self { pattern, entries, origins, now }
+    }
+
+    /// Matches the pattern.
+    pub fn matching(mut self) -> Matching {
+        self.entries.retain(|(key, _)| {
+            let region = &self.origins[&key.origin].region;
+            self.pattern.matches(region.as_str(), key.origin.as_str(), &key.channel.written())
+        });
+        Matching(self)
+    }
+}
+
+impl Matching {
+    /// The least that their rows take in JSON.
+    pub(crate) fn bytes_min(&self) -> usize {
+        self.0.entries.len() * ROW_BYTES_MIN
+    }
+
+    /// Their rows, by node and channel.
+    pub fn rows(&self) -> impl Iterator<Item = ReadingRow> {
+        self.judged_rows(|_, _, _| None)
+    }
+
+    /// Like [`rows`](Self::rows), and `judge` says which readings are not current.
+    pub(crate) fn judged_rows(
+        &self,
+        judge: impl Fn(&RegionId, &Key, &Reading) -> Option<Stopped>,
+    ) -> impl Iterator<Item = ReadingRow> {
+        let Candidates { entries, origins, now, .. } = &self.0;
+        entries.iter().filter_map(move |(key, entry)| {
+            let Origin { region, liveness } = &origins[&key.origin];
+            let reading = entry.value.reading()?;
+            let stopped = judge(region, key, &reading);
+            let liveness = liveness.map(|liveness| liveness.as_str().to_owned());
+            Some(ReadingRow { liveness, stopped, ..row(key, entry, reading, region.as_str(), *now) })
+        })
+    }
 }
 
 /// A row of `get`, or `None` if the entry is no reading.

@@ -11,7 +11,7 @@ use sensorctl_core::pattern::Pattern;
 use sensorctl_gateway::config::{ConfigError, NodeConfig, Overrides};
 use sensorctl_gateway::gateway::{self, Host};
 use sensorctl_gateway::intake::Submitted;
-use sensorctl_gateway::status::readings::matching;
+use sensorctl_gateway::status::readings::Candidates;
 use sensorctl_gateway::text::chain;
 use sensorctl_runtime::runner::{AskError, answer};
 
@@ -105,8 +105,8 @@ impl Gateway {
     /// If the pattern is wrong, or the gateway has stopped.
     pub async fn get(&self, pattern: &str) -> Result<Vec<Reading>, Error> {
         let pattern = Pattern::parse(pattern).map_err(Error::invalid)?;
-        let rows = self.0.node.inspect(move |node, now| matching(node, &pattern, now.wall)).await;
-        Ok(rows.map_err(unavailable)?.into_iter().map(Reading::of).collect())
+        let candidates = self.0.node.inspect(move |node, now| Candidates::of(node, pattern, now.wall)).await;
+        Ok(candidates.map_err(unavailable)?.matching().rows().map(Reading::of).collect())
     }
 
     /// Finishes open requests, announces its departure, flushes pending writes and releases its data directory.

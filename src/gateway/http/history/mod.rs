@@ -17,6 +17,7 @@ use crate::api::gap::Gap;
 use crate::api::history_page::{Page, PageRow};
 use crate::api::model::{CopyWatermark, HistoryPage};
 use crate::api::rfc3339;
+use crate::candidates::pattern_candidates;
 use crate::history::local::{HistoryRequest, read};
 use crate::history::merge::{PageTooShort, end_of_rows, merge};
 use crate::http::error::Failure;
@@ -28,8 +29,8 @@ use remote::{Answers, LocalPart};
 use removed::Removed;
 use sensorctl_core::coverage;
 use sensorctl_core::id::NodeId;
-use sensorctl_core::node::Node;
 use sensorctl_core::pattern::Pattern;
+use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_runtime::task;
 
 /// The limit per process on queries that read concurrently.
@@ -60,7 +61,7 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
 
     let pattern = request.pattern.clone();
     let has_spans = request.every.is_some();
-    let (local, regions, removed, sources, live_channels) = api
+    let (local, regions, removed, sources, candidates) = api
         .node
         .inspect(move |node, _| {
             let regions = Regions::known_to(node);
@@ -70,7 +71,7 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
                 removed.region_of(&source.origin).is_none_or(|region| pattern.matches_region(region.as_str()))
             });
             let local = node.history().map(|history| (history.tails(), history.synced().clone(), history.watermarks()));
-            (local, regions, removed, sources, if has_spans { count_matching(node, &pattern) } else { 0 })
+            (local, regions, removed, sources, if has_spans { pattern_candidates(node, &pattern) } else { Vec::new() })
         })
         .await?;
     let Some((tails, synced, stored_watermarks)) = local else {
@@ -78,6 +79,7 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
     };
 
     // Read this gateway's own store.
+    let live_channels = count_matching(candidates, &request.pattern);
     let store = api.node.history().clone();
     let own = request.clone();
     let home = api.node.params().region.clone();
@@ -162,8 +164,8 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
 }
 
 /// The number of latest entries that match, in whichever region.
-fn count_matching(node: &Node, pattern: &Pattern) -> usize {
-    let keys = node.replica().iter().map(|(key, _)| key);
+fn count_matching(entries: Vec<(Key, Entry)>, pattern: &Pattern) -> usize {
+    let keys = entries.into_iter().map(|(key, _)| key);
     keys.filter(|key| pattern.matches_in_any_region(key.origin.as_str(), &key.channel.written())).count()
 }
 

@@ -28,6 +28,8 @@ use sensorctl_core::time::Wall;
 
 /// Rows that are read at a time.
 const PAGE_ROWS: usize = 20_000;
+/// Readings that are read to see whether a period has too many channels.
+const SAMPLE_ROWS: usize = 2000;
 /// Maximum distinct channel names in the past of the wanted estimates.
 const CHANNELS_MAX: usize = 200;
 
@@ -69,6 +71,34 @@ impl<'a> Selection<'a> {
     fn members(&self) -> Members<'_> {
         Members::new((*self.rules).clone(), self.wanted, &self.sensors)
     }
+
+    /// Refuses a period with too many channels, if that shows without summarizing them.
+    async fn check_channels(&self, api: &Api, period: &Range<Wall>) -> Result<(), Failure> {
+        if self.sensors.len() <= CHANNELS_MAX {
+            return Ok(());
+        }
+
+        let mut live = BTreeSet::new();
+        let mut channels = Channels::default();
+        for (sensor, reading) in self.members().live_ones() {
+            if period.contains(&reading.time) {
+                channels.add(&sensor.channel.written())?;
+            }
+            live.insert(&sensor.channel);
+            if live.len() > CHANNELS_MAX {
+                break;
+            }
+        }
+        if live.len() <= CHANNELS_MAX {
+            return Ok(());
+        }
+
+        // The period may be from before most of these sensors, so its first readings decide.
+        let mut members = self.members();
+        let mut cursor = Cursor::new(&self.patterns, period.clone(), None, SAMPLE_ROWS);
+        let sample = cursor.next_page(&mut ClusterHistory::new(api, period.start)).await?.unwrap_or_default();
+        sample.iter().filter(|row| members.admit(row)).try_for_each(|row| channels.add(&row.template.channel))
+    }
 }
 
 /// The past of some estimates, which is read a page at a time.
@@ -92,6 +122,8 @@ impl<'a> Past<'a> {
         period: Range<Wall>,
         now: Wall,
     ) -> Result<Self, Failure> {
+        selection.check_channels(api, &period).await?;
+
         let Selection { rules, sensors, patterns, .. } = selection;
         let mut history = ClusterHistory::new(api, period.start);
         let mut members = selection.members();
@@ -118,7 +150,7 @@ impl<'a> Past<'a> {
         let Some(mut rows) = self.cursor.next_page(&mut self.history).await? else { return Ok(None) };
         rows.retain(|row| self.members.admit(row));
         for row in &rows {
-            self.channels.add(row)?;
+            self.channels.add(&row.template.channel)?;
             push_record(&mut self.replay, &self.selection.sensors, row, self.history.since);
         }
 
@@ -139,7 +171,7 @@ impl<'a> Past<'a> {
         while let Some(rows) = cursor.next_page(&mut history).await? {
             for row in &rows {
                 if members.admit(row) {
-                    self.channels.add(row)?;
+                    self.channels.add(&row.template.channel)?;
                 }
             }
         }
@@ -164,9 +196,9 @@ impl<'a> Past<'a> {
 struct Channels(BTreeSet<String>);
 
 impl Channels {
-    fn add(&mut self, row: &PageRow) -> Result<(), Failure> {
-        if !self.0.contains(&row.template.channel) {
-            self.0.insert(row.template.channel.clone());
+    fn add(&mut self, channel: &str) -> Result<(), Failure> {
+        if !self.0.contains(channel) {
+            self.0.insert(channel.to_owned());
         }
         if self.0.len() > CHANNELS_MAX {
             let message = format!("at most {CHANNELS_MAX} channels are fused over time, and more match");
@@ -212,7 +244,8 @@ pub(in crate::http) async fn load_all(
 
 /// See [`Sensors::known_to`].
 pub(in crate::http) async fn known_sensors(api: &Api, patterns: Vec<String>) -> Result<Sensors, Failure> {
-    Ok(api.node.inspect(move |node, _| Sensors::known_to(node, &patterns)).await?)
+    let _turn = api.answers.turn().await;
+    Ok(Sensors::known_to(&api.node, &patterns).await?)
 }
 
 /// The summaries that a replay needs.

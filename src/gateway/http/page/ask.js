@@ -4,6 +4,8 @@
 const PATIENCE_MS = 8000;
 /** A small gateway takes longer to read days of history. */
 const HISTORY_PATIENCE_MS = 60e3;
+/** A busy gateway is asked again for so long. It disconnects stalled clients after 30 s. */
+const BUSY_MAX_MS = 45e3;
 
 /** The gateway has answered, and tells nothing. */
 export class Refused extends Error {
@@ -17,9 +19,15 @@ export class Refused extends Error {
 /** @type {(path: string, patience?: number, body?: object) => Promise<any>} */
 export async function ask(path, patience = /^v1\/((fuse\/)?history|alarms\/try)/.test(path) ? HISTORY_PATIENCE_MS : PATIENCE_MS, body) {
   const post = body && { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) };
-  const answer = await fetch(path, { cache: 'no-store', signal: AbortSignal.timeout(patience), ...post });
-  if (answer.ok) return answer.json();
-  throw await refusal(answer);
+  const deadline = performance.now() + BUSY_MAX_MS;
+  for (;;) {
+    const answer = await fetch(path, { cache: 'no-store', signal: AbortSignal.timeout(patience), ...post });
+    if (answer.ok) return answer.json();
+
+    const waitMs = answer.status === 503 ? Number(answer.headers.get('retry-after')) * 1000 : 0;
+    if (!(waitMs > 0) || performance.now() + waitMs > deadline) throw await refusal(answer);
+    await new Promise(resolve => setTimeout(resolve, waitMs));
+  }
 }
 
 /** What an answer says that is an error. */

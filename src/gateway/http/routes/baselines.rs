@@ -42,6 +42,7 @@ pub(super) async fn list(
         return Ok(Json(remote::json(&api, &other, &call, TIMEOUT).await?));
     }
 
+    let _turn = api.answers.turn().await;
     let latest = api.node.inspect(move |node: &Node, _| {
         let own = node.replica().of_origin(&node.params().node).filter(|(key, _)| !key.channel.is_system());
         let own = own.filter(|(key, _)| wanted.as_ref().is_none_or(|wanted| wanted == key.channel));

@@ -71,12 +71,15 @@ pub(super) async fn forget_channels(
 
 /// Suggests the most similar channel of the same gateway.
 async fn nearest(api: &Api, key: Key) -> Result<String, Failure> {
+    let origin = key.origin;
     let channels = move |node: &Node, _| {
-        let stored = node.replica().of_origin(&key.origin).filter(|(stored, _)| !stored.channel.is_system());
-        let names: Vec<_> = stored.map(|(stored, _)| stored.channel.written()).collect();
-        did_you_mean(&key.channel.written(), &names.iter().map(|name| &**name).collect::<Vec<_>>())
+        let stored = node.replica().of_origin(&origin).filter(|(stored, _)| !stored.channel.is_system());
+        Vec::from_iter(stored.map(|(stored, _)| stored.channel.clone()))
     };
-    Ok(api.node.inspect(channels).await?)
+    let channels = api.node.inspect(channels).await?;
+
+    let names: Vec<_> = channels.iter().map(|channel| channel.written()).collect();
+    Ok(did_you_mean(&key.channel.written(), &names.iter().map(|name| &**name).collect::<Vec<_>>()))
 }
 
 pub(super) async fn remove_voter(State(api): State<Api>, Path(node): Path<String>) -> Result<Json<Value>, Failure> {

@@ -13,6 +13,7 @@ use sensorctl_core::node::Node;
 use sensorctl_core::spelling::written;
 
 pub(super) async fn conflicts(State(api): State<Api>) -> Result<Json<DeviceConflicts>, Failure> {
+    let _turn = api.answers.turn().await;
     let own = api.node.inspect(|node: &Node, now| {
         let entries = node.replica().of_origin(&node.params().node).filter(|(key, _)| !key.channel.is_system());
         let values: Vec<_> = entries.map(|(key, entry)| (key.to_key(), entry.value.clone())).collect();
@@ -30,6 +31,7 @@ pub(super) async fn conflicts(State(api): State<Api>) -> Result<Json<DeviceConfl
 }
 
 pub(super) async fn list(State(api): State<Api>) -> Result<Json<Devices>, Failure> {
+    let _turn = api.answers.turn().await;
     let held = api.node.inspect(|node: &Node, _| {
         let entries = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
         Vec::from_iter(entries.map(|(key, entry)| (key.to_key(), entry.value.clone())))

@@ -136,10 +136,10 @@ pub(super) async fn members(
     let latest = readings::latest(&api, readings::parse_pattern(query.pattern.as_deref())?, false).await?;
     let stated = api.node.inspect(|node, _| {
         let stating = node.replica().iter().filter(|(_, entry)| entry.value.as_str().contains("quantity"));
-        let quantities = stating.filter_map(|(key, entry)| Some((key.to_key(), entry.value.reading()?.quantity?)));
-        quantities.collect::<VecMap<_, _>>()
+        Vec::from_iter(stating.map(|(key, entry)| (key.to_key(), entry.value.clone())))
     });
-    let stated = stated.await?;
+    let stated = stated.await?.into_iter().filter_map(|(key, value)| Some((key, value.reading()?.quantity?)));
+    let stated: VecMap<_, _> = stated.collect();
 
     let mut members = Vec::new();
     for row in &latest.readings {

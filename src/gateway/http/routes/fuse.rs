@@ -1,12 +1,12 @@
 //! `GET /v1/fuse` and `/v1/fuse/watch`: estimates of the newest readings, or those of a committed checkpoint.
 
+use std::future::ready;
 use std::time::Duration;
 
 use axum::Json;
+use axum::body::Body;
 use axum::extract::State;
-use axum::response::sse::{Event, KeepAlive};
-use axum::response::{IntoResponse as _, Sse};
-use futures_util::{StreamExt as _, stream};
+use futures_util::{Stream, StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -20,9 +20,10 @@ use crate::http::extract::Query;
 use crate::http::remote::regions;
 use crate::http::routes::checkpoint_names::Checkpoint;
 use crate::http::routes::fuse_changes::Sent;
-use crate::http::routes::watch::Live;
+use crate::http::routes::watch::{KEEP_ALIVE, Live, SILENCE_MAX};
 use crate::http::routes::{fuse_regions, snapshot};
 use crate::http::state::Api;
+use crate::offload::offload;
 use crate::status::members;
 use sensorctl_core::fusion::document::groups_of;
 use sensorctl_core::fusion::estimate::Contribution;
@@ -61,6 +62,7 @@ pub(super) async fn fuse(State(api): State<Api>, Query(query): Query<FuseQuery>)
     }
 
     let taken_at = checkpoint.document.header().taken_at.time.wall();
+    let _turn = api.answers.turn().await;
     let fused = at_checkpoint(&api, &checkpoint, &wanted, query.explain)?;
     Ok(Json(Estimates {
         schema: Estimates::SCHEMA.into(),
@@ -117,6 +119,7 @@ fn order(row: &EstimateRow) -> (&str, Option<&str>, &str, Option<&str>) {
 
 /// The estimates from the latest readings that this gateway holds, and their time.
 async fn of_held_readings(api: &Api, wanted: &EstimateFilter, explain: bool) -> Result<(Wall, Estimates), Failure> {
+    let _turn = api.answers.turn().await;
     let (now, mut gone) = api.node.inspect(|node, now| (now.wall, members::view(node, now).members)).await?;
     gone.retain(|member| {
         matches!(member.liveness, Liveness::Dead | Liveness::Left) && is_wanted(wanted, &member.region)
@@ -321,20 +324,47 @@ pub(super) async fn watch(State(api): State<Api>, Query(query): Query<WatchQuery
             .then(|| of_region(endpoints::FUSE_WATCH, &filter, region).with("interval_ms", interval))
     });
 
-    let start = (api, wanted, ticks, Sent::default());
+    // The first answer is made here, so that it counts against the budget. Later ones take no turn: a client that
+    // stops reading would keep it.
+    let mut sent = Sent::default();
+    ticks.tick().await;
+    let turn = api.answers.turn().await;
+    let first = changed_estimates(&api, &wanted, &mut sent).await?;
+    drop(turn);
+
+    let start = (api, wanted, ticks, sent);
     let updates = stream::unfold(start, |(api, wanted, mut ticks, mut sent)| async move {
         ticks.tick().await;
-        let fused = api.fuser.estimates(&wanted, false).await.ok()?;
-        let now = api.node.inspect(|_, now| now.wall).await.ok()?;
-
-        let mut events = Vec::new();
-        for one in sent.update(fused, &api.node.rules().get(), now) {
-            let data = serde_json::to_string(&labelled(&api, one, now)).expect("a row is JSON");
-            events.push(Ok::<_, !>(Event::default().event("estimate").data(data)));
-        }
-        Some((stream::iter(events), (api, wanted, ticks, sent)))
+        let (events, sent) = offload({
+            let (api, wanted) = (api.clone(), wanted.clone());
+            async move { (changed_estimates(&api, &wanted, &mut sent).await, sent) }
+        })
+        .await;
+        Some((events.ok()?, (api, wanted, ticks, sent)))
     });
 
-    let keep_alive = KeepAlive::new().interval(Duration::from_secs(5));
-    Ok(Live::with_others(Sse::new(updates.flatten()).keep_alive(keep_alive).into_response().into_body(), others))
+    let events = stream::iter([first]).chain(updates).filter(|events| ready(!events.is_empty()));
+    Ok(Live::with_others(with_keep_alive(events), others))
+}
+
+/// An event for each estimate that differs from what was `sent`.
+async fn changed_estimates(api: &Api, wanted: &EstimateFilter, sent: &mut Sent) -> Result<Vec<u8>, Failure> {
+    let fused = api.fuser.estimates(wanted, false).await?;
+    let now = api.node.inspect(|_, now| now.wall).await?;
+
+    let mut events = Vec::new();
+    for one in sent.update(fused, &api.node.rules().get(), now) {
+        events.extend_from_slice(b"event: estimate\ndata: ");
+        serde_json::to_writer(&mut events, &labelled(api, one, now)).expect("a row is JSON");
+        events.extend_from_slice(b"\n\n");
+    }
+    Ok(events)
+}
+
+/// The events, with a comment whenever there has been none for a while.
+fn with_keep_alive(events: impl Stream<Item = Vec<u8>> + Send + 'static) -> Body {
+    Body::from_stream(stream::unfold(Box::pin(events), async |mut events| {
+        let next = tokio::time::timeout(SILENCE_MAX, events.next()).await.unwrap_or_else(|_| Some(KEEP_ALIVE.to_vec()));
+        Some((Ok::<_, !>(next?), events))
+    }))
 }

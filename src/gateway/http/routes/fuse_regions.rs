@@ -119,6 +119,7 @@ async fn latest_summaries(api: &Api, others: Vec<Region>) -> Result<Option<Vec<S
 /// A summary for each of these regions, of the readings that this gateway holds.
 async fn summarize_held(api: &Api, wanted: Vec<RegionId>) -> Result<Vec<Summary>, Failure> {
     let mut readings: VecMap<RegionId, Vec<_>> = wanted.into_iter().map(|region| (region, Vec::new())).collect();
+    let _turn = api.answers.turn().await;
     let collected = api.node.inspect(move |node: &Node, now: Now| {
         let regions = Regions::known_to(node);
         for (key, entry) in node.replica().iter().filter(|(key, _)| !key.channel.is_system()) {

@@ -17,8 +17,7 @@ use sensorctl_core::fusion::estimate::Estimate;
 use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::node::Node;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::state::entry::{Entry, Key, KeyRef};
+use sensorctl_core::state::entry::{Entry, Key, KeyRef, Value};
 use sensorctl_runtime::telemetry::{alarms, fusion, readings};
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -40,7 +39,9 @@ enum Whose {
 
 pub(super) async fn metrics(State(api): State<Api>, Query(query): Query<MetricsQuery>) -> Result<Response, Failure> {
     api.intake.drop_gone().await;
-    let stored = api.node.inspect(move |node, _| stored_readings(node, query.readings)).await?;
+    let _turn = api.answers.turn().await;
+    let values = api.node.inspect(move |node, _| stored_values(node, query.readings)).await?;
+    let stored = Vec::from_iter(values.into_iter().filter_map(|(key, value)| Some((key, value.reading()?))));
     let views = api.fuser.estimates(&EstimateFilter::default(), false).await?;
     let estimates = exported(views, &api.fuser.with_groups(|groups, _| calibrated_channels(groups)).await?);
     let (view, fired) =
@@ -75,12 +76,12 @@ fn calibrated_channels(groups: &Groups) -> BTreeSet<(RegionId, String)> {
     calibrated.collect()
 }
 
-fn stored_readings(node: &Node, whose: Whose) -> Vec<(Key, Reading)> {
-    let read = |(key, entry): (KeyRef<'_>, &Entry)| Some((key.to_key(), entry.value.reading()?));
+fn stored_values(node: &Node, whose: Whose) -> Vec<(Key, Value)> {
+    let copy = |(key, entry): (KeyRef<'_>, &Entry)| (key.to_key(), entry.value.clone());
     let replica = node.replica();
     match whose {
-        Whose::Own => replica.of_origin(&node.params().node).filter_map(read).collect(),
-        Whose::All => replica.iter().filter(|(key, _)| node.gets_readings_of(key.origin)).filter_map(read).collect(),
+        Whose::Own => replica.of_origin(&node.params().node).map(copy).collect(),
+        Whose::All => replica.iter().filter(|(key, _)| node.gets_readings_of(key.origin)).map(copy).collect(),
         Whose::None => Vec::new(),
     }
 }
@@ -89,6 +90,7 @@ fn stored_readings(node: &Node, whose: Whose) -> Vec<(Key, Reading)> {
 mod tests {
     use super::*;
     use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules, SensorRule};
+    use sensorctl_core::reading::Reading;
     use sensorctl_core::time::Wall;
 
     #[test]

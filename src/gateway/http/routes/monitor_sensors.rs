@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::candidates::pattern_candidates;
 use crate::membership::regions::Regions;
 use crate::text::first_few;
 use sensorctl_core::id::{Channel, NodeId};
@@ -30,14 +31,12 @@ impl FollowedSensors {
             .watch(move |key| key.channel.as_str() == system::NODE || may_match(&wanted, &key.origin, &key.channel));
 
         let wanted = pattern.clone();
-        let known = node.inspect(move |node, _| {
-            let entries = node.replica().iter().filter(|(key, _)| may_match(&wanted, key.origin, key.channel));
-            let values: Vec<_> = entries.map(|(key, entry)| (key.to_key(), entry.value.clone())).collect();
-            (values, Regions::known_to(node))
-        });
-        let (values, regions) = known.await?;
+        let known = node.inspect(move |node, _| (pattern_candidates(node, &wanted), Regions::known_to(node)));
+        let (entries, regions) = known.await?;
 
-        let current = values.iter().map(|(key, value)| (key.clone(), describe_reading(&key.channel, value))).collect();
+        let followed = entries.iter().filter(|(key, _)| may_match(&pattern, &key.origin, &key.channel));
+        let current =
+            followed.map(|(key, entry)| (key.clone(), describe_reading(&key.channel, &entry.value))).collect();
         Ok(Self { pattern, regions, changes, current })
     }
 

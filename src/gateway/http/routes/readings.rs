@@ -3,9 +3,9 @@
 use core::fmt::NumBuffer;
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use axum::{Extension, Json};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -13,6 +13,7 @@ use crate::api::endpoints;
 use crate::api::model::{Forwarded, PutReply, ReadingRow, Readings};
 use crate::formats::json::{PushReading, parse_batch};
 use crate::http::ask::stamps;
+use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::remote::regions;
@@ -23,9 +24,9 @@ use crate::http::state::Api;
 use crate::intake::backlog::is_backlog;
 use crate::intake::channel_limit::TooManyChannels;
 use crate::intake::{Submitted, append_channels_to_devices};
-use crate::status::currency::Currency;
+use crate::status::currency::CurrencyInput;
 use crate::status::members;
-use crate::status::readings::judged;
+use crate::status::readings::Candidates;
 use crate::text::first_few;
 use sensorctl_core::event::Ack;
 use sensorctl_core::hlc::Hlc;
@@ -50,11 +51,18 @@ pub(crate) struct ListQuery {
     here: bool,
 }
 
-pub(crate) async fn list(State(api): State<Api>, Query(query): Query<ListQuery>) -> Result<Json<Readings>, Failure> {
+pub(crate) async fn list(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    Query(query): Query<ListQuery>,
+) -> Result<Json<Readings>, Failure> {
     let pattern = parse_pattern(query.pattern.as_deref())?;
     let readings = match &query.as_of {
         Some(name) => at_checkpoint(&api, name, pattern, query.here).await?,
-        None => latest(&api, pattern, query.here).await?,
+        None => {
+            let check_room = |bytes| api.answers.check_room(caller.is_forwarded(), bytes);
+            latest_if_admitted(&api, pattern, query.here, check_room).await?
+        }
     };
     Ok(Json(readings))
 }
@@ -70,7 +78,9 @@ async fn at_checkpoint(api: &Api, name: &str, pattern: Pattern, here: bool) -> R
     };
 
     let snapshot = Snapshot::read(api, &checkpoint, is_wanted).await?;
+    let turn = api.answers.turn().await;
     let readings = snapshot.rows(&pattern, checkpoint.document.header().taken_at.time.wall())?;
+    drop(turn);
 
     // An empty answer would say that those sensors had no readings then.
     let is_regional = checkpoint.group != GroupId::Top;
@@ -125,18 +135,31 @@ async fn other_region_meant(api: &Api, pattern: &Pattern, includes_own: bool) ->
 
 /// The latest readings that match. With `here`, other regions are not asked.
 pub(super) async fn latest(api: &Api, pattern: Pattern, here: bool) -> Result<Readings, Failure> {
-    let wanted_pattern = pattern.clone();
-    let rules = api.node.rules().get();
-    let held = api.node.inspect(move |node, now| {
-        let currency = Currency::of(node, &members::view(node, now), rules, now);
-        judged(node, &wanted_pattern, now.wall, |region, key, reading| currency.of_reading(region, key, reading))
-    });
-    let mut readings = held.await?;
+    latest_if_admitted(api, pattern, here, |_| Ok(())).await
+}
 
+/// Like [`latest`]. `admit` may refuse the rows before they are made, given the least that they take in JSON.
+async fn latest_if_admitted(
+    api: &Api,
+    pattern: Pattern,
+    here: bool,
+    admit: impl FnOnce(usize) -> Result<(), Failure>,
+) -> Result<Readings, Failure> {
     let others = if here { Vec::new() } else { regions::with_own_readings(api, Some(&pattern)).await? };
     let call =
         |region: &RegionId| endpoints::READINGS.with("pattern", pattern.for_region(region.as_str())).with("here", true);
     let survey = regions::ask(api, others, regions::PRESENT, regions::TIMEOUT, call).await;
+
+    let _turn = api.answers.turn().await;
+    let rules = api.node.rules().get();
+    let copied = api.node.inspect(move |node, now| {
+        (Candidates::of(node, pattern, now.wall), CurrencyInput::of(node, &members::view(node, now), rules, now))
+    });
+    let (candidates, currency) = copied.await?;
+    let matching = candidates.matching();
+    admit(matching.bytes_min())?;
+    let currency = currency.finish();
+    let mut readings = Vec::from_iter(matching.judged_rows(|region, key, it| currency.of_reading(region, key, it)));
 
     let mut forwarded = Vec::new();
     for (region, node, theirs) in survey.answers {

@@ -6,20 +6,31 @@ use axum::extract::State;
 use crate::api::stamps::Stamps;
 use crate::http::error::Failure;
 use crate::http::state::Api;
+use sensorctl_core::hlc::Hlc;
 use sensorctl_core::node::Node;
 use sensorctl_core::replica::Share;
-use sensorctl_core::time::Now;
+use sensorctl_core::state::entry::{Key, Scope};
+use sensorctl_core::time::{Now, Wall};
 
 pub(super) async fn stamps(State(api): State<Api>) -> Result<Json<Stamps>, Failure> {
     let is_behind_uplink = api.node.view().await?.metered;
-    Ok(Json(api.node.inspect(move |node, now| held(node, now, is_behind_uplink)).await?))
+    let _turn = api.answers.turn().await;
+    let (horizon, held) = api.node.inspect(move |node, now| held(node, now, is_behind_uplink)).await?;
+
+    let mut stamps = Stamps { schema: Stamps::SCHEMA.into(), horizon_ms: horizon.as_millis(), ..Stamps::default() };
+    for (key, scope, stamp) in held {
+        let list = if scope.is_global() { &mut stamps.global } else { &mut stamps.regional };
+        list.insert(format!("{}:{}", key.origin, key.channel.written()), (stamp.wall().as_millis(), stamp.counter()));
+    }
+    Ok(Json(stamps))
 }
 
-fn held(node: &Node, now: Now, is_behind_uplink: bool) -> Stamps {
+/// The time before which entries have expired, and the readings since then.
+fn held(node: &Node, now: Now, is_behind_uplink: bool) -> (Wall, Vec<(Key, Scope, Hlc)>) {
     let replica = node.replica();
     let horizon = replica.horizon(now.wall);
-    let mut stamps = Stamps { schema: Stamps::SCHEMA.into(), horizon_ms: horizon.as_millis(), ..Stamps::default() };
 
+    let mut held = Vec::new();
     for (_, key, entry) in replica.fingerprints(Share::All) {
         if key.channel.is_system() || entry.stamp.wall() < horizon || replica.hides(key, entry) {
             continue;
@@ -28,10 +39,7 @@ fn held(node: &Node, now: Now, is_behind_uplink: bool) -> Stamps {
         if is_behind_uplink && replica.member(key.origin).is_none_or(|info| info.region != node.params().region) {
             continue;
         }
-
-        let list = if entry.scope.is_global() { &mut stamps.global } else { &mut stamps.regional };
-        let name = format!("{}:{}", key.origin, key.channel.written());
-        list.insert(name, (entry.stamp.wall().as_millis(), entry.stamp.counter()));
+        held.push((key.to_key(), entry.scope, entry.stamp));
     }
-    stamps
+    (horizon, held)
 }

@@ -3,6 +3,7 @@
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -14,6 +15,7 @@ use serde_json::json;
 
 use crate::api::endpoints;
 use crate::api::request::Raw;
+use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::remote::regions;
@@ -22,7 +24,7 @@ use crate::http::routes::rows::RowWriter;
 use crate::http::signature::{Operation, Responder};
 use crate::http::state::Api;
 use crate::membership::regions::Regions;
-use crate::status::readings::matching;
+use crate::status::readings::Candidates;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::node::Node;
 use sensorctl_core::pattern::Pattern;
@@ -52,8 +54,14 @@ pub(super) struct WatchQuery {
 
 /// Events: `reading` with a row as data; `missed` with a number when the watcher was too slow: ask again then; `unreachable`
 /// with the name of a region whose readings are missing from now on.
-pub(super) async fn watch(State(api): State<Api>, Query(query): Query<WatchQuery>) -> Result<Live, Failure> {
+pub(super) async fn watch(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    Query(query): Query<WatchQuery>,
+) -> Result<Live, Failure> {
     let pattern = parse_pattern(query.pattern.as_deref())?;
+
+    let _turn = if query.initial { Some(api.answers.turn().await) } else { None };
 
     // Subscribe first, so that a concurrent change is sent twice rather than missed.
     let wanted = pattern.clone();
@@ -67,13 +75,15 @@ pub(super) async fn watch(State(api): State<Api>, Query(query): Query<WatchQuery
 
     let wanted_pattern = pattern.clone();
     let current = api.node.inspect(move |node: &Node, now: Now| {
-        let initial = if query.initial { matching(node, &wanted_pattern, now.wall) } else { Vec::new() };
-        (initial, Regions::known_to(node))
+        (query.initial.then(|| Candidates::of(node, wanted_pattern, now.wall)), Regions::known_to(node))
     });
-    let (initial, known) = current.await?;
+    let (candidates, known) = current.await?;
     let mut buffer = Vec::new();
-    for row in &initial {
-        append_event(&mut buffer, |buffer| serde_json::to_writer(buffer, row).is_ok());
+    if let Some(initial) = candidates.map(Candidates::matching) {
+        api.answers.check_room(caller.is_forwarded(), initial.bytes_min())?;
+        for row in initial.rows() {
+            append_event(&mut buffer, |buffer| serde_json::to_writer(buffer, &row).is_ok());
+        }
     }
 
     let clock = api.node.clock();

@@ -28,7 +28,7 @@ use crate::http::extract::Query;
 use crate::http::region_cache::ChartPoll;
 use crate::http::routes::history::moment;
 use crate::http::state::Api;
-use crate::status::currency::Currency;
+use crate::status::currency::CurrencyInput;
 use crate::status::reasons;
 use sensorctl_core::fusion::estimate::Subject;
 use sensorctl_core::id::NodeId;
@@ -84,9 +84,10 @@ pub(super) async fn overview(
     let rules = api.node.rules().get();
     let known = api.node.inspect(move |node, now| {
         let view = status::members::view(node, now);
-        (Currency::of(node, &view, rules, now), view, sensors(node), node.history().is_some(), now)
+        (CurrencyInput::of(node, &view, rules, now), view, sensors(node), node.history().is_some(), now)
     });
-    let (mut currency, mut view, mut sensors, has_history, now) = known.await?;
+    let (currency, mut view, mut sensors, has_history, now) = known.await?;
+    let mut currency = currency.finish();
     let at = match &query.at {
         Some(text) => Some(time(text, now.wall, has_history)?),
         None => None,

@@ -1,0 +1,186 @@
+//! Limits the memory of long answers to reads, from the time they are built until their client has taken them.
+//!
+//! Invariant: an answer that holds a share of the budget is either being read, or its client is disconnected soon.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::body::{Body, BodyDataStream, Bytes, HttpBody as _};
+use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use axum::response::Response;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch};
+use tokio_util::sync::CancellationToken;
+
+use crate::http::budget::{BYTES_MAX, Budget, SHORT_BYTES_MAX};
+use crate::http::error::Failure;
+use sensorctl_runtime::task;
+
+/// Answers about all sensors that are built at a time.
+const BUILDERS_MAX: usize = 2;
+/// A client that takes nothing of a long answer for this long is disconnected.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The limits on long answers.
+pub(super) struct Answers {
+    of_clients: Budget,
+    /// Apart from that of clients, so that stalled clients do not make this gateway look silent to the others.
+    of_gateways: Budget,
+    builders: Semaphore,
+    stall_timeout: Duration,
+}
+
+/// Closes the connection of a request when it is cancelled.
+#[derive(Clone, Default)]
+pub(super) struct Disconnect(pub CancellationToken);
+
+/// The share of one answer in the budget.
+struct Share {
+    _permit: OwnedSemaphorePermit,
+    /// True while the connection has bytes of the answer to send. Each further part is a change.
+    awaits_client: watch::Sender<bool>,
+}
+
+/// Bytes that keep their answer's share until the last of them is sent.
+struct Counted {
+    bytes: Bytes,
+    _share: Arc<Share>,
+}
+
+/// Hands the connection a long answer in short parts, which shows whether the client reads.
+struct Delivery {
+    /// What is left of the last chunk of `rest`.
+    chunk: Bytes,
+    rest: BodyDataStream,
+    /// `None` once the first answer of a watch is handed over.
+    share: Option<Arc<Share>>,
+    is_watch: bool,
+}
+
+impl Default for Answers {
+    fn default() -> Self {
+        Self {
+            of_clients: Budget::default(),
+            of_gateways: Budget::default(),
+            builders: Semaphore::new(BUILDERS_MAX),
+            stall_timeout: STALL_TIMEOUT,
+        }
+    }
+}
+
+impl Answers {
+    /// Waits for a turn to build an answer that grows with the number of sensors. Do not ask other gateways during a turn:
+    /// they may be waiting for this one.
+    pub(super) async fn turn(&self) -> SemaphorePermit<'_> {
+        self.builders.acquire().await.expect("the semaphore is never closed")
+    }
+
+    /// Refuses an answer of at least this length before it is built, if it would not fit now.
+    pub(super) fn check_room(&self, is_forwarded: bool, length: usize) -> Result<(), Failure> {
+        if length <= SHORT_BYTES_MAX { Ok(()) } else { self.claim(is_forwarded, length).map(drop) }
+    }
+
+    /// Counts a long answer against the budget until it is sent. Of a stream, the first chunk counts: a watch holds it
+    /// until that is sent, and a download until its end, since its other chunks are no longer.
+    ///
+    /// # Errors
+    /// 503 if the answer does not fit.
+    pub(super) fn admit(
+        &self,
+        response: Response,
+        is_forwarded: bool,
+        disconnect: Option<Disconnect>,
+    ) -> Result<Response, Failure> {
+        let length = response.body().size_hint().exact();
+        if length.is_some_and(|length| length <= SHORT_BYTES_MAX as u64) {
+            return Ok(response);
+        }
+
+        let (mut head, body) = response.into_parts();
+        head.headers.extend(length.map(|length| (CONTENT_LENGTH, length.into())));
+        let mut rest = body.into_data_stream();
+        let first = match rest.next().now_or_never() {
+            Some(Some(Ok(first))) if first.len() > SHORT_BYTES_MAX => first,
+            Some(None) => return Ok(Response::from_parts(head, Body::empty())),
+            short => {
+                return Ok(Response::from_parts(head, Body::from_stream(stream::iter(short.flatten()).chain(rest))));
+            }
+        };
+
+        let (awaits_client, progress) = watch::channel(true);
+        let share = Arc::new(Share { _permit: self.claim(is_forwarded, first.len())?, awaits_client });
+        if let Some(disconnect) = disconnect {
+            task::spawn(disconnect_if_stalled(progress, self.stall_timeout, disconnect));
+        }
+
+        let is_watch = head.headers.get(CONTENT_TYPE).is_some_and(|kind| kind == "text/event-stream");
+        let chunk = Bytes::from_owner(Counted { bytes: first, _share: share.clone() });
+        let mut delivery = Delivery { chunk, rest, share: Some(share), is_watch };
+        Ok(Response::from_parts(head, Body::from_stream(stream::poll_fn(move |cx| delivery.poll(cx)))))
+    }
+
+    fn claim(&self, is_forwarded: bool, length: usize) -> Result<OwnedSemaphorePermit, Failure> {
+        let budget = if is_forwarded { &self.of_gateways } else { &self.of_clients };
+        budget.claim(length).ok_or_else(|| {
+            let why = format!("answers to other requests fill this gateway's {} MiB buffer for them", BYTES_MAX >> 20);
+            Failure::busy(why).hint("ask again in a second, or for fewer sensors")
+        })
+    }
+}
+
+impl Delivery {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, axum::Error>>> {
+        if self.chunk.is_empty() {
+            // An empty slice would keep the whole chunk.
+            self.chunk = Bytes::new();
+            if self.is_watch {
+                self.share = None;
+            }
+
+            match self.rest.poll_next_unpin(cx) {
+                Poll::Ready(Some(Ok(chunk))) => self.chunk = chunk,
+                Poll::Pending => {
+                    self.set_awaits_client(false);
+                    return Poll::Pending;
+                }
+                end => return end,
+            }
+        }
+
+        self.set_awaits_client(true);
+        Poll::Ready(Some(Ok(self.chunk.split_to(self.chunk.len().min(SHORT_BYTES_MAX)))))
+    }
+
+    fn set_awaits_client(&self, awaits_client: bool) {
+        if let Some(share) = &self.share {
+            share.awaits_client.send_replace(awaits_client);
+        }
+    }
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Ends when the answer's share is free again.
+async fn disconnect_if_stalled(
+    mut awaits_client: watch::Receiver<bool>,
+    timeout: Duration,
+    Disconnect(token): Disconnect,
+) {
+    loop {
+        match tokio::time::timeout(timeout, awaits_client.changed()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(_)) => return,
+            Err(_) if *awaits_client.borrow() => return token.cancel(),
+            // The gateway is still reading the next page of a download.
+            Err(_) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
