@@ -11,6 +11,7 @@ mod figure;
 mod host;
 mod load;
 mod pace;
+mod report;
 mod sim;
 mod stats;
 

@@ -9,11 +9,9 @@ mod disk;
 mod driver;
 mod failover;
 mod fusion;
-mod html;
 mod list;
 mod progress;
 mod reconcile;
-mod svg;
 mod throughput;
 mod world;
 

@@ -7,9 +7,9 @@ use crate::bench::convergence::live::show;
 use crate::bench::convergence::result::{Live, Report, Run};
 use crate::bench::convergence::swept::Swept;
 use crate::bench::convergence::table;
-use crate::bench::html::{Chart, Page};
-use crate::bench::svg;
-use crate::bench::svg::{Axis, Line, percent, trim, us};
+use crate::report::html::{Chart, Page};
+use crate::report::svg;
+use crate::report::svg::{Axis, Line, percent, trim, us};
 use sensorctl_cli::print::output::text;
 use sensorctl_core::vec_map::VecSet;
 

@@ -2,7 +2,7 @@
 
 use crate::bench::convergence::result::Run;
 use crate::bench::convergence::setting::Setting;
-use crate::bench::svg::{Axis, trim, us};
+use crate::report::svg::{Axis, trim, us};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Swept {

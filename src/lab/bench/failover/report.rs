@@ -1,9 +1,9 @@
 //! The page of `--report`.
 
 use crate::bench::failover::{Failovers, MEASURED, Report};
-use crate::bench::html::{Chart, Page};
-use crate::bench::svg;
-use crate::bench::svg::{Axis, Line, percent, trim, us};
+use crate::report::html::{Chart, Page};
+use crate::report::svg;
+use crate::report::svg::{Axis, Line, percent, trim, us};
 use crate::stats::PercentilesMs;
 use sensorctl_cli::print::output::text;
 

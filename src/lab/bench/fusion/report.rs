@@ -1,9 +1,9 @@
 //! The page of `--report`.
 
 use crate::bench::fusion::{DETECTIONS, Item, Point, Report, columns};
-use crate::bench::html::{Chart, Page};
-use crate::bench::svg;
-use crate::bench::svg::{Axis, Line, percent, trim};
+use crate::report::html::{Chart, Page};
+use crate::report::svg;
+use crate::report::svg::{Axis, Line, percent, trim};
 use sensorctl_core::fusion::interval::faults_tolerated;
 
 /// A line of a chart: its name, and the function that takes its value from a point.

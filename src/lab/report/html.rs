@@ -7,23 +7,23 @@ use sensorctl_cli::print::output::Column;
 const STYLE: &str = include_str!("page.css");
 
 /// A page that is written from top to bottom.
-pub(super) struct Page(String);
+pub(crate) struct Page(String);
 
 /// A drawing of [`super::svg`], with the text above and below it.
-pub(super) struct Chart {
+pub(crate) struct Chart {
     title: String,
     svg: String,
     note: String,
 }
 
 impl Chart {
-    pub(super) fn new(title: impl Into<String>, svg: String, note: &str) -> Self {
+    pub(crate) fn new(title: impl Into<String>, svg: String, note: &str) -> Self {
         Self { title: title.into(), svg, note: note.to_owned() }
     }
 }
 
 impl Page {
-    pub(super) fn new(benchmark: &str, heading: &str) -> Self {
+    pub(crate) fn new(benchmark: &str, heading: &str) -> Self {
         Self(format!(
             "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \
              content=\"width=device-width, initial-scale=1\"><title>sensorctl bench {benchmark}</title>\
@@ -32,20 +32,20 @@ impl Page {
         ))
     }
 
-    pub(super) fn heading(&mut self, text: &str) {
+    pub(crate) fn heading(&mut self, text: &str) {
         let _ = write!(self.0, "<h2>{}</h2>", escape(text));
     }
 
-    pub(super) fn paragraph(&mut self, text: &str) {
+    pub(crate) fn paragraph(&mut self, text: &str) {
         let _ = write!(self.0, "<p class=\"sub\">{}</p>", escape(text));
     }
 
-    pub(super) fn warning(&mut self, text: &str) {
+    pub(crate) fn warning(&mut self, text: &str) {
         let _ = write!(self.0, "<p class=\"bad\">{}</p>", escape(text));
     }
 
     /// The most important figures, each with what it means.
-    pub(super) fn tiles(&mut self, tiles: impl IntoIterator<Item = (String, String)>) {
+    pub(crate) fn tiles(&mut self, tiles: impl IntoIterator<Item = (String, String)>) {
         self.0.push_str("<div class=\"tiles\">");
         for (figure, what) in tiles {
             let _ =
@@ -54,7 +54,7 @@ impl Page {
         self.0.push_str("</div>");
     }
 
-    pub(super) fn charts(&mut self, charts: &[Chart]) {
+    pub(crate) fn charts(&mut self, charts: &[Chart]) {
         self.0.push_str("<div class=\"charts\">");
         for Chart { title, svg, note } in charts {
             let _ = write!(
@@ -67,12 +67,12 @@ impl Page {
         self.0.push_str("</div>");
     }
 
-    pub(super) fn table<T>(&mut self, columns: &[Column<T>], rows: &[T]) {
+    pub(crate) fn table<T>(&mut self, columns: &[Column<T>], rows: &[T]) {
         self.compared_table(columns, rows.iter().map(|row| (row, None)));
     }
 
     /// A table whose rows may come with an earlier result. Cells that differ from it show both.
-    pub(super) fn compared_table<'a, T: 'a>(
+    pub(crate) fn compared_table<'a, T: 'a>(
         &mut self,
         columns: &[Column<T>],
         rows: impl Iterator<Item = (&'a T, Option<&'a T>)>,
@@ -97,13 +97,13 @@ impl Page {
     }
 
     /// Ends the page with these paragraphs.
-    pub(super) fn finish(self, notes: &[String]) -> String {
+    pub(crate) fn finish(self, notes: &[String]) -> String {
         let notes: String = notes.iter().map(|note| format!("<p>{}</p>", escape(note))).collect();
         format!("{}<footer>{notes}</footer></main></body></html>\n", self.0)
     }
 }
 
 /// Text with the special characters of HTML replaced.
-pub(super) fn escape(text: &str) -> String {
+pub(crate) fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }

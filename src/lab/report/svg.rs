@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use crate::bench::html::escape;
+use crate::report::html::escape;
 
 /// Number of colours in the style of the page.
 const COLOURS: usize = 8;
@@ -15,7 +15,7 @@ const MARGIN: (f64, f64, f64, f64) = (74.0, 16.0, 14.0, 46.0);
 
 /// How a value is placed on an axis.
 #[derive(Clone, Debug)]
-pub(super) struct Axis {
+pub(crate) struct Axis {
     lo: f64,
     hi: f64,
     log: bool,
@@ -29,7 +29,7 @@ pub(super) struct Axis {
 impl Axis {
     /// A logarithmic axis from the power of ten below the values to the one above. Values that are not above zero are
     /// not shown.
-    pub(super) fn log(values: impl Iterator<Item = f64>, title: &'static str, label: fn(f64) -> String) -> Self {
+    pub(crate) fn log(values: impl Iterator<Item = f64>, title: &'static str, label: fn(f64) -> String) -> Self {
         let mut lo = f64::INFINITY;
         let mut hi = 0.0f64;
         for value in values.filter(|value| *value > 0.0) {
@@ -49,24 +49,24 @@ impl Axis {
     }
 
     /// An axis from zero to a little above the largest value.
-    pub(super) fn linear(values: impl Iterator<Item = f64>, title: &'static str, label: fn(f64) -> String) -> Self {
+    pub(crate) fn linear(values: impl Iterator<Item = f64>, title: &'static str, label: fn(f64) -> String) -> Self {
         let hi = values.fold(0.0, f64::max);
         Self { lo: 0.0, hi: if hi > 0.0 { hi * 1.08 } else { 1.0 }, log: false, label, title, marks: None }
     }
 
     /// An axis from `lo` to `hi`.
-    pub(super) fn fixed(lo: f64, hi: f64, title: &'static str, label: fn(f64) -> String) -> Self {
+    pub(crate) fn fixed(lo: f64, hi: f64, title: &'static str, label: fn(f64) -> String) -> Self {
         Self { lo, hi, log: false, label, title, marks: None }
     }
 
     /// Puts the grid lines at exactly these values.
-    pub(super) fn marked(mut self, values: impl Iterator<Item = f64>) -> Self {
+    pub(crate) fn marked(mut self, values: impl Iterator<Item = f64>) -> Self {
         self.marks = Some(values.collect());
         self
     }
 
     /// Position of a value on the axis, from 0 to 1.
-    pub(super) fn fraction(&self, value: f64) -> f64 {
+    pub(crate) fn fraction(&self, value: f64) -> f64 {
         let position = if self.log {
             (value.max(self.lo) / self.lo).ln() / (self.hi / self.lo).ln()
         } else {
@@ -76,7 +76,7 @@ impl Axis {
     }
 
     /// Values that get a grid line.
-    pub(super) fn ticks(&self) -> Vec<f64> {
+    pub(crate) fn ticks(&self) -> Vec<f64> {
         if let Some(marks) = &self.marks {
             return marks.clone();
         }
@@ -100,7 +100,7 @@ fn nice_step(rough: f64) -> f64 {
 }
 
 /// A line through points.
-pub(super) struct Line {
+pub(crate) struct Line {
     name: String,
     style: usize,
     dashed: bool,
@@ -110,32 +110,32 @@ pub(super) struct Line {
 
 impl Line {
     /// A line with its name in the legend and the number of its colour. The points are ordered by x, and get dots.
-    pub(super) fn new(name: impl Into<String>, style: usize, points: impl IntoIterator<Item = (f64, f64)>) -> Self {
+    pub(crate) fn new(name: impl Into<String>, style: usize, points: impl IntoIterator<Item = (f64, f64)>) -> Self {
         Self { name: name.into(), style: style % COLOURS, dashed: false, dots: true, points: Vec::from_iter(points) }
     }
 
     /// For something to compare with.
-    pub(super) fn dashed(self) -> Self {
+    pub(crate) fn dashed(self) -> Self {
         Self { dashed: true, ..self }
     }
 
-    pub(super) fn without_dots(self) -> Self {
+    pub(crate) fn without_dots(self) -> Self {
         Self { dots: false, ..self }
     }
 }
 
 /// The x values of all points.
-pub(super) fn xs(lines: &[Line]) -> impl Iterator<Item = f64> {
+pub(crate) fn xs(lines: &[Line]) -> impl Iterator<Item = f64> {
     lines.iter().flat_map(|line| &line.points).map(|(x, _)| *x)
 }
 
 /// The y values of all points.
-pub(super) fn ys(lines: &[Line]) -> impl Iterator<Item = f64> {
+pub(crate) fn ys(lines: &[Line]) -> impl Iterator<Item = f64> {
     lines.iter().flat_map(|line| &line.points).map(|(_, y)| *y)
 }
 
 /// A chart with lines. Those without points are left out.
-pub(super) fn lines(x: &Axis, y: &Axis, lines: &[Line]) -> String {
+pub(crate) fn lines(x: &Axis, y: &Axis, lines: &[Line]) -> String {
     let mut svg = Svg::with_y_axis(y);
     for tick in x.ticks() {
         let px = at_x(x.fraction(tick));
@@ -165,7 +165,7 @@ pub(super) fn lines(x: &Axis, y: &Axis, lines: &[Line]) -> String {
 }
 
 /// A chart with a stacked bar for each name. The values of a bar belong to the `parts`, from the bottom up.
-pub(super) fn bars(
+pub(crate) fn bars(
     title: &'static str,
     label: fn(f64) -> String,
     parts: &[&str],
@@ -193,7 +193,7 @@ pub(super) fn bars(
 }
 
 /// A heat map of `bins` rows and columns. Darker cells have larger values, and unknown values stay empty.
-pub(super) fn heat(bins: usize, cells: &[Option<f64>], row: &str, column: &str, label: fn(f64) -> String) -> String {
+pub(crate) fn heat(bins: usize, cells: &[Option<f64>], row: &str, column: &str, label: fn(f64) -> String) -> String {
     let side = 300.0;
     let left = 64.0;
     let top = 12.0;
@@ -294,7 +294,7 @@ impl Svg {
 }
 
 /// A time in µs as a label.
-pub(super) fn us(us: f64) -> String {
+pub(crate) fn us(us: f64) -> String {
     match us {
         0.0 => "0".to_owned(),
         us if us < 1000.0 => format!("{} µs", trim(us)),
@@ -304,13 +304,13 @@ pub(super) fn us(us: f64) -> String {
 }
 
 /// A number with few digits, as a label.
-pub(super) fn trim(value: f64) -> String {
+pub(crate) fn trim(value: f64) -> String {
     let text = if value < 10.0 { format!("{value:.2}") } else { format!("{value:.0}") };
     if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.').to_owned() } else { text }
 }
 
 /// A share as a label in percent.
-pub(super) fn percent(share: f64) -> String {
+pub(crate) fn percent(share: f64) -> String {
     format!("{}%", trim(share * 100.0))
 }
 

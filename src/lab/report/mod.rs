@@ -1,0 +1,4 @@
+//! The pages of `--report`, and their charts.
+
+pub(crate) mod html;
+pub(crate) mod svg;
