@@ -14,6 +14,8 @@ mod pace;
 mod report;
 mod sim;
 mod stats;
+mod threshold;
+mod verdict;
 
 use std::time::Duration;
 

@@ -84,8 +84,8 @@ pub(crate) fn integer_median(values: impl IntoIterator<Item = u64>) -> u64 {
     median(values.into_iter().map(|value| value as f64)).unwrap_or(0.0) as u64
 }
 
-/// When the update with this number, or else the next newer one, arrived. `arrivals` are numbers with their times, in
-/// ascending order.
+/// When the update with this number or stamp, or else the next newer one, arrived. `arrivals` are numbers or stamps with
+/// their times, in ascending order.
 pub(crate) fn first_arrival(arrivals: &[(u64, u64)], number: u64) -> Option<u64> {
     Some(arrivals.get(arrivals.partition_point(|(other, _)| *other < number))?.1)
 }

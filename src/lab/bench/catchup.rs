@@ -14,9 +14,11 @@ use crate::bench::pool::WorkerPool;
 use crate::bench::pool::orders::{AwaitKeys, FLOOD_TIMEOUT, Flood, Share, Stream};
 use crate::bench::pool::plan::{PoolPlan, Schedule};
 use crate::figure;
-use crate::figure::{Figure, Threshold, number, time};
+use crate::figure::{Figure, number, time};
 use crate::host::Host;
 use crate::stats::{Percentiles, integer_median};
+use crate::threshold::{self, Threshold};
+use crate::verdict::Verdict;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, duration_us, or_dash, text};
@@ -24,8 +26,8 @@ use sensorctl_runtime::clock::machine_micros;
 
 #[derive(Args)]
 #[command(
-    after_help = "Three nodes hold the entries, each in its own process. A fourth joins with an empty store while the \
-    three keep pushing updates. Then one of the three is paused with SIGSTOP while another takes writes."
+    after_help = figure::help("Three nodes hold the entries, each in its own process. A fourth joins with an empty store while the \
+    three keep pushing updates. Then one of the three is paused with SIGSTOP while another takes writes.", FIGURES)
 )]
 pub(super) struct CatchupArgs {
     /// Number of entries that the gateways hold
@@ -108,7 +110,7 @@ const LEAD_TIME_US: u64 = 50_000;
 
 const FIGURES: &[Figure<Report>] = &[
     time("newcomer", |report| report.newcomers(|newcomer| newcomer.held_us)),
-    number("push", 1, |report| {
+    number("push", "factor", 1, |report| {
         let before = report.newcomers(|newcomer| newcomer.push_before.p99_us)?;
         Some(report.newcomers(|newcomer| newcomer.push_meanwhile.p99_us)? / before.max(1.0))
     }),
@@ -188,7 +190,7 @@ fn memory(kib: Option<u64>) -> String {
 }
 
 pub(super) async fn run(driver: &Driver<'_>, args: CatchupArgs) -> Result<(), CliError> {
-    figure::check(&args.threshold, FIGURES)?;
+    threshold::check("--threshold", &args.threshold, FIGURES)?;
     let progress = driver.progress(u64::from(args.newcomers) + u64::from(args.pause_s > 0), "starting");
     let host = Host::here();
 
@@ -209,7 +211,7 @@ pub(super) async fn run(driver: &Driver<'_>, args: CatchupArgs) -> Result<(), Cl
         table: &|wide| format_report(&report, wide),
         notes: &[report.host.line(), note],
         page: None,
-        verdict: figure::check_thresholds(&args.threshold, FIGURES, [&report], |_| String::new()),
+        verdict: Verdict::of(&args.threshold, FIGURES, [&report], |_| String::new()),
     })
 }
 

@@ -14,9 +14,11 @@ use crate::bench::pool::WorkerPool;
 use crate::bench::pool::mark::Mark;
 use crate::bench::pool::plan::{PoolPlan, name};
 use crate::figure;
-use crate::figure::{Figure, Measured, Threshold, measured, time, verdict};
+use crate::figure::{Figure, measured, time};
 use crate::host::Host;
 use crate::stats::Percentiles;
+use crate::threshold::{self, Threshold};
+use crate::verdict::{Measured, Verdict};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, duration_us, number, or_dash, text};
@@ -24,9 +26,9 @@ use sensorctl_core::rng::Rng;
 use sensorctl_runtime::clock::machine_micros;
 
 #[derive(Args)]
-#[command(after_help = "Each node is a process. One random node at a time dies, and comes back once all others have \
-    declared it dead. Thresholds: p50, p99 and max over all surviving nodes; last_p50, last_p99 and last_max for the \
-    last node to notice. They apply to every row, or with the prefix killed_ or stopped_ only to rows of that kind.")]
+#[command(after_help = figure::help("Each node is a process. One random node at a time dies, and comes back once all others have \
+    declared it dead. The figures p50, p99 and max are over all surviving nodes, and those with last_ of the \
+    last node to notice. Thresholds apply to every row, or with the prefix killed_ or stopped_ only to rows of that kind.", FIGURES))]
 pub(super) struct DeathArgs {
     /// Number of gateways; several values, separated by commas, are measured one after another
     #[arg(long, default_value = "3,10,30", value_name = "N,...")]
@@ -115,7 +117,7 @@ const COLUMNS: &[Column<Deaths>] = &[
 ];
 
 pub(super) async fn run(driver: &Driver<'_>, args: DeathArgs) -> Result<(), CliError> {
-    figure::check(&args.threshold, FIGURES)?;
+    threshold::check("--threshold", &args.threshold, FIGURES)?;
     if let Some(wrong) = args.nodes.0.iter().find(|nodes| !NODES.contains(nodes)) {
         let (least, most) = NODES.into_inner();
         return Err(CliError::usage(format!("--nodes {wrong}: use {least} to {most}; each node is a process")));
@@ -255,18 +257,15 @@ impl Deaths {
     }
 }
 
-fn check_thresholds(figures: &[Deaths], thresholds: &[Threshold]) -> Result<(), CliError> {
-    let mut missed = Vec::new();
+fn check_thresholds(figures: &[Deaths], thresholds: &[Threshold]) -> Verdict {
+    let mut verdict = Verdict::default();
     for threshold in thresholds {
-        let applicable = figures.iter().filter(|of| figure::value(FIGURES, threshold.metric(), *of).is_some());
-        let measured = applicable.map(|of| Measured {
-            setting: format!("{} gateways, one {}", of.nodes, of.how.as_str()),
-            of,
-            invalid_reason: None,
-        });
-        missed.extend(figure::missed(std::slice::from_ref(threshold), FIGURES, &measured.collect::<Vec<_>>()));
+        let applicable = figures.iter().filter(|of| figure::value(FIGURES, threshold.figure(), *of).is_some());
+        let setting = |of: &Deaths| format!("{} gateways, one {}", of.nodes, of.how.as_str());
+        let measured: Vec<_> = applicable.map(|of| Measured::valid(setting(of), of)).collect();
+        verdict.compare(threshold, FIGURES, &measured);
     }
-    verdict(&missed)
+    verdict
 }
 
 #[cfg(test)]

@@ -11,17 +11,19 @@ use serde::Serialize;
 
 use crate::bench::driver::{Driver, Outcome};
 use crate::figure;
-use crate::figure::{Figure, Threshold};
+use crate::figure::Figure;
 use crate::host::Host;
+use crate::threshold::{self, Threshold};
+use crate::verdict::Verdict;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, number};
 
 #[derive(Args)]
 #[command(
-    after_help = "Gateways with simulated sensors run with the defaults, and one of them has its data in DIR. The \
+    after_help = figure::help("Gateways with simulated sensors run with the defaults, and one of them has its data in DIR. The \
     result counts all writes to DIR's block device, including the file system's journal and other programs, so use an \
-    otherwise idle device. Threshold: mb_a_day."
+    otherwise idle device.", FIGURES)
 )]
 pub(super) struct DiskArgs {
     /// Number of gateways per region; all but the first keep their data in /dev/shm
@@ -69,7 +71,7 @@ struct Writes {
     regions: u32,
 }
 
-const FIGURES: &[Figure<Writes>] = &[figure::number("mb_a_day", 1, |writes| Some(writes.mb_a_day))];
+const FIGURES: &[Figure<Writes>] = &[figure::number("mb_a_day", "MB a day", 1, |writes| Some(writes.mb_a_day))];
 
 const COLUMNS: &[Column<Writes>] = &[
     number("sensors", |writes| writes.sensors.to_string()),
@@ -84,7 +86,7 @@ const START: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(driver: &Driver<'_>, args: DiskArgs) -> Result<(), CliError> {
     CliError::require_linux("`bench disk`", "run it on a gateway, whose kernel counts what is written")?;
-    figure::check(&args.threshold, FIGURES)?;
+    threshold::check("--threshold", &args.threshold, FIGURES)?;
     let writes = measure(&args).await?;
 
     let report = Report { schema: "sensorctl/bench-disk/v1", host: Host::here(), writes };
@@ -94,9 +96,7 @@ pub(super) async fn run(driver: &Driver<'_>, args: DiskArgs) -> Result<(), CliEr
         table: &|wide| output::table(COLUMNS, [&writes], wide),
         notes: &[],
         page: None,
-        verdict: figure::check_thresholds(&args.threshold, FIGURES, [&writes], |writes| {
-            format!("{} sensors", writes.sensors)
-        }),
+        verdict: Verdict::of(&args.threshold, FIGURES, [&writes], |writes| format!("{} sensors", writes.sensors)),
     })
 }
 

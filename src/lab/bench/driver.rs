@@ -9,6 +9,8 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 
 use crate::bench::progress;
+use crate::report::html;
+use crate::verdict::Verdict;
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
@@ -33,8 +35,8 @@ pub(super) struct Outcome<'a, D, R> {
     pub notes: &'a [String],
     /// The file of `--report`, and its HTML.
     pub page: Option<(&'a Path, String)>,
-    /// An error if a threshold is missed, or the result is incomplete.
-    pub verdict: Result<(), CliError>,
+    /// Whether the thresholds are met, and the result is complete.
+    pub verdict: Verdict,
 }
 
 impl<'a> Driver<'a> {
@@ -59,20 +61,17 @@ impl<'a> Driver<'a> {
     pub(super) fn finish(&self, outcome: Outcome<'_, impl Serialize, impl Serialize>) -> Result<(), CliError> {
         self.end_progress();
 
-        let mut shown = output::print_with(self.cx.format, outcome.document, outcome.rows, outcome.table);
+        let document = outcome.verdict.added_to(outcome.document);
+        let shown = output::print_with(self.cx.format, &document, outcome.rows, outcome.table);
         if self.cx.format.is_for_people() && !outcome.notes.is_empty() {
             print_note(&format!("\n{}", outcome.notes.join("\n")));
         }
 
-        if let Some((path, html)) = outcome.page {
-            match std::fs::write(path, html) {
-                Ok(()) => print_note(&format!("report: {}", path.display())),
-                Err(error) => shown = Err(CliError::because(format!("cannot write {}", path.display()), &error)),
-            }
-        }
+        let saved = outcome.page.map_or(Ok(()), |(path, page)| html::save(path, &page));
+        let concluded = outcome.verdict.print(self.cx.format);
 
         // A reader that has closed the pipe does not make a missed threshold a success.
-        outcome.verdict.and(shown)
+        outcome.verdict.into_result().and(saved).and(shown).and(concluded)
     }
 
     fn end_progress(&self) {

@@ -8,6 +8,7 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::bench::driver::{Driver, Outcome};
+use crate::verdict::Verdict;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, number};
@@ -108,7 +109,7 @@ pub(super) fn run(driver: &Driver<'_>, args: &ReconcileArgs) -> Result<(), CliEr
         table: &|wide| output::table(COLUMNS, &report.runs, wide),
         notes: &[],
         page: None,
-        verdict: Ok(()),
+        verdict: Verdict::default(),
     })
 }
 

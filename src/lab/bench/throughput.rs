@@ -10,9 +10,11 @@ use crate::bench::pool::WorkerPool;
 use crate::bench::pool::orders::{AwaitHotKey, FLOOD_TIMEOUT, Flood, FloodShare, HotKeyState, WriteHotKey};
 use crate::bench::pool::plan::{PoolPlan, Traffic};
 use crate::figure;
-use crate::figure::{Figure, Threshold, number, time};
+use crate::figure::{Figure, number, time};
 use crate::host::Host;
 use crate::stats::median;
+use crate::threshold::{self, Threshold};
+use crate::verdict::Verdict;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, NONE, or_dash, text, wide};
@@ -20,10 +22,10 @@ use sensorctl_core::vec_map::VecMap;
 
 #[derive(Args)]
 #[command(
-    after_help = "A flood writes every key once, so that nothing coalesces, and ends when all nodes hold all keys. \
+    after_help = figure::help("A flood writes every key once, so that nothing coalesces, and ends when all nodes hold all keys. \
     The hot key is written one update at a time for a while; the result is the time from the last write until all \
     nodes hold its value. All nodes share this machine's processors with the writer, so results are more meaningful \
-    with more processors."
+    with more processors.", FIGURES)
 )]
 pub(super) struct ThroughputArgs {
     /// Number of gateways, each in its own process
@@ -105,8 +107,8 @@ struct Hot {
 }
 
 const FIGURES: &[Figure<Report>] = &[
-    number("rate", 0, |report| Some(report.updates_per_s)),
-    number("accepted", 0, |report| Some(report.accepted_per_s)),
+    number("rate", "updates a second", 0, |report| Some(report.updates_per_s)),
+    number("accepted", "updates a second", 0, |report| Some(report.accepted_per_s)),
     time("hot", |report| Some(report.hot_to_all_us? as f64)),
 ];
 
@@ -171,7 +173,7 @@ fn columns<'a>() -> [Column<Line<'a>>; 9] {
 }
 
 pub(super) async fn run(driver: &Driver<'_>, args: ThroughputArgs) -> Result<(), CliError> {
-    figure::check(&args.threshold, FIGURES)?;
+    threshold::check("--threshold", &args.threshold, FIGURES)?;
     let plan = PoolPlan { history: args.history, ..PoolPlan::processes(args.nodes as usize) };
     let host = Host::here();
     let steps = args.repetitions * if args.hot_ms > 0 { 2 } else { 1 };
@@ -211,7 +213,7 @@ pub(super) async fn run(driver: &Driver<'_>, args: ThroughputArgs) -> Result<(),
         table: &|wide| format_report(&report, wide),
         notes: &[report.host.line(), note],
         page: None,
-        verdict: figure::check_thresholds(&args.threshold, FIGURES, [&report], |_| String::new()),
+        verdict: Verdict::of(&args.threshold, FIGURES, [&report], |_| String::new()),
     })
 }
 

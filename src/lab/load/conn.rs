@@ -28,7 +28,7 @@ pub(super) enum RequestError {
     NotReady,
     /// The gateway is not the leader, and names another one.
     Redirect,
-    /// Any other status than 2xx.
+    /// Any other status than 2xx, or an acknowledgement without the stamps of its readings.
     Refused,
     /// The run ended while the request still waited for a connection.
     NotSent,
@@ -122,18 +122,19 @@ impl Conn {
         Ok((answer.status(), Body::new(answer.into_body()).into_data_stream()))
     }
 
-    /// Sends a request and reads the whole answer.
+    /// Sends a request, and hands each part of the answer's body to `on_part`.
     pub(super) async fn ask(
         &mut self,
         method: Method,
         path: &str,
         body: Vec<u8>,
         limit: Duration,
+        mut on_part: impl FnMut(&[u8]),
     ) -> Result<(), RequestError> {
         let response = async {
             let (status, mut body) = self.send(method, path, Body::from(body)).await?;
             while let Some(bytes) = body.next().await {
-                bytes.map_err(|_| RequestError::Connection)?;
+                on_part(&bytes.map_err(|_| RequestError::Connection)?);
             }
             if status.is_success() { Ok(()) } else { Err(RequestError::of(status)) }
         };

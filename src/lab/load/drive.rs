@@ -1,19 +1,23 @@
 //! Does one run: a thread hands out each operation when it is due, connections send them, and watchers record when the
 //! readings reach each gateway.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use hyper::Method;
+use serde::Deserialize;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::Interval;
 
+use crate::load::arrivals::{Acked, Channels, Convergence, PREFIX, Seen, Target, parse_stamp};
 use crate::load::conn::{Conn, Login, RequestError};
 use crate::load::schedule::{Kind, Op, Plan};
-use crate::load::stats::{Arrivals, Outcome, Stats};
+use crate::load::stats::{Outcome, Stats};
+use crate::load::timeline::Timeline;
+use crate::load::watch::Watcher;
 use crate::pace;
 use sensorctl_cli::error::CliError;
 use sensorctl_runtime::clock::machine_micros;
@@ -24,8 +28,8 @@ use sensorctl_runtime::task;
 pub(super) struct Job {
     /// The operations with their times.
     pub plan: Plan,
-    /// API addresses of the target gateways. Operations refer to them by index.
-    pub targets: Vec<String>,
+    /// Operations refer to these by index.
+    pub targets: Vec<Target>,
     /// The target that was leader at the start. Linearizable reads go there.
     pub leader: Option<usize>,
     /// For a closed cluster.
@@ -34,10 +38,9 @@ pub(super) struct Job {
     pub unwatched: Vec<String>,
     /// API addresses of the gateways that are watched.
     pub watched: Vec<String>,
-    /// Number of channels on each target.
-    pub channels: u64,
-    /// Whether the channels are named so that gateways treat them as sensors.
-    pub is_diagnosed: bool,
+    /// True if the cluster has several regions.
+    pub has_regions: bool,
+    pub channels: Arc<Channels>,
     /// Size of the note in each reading, in bytes.
     pub payload: usize,
     /// How safe a reading must be before it is acknowledged.
@@ -46,9 +49,6 @@ pub(super) struct Job {
     pub connections: Option<usize>,
     /// How long a request may take, if the user has set it.
     pub timeout: Option<Duration>,
-    /// Number of the first reading. All other runs use other numbers, so their readings are not mistaken for those of
-    /// this run.
-    pub base: u64,
 }
 
 /// Most connections to one gateway, which takes 512 from all clients together.
@@ -85,27 +85,14 @@ impl Job {
     fn waits_for_checkpoints(&self) -> bool {
         self.ack == "checkpoint"
     }
-
-    /// The channel of a reading.
-    pub(super) fn channel(&self, number: u64) -> u64 {
-        number % self.channels
-    }
-
-    /// An id for a reading's channel, unique across all targets.
-    pub(super) fn key(&self, op: &Op, number: u64) -> u64 {
-        op.target as u64 * self.channels + self.channel(number)
-    }
 }
 
 /// Result of a run.
 pub(super) struct RunResult {
     pub stats: Stats,
-    /// Acknowledged writes.
-    pub acked: Vec<Op>,
-    /// What each watcher has seen.
-    pub seen: Vec<Arrivals>,
-    /// Number of changes that the watchers missed because they lagged.
-    pub gaps: u64,
+    /// `None` if no gateway was watched.
+    pub convergence: Option<Convergence>,
+    pub timeline: Timeline,
 }
 
 /// What the progress bar shows.
@@ -117,8 +104,6 @@ pub(super) struct Live {
     pub done: AtomicU64,
 }
 
-/// Prefix of the channels that are written. By default, gateways do not treat those directly below it as sensors.
-pub(crate) const CHANNELS: &str = "sensorctl-load";
 /// Time to open connections before the first operation is due.
 const LEAD_TIME_US: u64 = 100_000;
 /// How long the last acknowledged readings may take to reach the watchers.
@@ -126,17 +111,14 @@ const SEEN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs a job to its end, or until `stop`.
 pub(super) async fn run(job: &Job, live: &Arc<Live>, stop: &Arc<AtomicBool>) -> Result<RunResult, CliError> {
-    let mut watchers = Vec::new();
-    for addr in &job.watched {
-        watchers.push(Watcher::start(addr, job.login.clone(), job.base).await?);
-    }
+    let watchers = start_watchers(job).await?;
 
     let begun_us = machine_micros() + LEAD_TIME_US;
     let (sender, mut received) = mpsc::unbounded_channel();
     let mut queues = Vec::new();
     let mut workers = JoinSet::new();
     let shared = Arc::new(job.clone());
-    for addr in &job.targets {
+    for Target { addr, .. } in &job.targets {
         let (queue, ops) = async_queue();
         queues.push(queue);
         for _ in 0..job.connections() {
@@ -147,20 +129,52 @@ pub(super) async fn run(job: &Job, live: &Arc<Live>, stop: &Arc<AtomicBool>) -> 
     let pacing = dispatch_on_schedule(job, queues, begun_us, stop.clone());
 
     let mut stats = Stats::new(job.plan.lateness_allowed_us());
+    let requests = job.plan.ramp.readings(job.plan.duration) / job.plan.batch as u64;
+    let mut timeline = Timeline::new(job.plan.duration, requests);
     let mut acked = Vec::new();
-    while let Some(outcome) = received.recv().await {
+    while let Some((outcome, stamps)) = received.recv().await {
         stats.add(&outcome);
-        if outcome.op.kind == Kind::Put && outcome.result.is_ok() {
-            acked.push(outcome.op);
+        timeline.add(&outcome);
+        if !stamps.is_empty() {
+            acked.push(Acked { op: outcome.op, stamps });
         }
         live.done.fetch_add(outcome.op.batch.max(1) as u64, Ordering::Relaxed);
         live.recent.lock().expect("the lock is not poisoned").push(outcome);
     }
     pacing.await.expect("the pacing thread does not panic");
 
-    acked.sort_by_key(|op| op.first);
-    let (seen, gaps) = collect(watchers, &last_of_each_channel(job, &acked), begun_us).await;
-    Ok(RunResult { stats, acked, seen, gaps })
+    let seen = finish_watchers(watchers, &acked, &job.channels).await;
+    let on_arrival = |due_us, to_all_us| timeline.add_arrival(due_us, to_all_us);
+    let convergence =
+        (!seen.is_empty()).then(|| Convergence::of(&acked, &seen, (&job.targets, &job.channels), begun_us, on_arrival));
+    Ok(RunResult { stats, convergence, timeline })
+}
+
+async fn start_watchers(job: &Job) -> Result<Vec<Watcher>, CliError> {
+    let mut watchers = Vec::new();
+    for addr in &job.watched {
+        let mut watcher = Watcher::new(addr.clone(), job.login.clone(), job.channels.clone());
+        // A gateway that fetches the readings of other regions on demand may get that stream only after the first
+        // writes. Those are then among the current readings.
+        let opened = watcher.open(job.has_regions).await;
+        opened.map_err(|problem| CliError::unreachable(format!("cannot watch {addr}: {} error", problem.as_str())))?;
+        watchers.push(watcher);
+    }
+    Ok(watchers)
+}
+
+/// Waits until every watcher has seen the newest reading of each channel, or until the timeout.
+async fn finish_watchers(mut watchers: Vec<Watcher>, acked: &[Acked], channels: &Channels) -> Vec<Seen> {
+    let mut newest = HashMap::new();
+    for (channel, stamp) in acked.iter().flat_map(|write| write.readings(channels)) {
+        let known = newest.entry(channel).or_insert(stamp);
+        *known = stamp.max(*known);
+    }
+
+    // Readings that have not arrived by then count as unseen.
+    let caught_up = join_all(watchers.iter_mut().map(|watcher| watcher.wait_for(&newest)));
+    let _ = tokio::time::timeout(SEEN_TIMEOUT, caught_up).await;
+    watchers.into_iter().map(Watcher::finish).collect()
 }
 
 type Ops = Arc<tokio::sync::Mutex<mpsc::UnboundedReceiver<Op>>>;
@@ -194,19 +208,21 @@ fn dispatch_on_schedule(
     })
 }
 
-/// Sends operations over one connection, one at a time, until there are no more.
+/// Sends operations over one connection, one at a time, until there are no more. Passes each outcome on, with the
+/// stamps of its readings if those are watched for.
 async fn work(
     job: Arc<Job>,
     addr: String,
     ops: Ops,
-    sender: mpsc::UnboundedSender<Outcome>,
+    sender: mpsc::UnboundedSender<(Outcome, Vec<u64>)>,
     begun_us: u64,
     stop: Arc<AtomicBool>,
 ) {
     let mut conn = Conn::new(addr, job.login.clone());
     let put = format!("/v1/readings?ack={}&timeout_ms={}", job.ack, job.timeout().as_millis());
-    let get = format!("/v1/readings?pattern={CHANNELS}/**");
+    let get = format!("/v1/readings?pattern={PREFIX}/**");
     let end = job.plan.duration + job.timeout();
+    let mut reply = Vec::new();
 
     loop {
         let Some(op) = ops.lock().await.recv().await else { return };
@@ -214,16 +230,30 @@ async fn work(
 
         // Without this bound, a queue that has grown during the run would be worked off for minutes.
         let limit = job.timeout().min(end.saturating_sub(Duration::from_micros(sent_us)));
-        let result = match op.kind {
+        reply.clear();
+        let mut result = match op.kind {
             _ if limit.is_zero() || stop.load(Ordering::Relaxed) => Err(RequestError::NotSent),
-            Kind::Put => conn.ask(Method::POST, &put, body(&job, &op), limit).await,
-            Kind::Get => conn.ask(Method::GET, &get, Vec::new(), limit).await,
-            Kind::Read => conn.ask(Method::GET, "/v1/checkpoints/latest?linearizable=true", Vec::new(), limit).await,
+            Kind::Put => {
+                conn.ask(Method::POST, &put, body(&job, &op), limit, |part| reply.extend_from_slice(part)).await
+            }
+            Kind::Get => conn.ask(Method::GET, &get, Vec::new(), limit, |_| {}).await,
+            Kind::Read => {
+                conn.ask(Method::GET, "/v1/checkpoints/latest?linearizable=true", Vec::new(), limit, |_| {}).await
+            }
             Kind::Watch => conn.first_event("/v1/watch?pattern=**&initial=true", limit).await,
         };
 
         let done_us = machine_micros().saturating_sub(begun_us);
-        if sender.send(Outcome { op, sent_us, done_us, result }).is_err() {
+
+        let mut stamps = Vec::new();
+        if op.kind == Kind::Put && result.is_ok() && !job.watched.is_empty() {
+            match stamps_in(&reply).filter(|stamps| stamps.len() == op.batch) {
+                Some(found) => stamps = found,
+                None => result = Err(RequestError::Refused),
+            }
+        }
+
+        if sender.send((Outcome { op, sent_us, done_us, result }, stamps)).is_err() {
             return;
         }
     }
@@ -232,152 +262,48 @@ async fn work(
 /// The JSON of a batch. The value of each reading is its number.
 fn body(job: &Job, op: &Op) -> Vec<u8> {
     let note = if job.payload > 0 { format!(",\"note\":\"{}\"", "x".repeat(job.payload)) } else { String::new() };
-    // Equal names on several gateways would make groups whose sensors disagree.
-    let folder = if job.is_diagnosed { format!("target-{}/", op.target) } else { String::new() };
+    let folder = job.channels.folder(op.target);
 
     let readings = (op.first..op.first + op.batch as u64).map(|number| {
-        let channel = job.channel(number);
-        let value = job.base + number;
-        format!("{{\"channel\":\"{CHANNELS}/{folder}{channel}\",\"value\":{value}{note}}}")
+        let channel = job.channels.number(number);
+        format!("{{\"channel\":\"{folder}{channel}\",\"value\":{number}{note}}}")
     });
     let readings: Vec<String> = readings.collect();
     format!("[{}]", readings.join(",")).into_bytes()
 }
 
-/// Records the changes that one gateway shows.
-struct Watcher {
-    seen: Arc<Mutex<WatchedSoFar>>,
-    task: JoinHandle<()>,
-}
-
-#[derive(Default)]
-struct WatchedSoFar {
-    /// Numbers of the readings, and when they were seen by the clock of this machine.
-    seen: Arrivals,
-    gaps: u64,
-}
-
-impl Watcher {
-    async fn start(addr: &str, login: Option<Login>, base: u64) -> Result<Self, CliError> {
-        let mut conn = Conn::new(addr.to_owned(), login);
-        let opened = conn.events(&format!("/v1/watch?pattern={CHANNELS}/**")).await;
-        let mut events = opened
-            .map_err(|problem| CliError::unreachable(format!("cannot watch {addr}: {} error", problem.as_str())))?;
-
-        let seen = Arc::new(Mutex::new(WatchedSoFar::default()));
-        let task = task::spawn({
-            let seen = seen.clone();
-            async move {
-                // Keep the connection open as long as this task runs.
-                let _conn = conn;
-                while events.next(|event| record_event(&seen, event, base)).await {}
-            }
-        });
-        Ok(Self { seen, task })
+/// The stamps in the answer to a write.
+fn stamps_in(reply: &[u8]) -> Option<Vec<u64>> {
+    #[derive(Deserialize)]
+    struct Reply<'a> {
+        #[serde(borrow)]
+        stamps: Vec<&'a str>,
     }
 
-    /// Waits until the gateway has shown all of these readings.
-    async fn wait_for(&self, mut missing: HashSet<u64>, poll_timer: &mut Interval) {
-        let mut checked = 0;
-        while !missing.is_empty() {
-            {
-                let watched = self.seen.lock().expect("the lock is not poisoned");
-                for (number, _) in &watched.seen[checked..] {
-                    missing.remove(number);
-                }
-                checked = watched.seen.len();
-            }
-            poll_timer.tick().await;
-        }
-    }
-}
-
-/// Records an event of a watched gateway: a reading, or a count of missed changes.
-fn record_event(watched: &Mutex<WatchedSoFar>, event: &str, base: u64) {
-    let at = machine_micros();
-    let mut watched = watched.lock().expect("the lock is not poisoned");
-    if let Some(number) = number_in(event).and_then(|value| (value as u64).checked_sub(base)) {
-        watched.seen.push((number, at));
-    } else if event.starts_with("event: missed") {
-        watched.gaps += event.lines().find_map(|line| line.strip_prefix("data: ")?.parse::<u64>().ok()).unwrap_or(1);
-    }
-}
-
-/// The value in the event of a reading. Does not parse the rest, to save time.
-fn number_in(event: &str) -> Option<f64> {
-    let from = event.find("\"value\":")? + "\"value\":".len();
-    let rest = &event[from..];
-    rest[..rest.find([',', '}'])?].parse().ok()
-}
-
-/// The newest acknowledged reading of every channel. A watcher that has seen these needs to see nothing more.
-fn last_of_each_channel(job: &Job, acked: &[Op]) -> HashSet<u64> {
-    let readings = acked.iter().flat_map(|op| (op.first..op.first + op.batch as u64).map(move |n| (job.key(op, n), n)));
-    readings.collect::<HashMap<u64, u64>>().into_values().collect()
-}
-
-/// Waits until every watcher has seen the last readings, or until the timeout.
-async fn collect(watchers: Vec<Watcher>, last: &HashSet<u64>, begun_us: u64) -> (Vec<Arrivals>, u64) {
-    let caught_up = async {
-        let mut poll_timer = tokio::time::interval(Duration::from_millis(5));
-        for watcher in &watchers {
-            watcher.wait_for(last.clone(), &mut poll_timer).await;
-        }
-    };
-    // Readings that have not arrived by then count as unseen.
-    let _ = tokio::time::timeout(SEEN_TIMEOUT, caught_up).await;
-
-    let mut gaps = 0;
-    let mut all = Vec::new();
-    for watcher in watchers {
-        watcher.task.abort();
-        let mut watched = std::mem::take(&mut *watcher.seen.lock().expect("the lock is not poisoned"));
-        gaps += watched.gaps;
-        for (_, at) in &mut watched.seen {
-            *at = at.saturating_sub(begun_us);
-        }
-        all.push(watched.seen);
-    }
-    (all, gaps)
+    serde_json::from_slice::<Reply<'_>>(reply).ok()?.stamps.into_iter().map(parse_stamp).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_reading_is_known_by_its_value() {
-        let event =
-            "event: reading\ndata: {\"node\":\"gw-1\",\"channel\":\"sensorctl-load/1\",\"value\":1042.0,\"unit\":null}";
-        let watched = Mutex::new(WatchedSoFar::default());
-        record_event(&watched, event, 1000);
-        record_event(&watched, "event: missed\ndata: 7", 1000);
-        record_event(&watched, &event.replace("1042", "12"), 1000);
-        let watched = watched.into_inner().unwrap();
-        assert_eq!(
-            (watched.seen[0].0, watched.seen.len(), watched.gaps),
-            (42, 1, 7),
-            "the reading of an earlier run does not count"
-        );
-    }
-
-    fn job(ack: &str, targets: Vec<String>) -> Job {
+    fn job(ack: &str, addrs: Vec<String>) -> Job {
+        let targets: Vec<Target> = addrs.into_iter().map(|addr| Target { addr, ..Target::default() }).collect();
         let ramp = crate::load::schedule::Ramp { from: 100.0, to: 100.0 };
         let duration = Duration::from_millis(500);
         Job {
             plan: Plan { ramp, duration, batch: 1, mix: "put".parse().unwrap(), targets: targets.len(), seed: 1 },
+            channels: Arc::new(Channels::new(&targets, 1, false)),
             targets,
             leader: None,
             login: None,
             unwatched: Vec::new(),
             watched: Vec::new(),
-            channels: 1,
-            is_diagnosed: false,
+            has_regions: false,
             payload: 0,
             ack: ack.to_owned(),
             connections: None,
             timeout: None,
-            base: 0,
         }
     }
 

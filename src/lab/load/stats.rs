@@ -1,14 +1,13 @@
-//! Results of a run: corrected and uncorrected latencies, errors by kind, and when the readings reached all gateways.
+//! Results of a run: corrected and uncorrected latencies, and errors by kind.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
 use crate::load::conn::RequestError;
-use crate::load::schedule::{Kind, Op};
-use crate::stats::{first_arrival, histogram, record};
+use crate::load::schedule::Op;
+use crate::stats::{histogram, record};
 use sensorctl_core::vec_map::VecMap;
 
 /// Percentiles of times in µs; zeros without samples.
@@ -131,81 +130,10 @@ impl Stats {
     }
 }
 
-/// When readings reached the gateways that were watched.
-#[derive(Clone, Debug, Default, Serialize)]
-pub(super) struct Convergence {
-    /// Number of gateways that were watched.
-    pub watched: usize,
-    /// Readings that all watched gateways showed. A newer reading of the same channel counts as well.
-    pub seen_by_all: u64,
-    /// Acknowledged readings that at least one watched gateway did not show in time.
-    pub unseen: u64,
-    /// Number of changes that the watchers missed because they lagged.
-    pub gaps: u64,
-    /// Time from when a reading was due until the last gateway showed it.
-    pub to_all: Latency,
-    /// Time from when a reading was due until the first gateway showed it.
-    pub to_first: Latency,
-}
-
-/// What one watcher saw, in order: the number of each reading, and the time in µs after the start.
-pub(super) type Arrivals = Vec<(u64, u64)>;
-
-/// Computes when each acknowledged reading reached the watched gateways. `key` gives the number of a reading's channel.
-pub(super) fn convergence(
-    acked: &[Op],
-    seen: &[Arrivals],
-    gaps: u64,
-    key: impl Fn(&Op, u64) -> u64,
-) -> (Convergence, Histogram<u64>) {
-    let keys: HashMap<u64, u64> = acked.iter().flat_map(|op| readings(op).map(|n| (n, key(op, n)))).collect();
-    let watchers: Vec<HashMap<u64, Arrivals>> = seen.iter().map(|seen| in_order(seen, &keys)).collect();
-
-    let mut to_all = histogram();
-    let mut to_first = histogram();
-    let mut result = Convergence { watched: seen.len(), gaps, ..Convergence::default() };
-    for op in acked {
-        for number in readings(op) {
-            let arrivals = watchers.iter().map(|by_key| first_arrival(by_key.get(&keys[&number])?, number));
-            let Some(arrivals) = arrivals.collect::<Option<Vec<u64>>>() else {
-                result.unseen += 1;
-                continue;
-            };
-
-            if let (Some(first), Some(last)) = (arrivals.iter().min(), arrivals.iter().max()) {
-                result.seen_by_all += 1;
-                record(&mut to_all, last.saturating_sub(op.due_us));
-                record(&mut to_first, first.saturating_sub(op.due_us));
-            }
-        }
-    }
-
-    result.to_all = Latency::of(&to_all);
-    result.to_first = Latency::of(&to_first);
-    (result, to_all)
-}
-
-fn readings(op: &Op) -> std::ops::Range<u64> {
-    let batch = if op.kind == Kind::Put { op.batch as u64 } else { 0 };
-    op.first..op.first + batch
-}
-
-/// For each channel, the readings that a watcher saw, without those that came after a newer one.
-fn in_order(seen: &Arrivals, keys: &HashMap<u64, u64>) -> HashMap<u64, Arrivals> {
-    let mut by_key: HashMap<u64, Arrivals> = HashMap::new();
-    for (number, at) in seen {
-        let Some(key) = keys.get(number) else { continue };
-        let reported = by_key.entry(*key).or_default();
-        if reported.last().is_none_or(|(newest, _)| newest < number) {
-            reported.push((*number, *at));
-        }
-    }
-    by_key
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::load::schedule::Kind;
 
     fn put(first: u64, due_us: u64) -> Op {
         Op { due_us, kind: Kind::Put, target: 0, first, batch: 1 }
@@ -236,14 +164,5 @@ mod tests {
         });
         assert_eq!((stats.missed, stats.sent, stats.ok, stats.errors["timeout"]), (1, 3, 2, 1));
         assert_eq!((stats.corrected.min() / 100, stats.uncorrected.min()), (401, 200));
-    }
-
-    #[test]
-    fn a_reading_has_arrived_when_the_last_watcher_saw_it_or_a_newer_one() {
-        let acked = [put(0, 0), put(1, 100), put(2, 200)];
-        let seen = [vec![(0, 50), (1, 150), (2, 250)], vec![(1, 400)]];
-        // Readings 0 and 1 belong to one channel, and reading 2 to another.
-        let (c, _) = convergence(&acked, &seen, 0, |_, number| number / 2);
-        assert_eq!((c.seen_by_all, c.unseen, c.to_all.max_us, c.to_first.max_us), (2, 1, 400, 50));
     }
 }

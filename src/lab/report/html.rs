@@ -1,8 +1,10 @@
 //! The page of `--report`: one HTML file that contains its charts and loads nothing. It escapes all text.
 
 use std::fmt::Write as _;
+use std::path::Path;
 
-use sensorctl_cli::print::output::Column;
+use sensorctl_cli::error::CliError;
+use sensorctl_cli::print::output::{Column, print_note};
 
 const STYLE: &str = include_str!("page.css");
 
@@ -23,10 +25,11 @@ impl Chart {
 }
 
 impl Page {
-    pub(crate) fn new(benchmark: &str, heading: &str) -> Self {
+    /// Begins the page of this command, such as `load`.
+    pub(crate) fn new(command: &str, heading: &str) -> Self {
         Self(format!(
             "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \
-             content=\"width=device-width, initial-scale=1\"><title>sensorctl bench {benchmark}</title>\
+             content=\"width=device-width, initial-scale=1\"><title>sensorctl {command}</title>\
              <style>{STYLE}</style></head><body><main><h1>{}</h1>",
             escape(heading)
         ))
@@ -96,14 +99,54 @@ impl Page {
         self.0.push_str("</tbody></table></div>");
     }
 
-    /// Ends the page with these paragraphs.
+    /// Ends the page with the command line that has made it, and these paragraphs.
     pub(crate) fn finish(self, notes: &[String]) -> String {
         let notes: String = notes.iter().map(|note| format!("<p>{}</p>", escape(note))).collect();
-        format!("{}<footer>{notes}</footer></main></body></html>\n", self.0)
+        let arguments = std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned());
+        let command = escape(&command_line(arguments));
+        format!("{}<footer><p>Made by <code>{command}</code></p>{notes}</footer></main></body></html>\n", self.0)
     }
+}
+
+/// Writes a page, and says where. A failure is also noted at once, since a missed threshold decides the exit code.
+pub(crate) fn save(path: &Path, page: &str) -> Result<(), CliError> {
+    if let Err(error) = std::fs::write(path, page) {
+        print_note("report: not written");
+        return Err(CliError::because(format!("cannot write {}", path.display()), &error));
+    }
+    print_note(&format!("report: {}", path.display()));
+    Ok(())
+}
+
+/// These arguments as one would type them into a shell.
+fn command_line(arguments: impl Iterator<Item = String>) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_.,/:=%@+".contains(c);
+    let mut line = "sensorctl".to_owned();
+    for argument in arguments {
+        if !argument.is_empty() && argument.chars().all(is_plain) {
+            let _ = write!(line, " {argument}");
+        } else {
+            let _ = write!(line, " '{}'", argument.replace('\'', r"'\''"));
+        }
+    }
+    line
 }
 
 /// Text with the special characters of HTML replaced.
 pub(crate) fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_line_can_be_pasted_into_a_shell() {
+        let arguments = ["--nodes", "10,100", "p99<5ms", "l'été $HOME.html", "größe", ""].map(str::to_owned);
+        assert_eq!(
+            command_line(arguments.into_iter()),
+            r"sensorctl --nodes 10,100 'p99<5ms' 'l'\''été $HOME.html' größe ''"
+        );
+    }
 }

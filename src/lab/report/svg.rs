@@ -3,124 +3,100 @@
 
 use std::fmt::Write as _;
 
+use crate::report::axis::Axis;
 use crate::report::html::escape;
 
 /// Number of colours in the style of the page.
 const COLOURS: usize = 8;
 /// Size of a chart. The page scales it.
-const WIDTH: f64 = 640.0;
-const HEIGHT: f64 = 340.0;
-/// Space for labels: left, right, top, bottom.
-const MARGIN: (f64, f64, f64, f64) = (74.0, 16.0, 14.0, 46.0);
+const WIDTH: f64 = 480.0;
+const HEIGHT: f64 = 290.0;
+/// Space for labels around the plot.
+const LEFT: f64 = 88.0;
+const RIGHT: f64 = 28.0;
+const TOP: f64 = 12.0;
+const BOTTOM: f64 = 46.0;
 
-/// How a value is placed on an axis.
-#[derive(Clone, Debug)]
-pub(crate) struct Axis {
-    lo: f64,
-    hi: f64,
-    log: bool,
-    /// Makes the text for a value.
-    label: fn(f64) -> String,
-    title: &'static str,
-    /// Values that get a grid line; `None` for round numbers.
-    marks: Option<Vec<f64>>,
-}
+/// The width of a line, and what it gains for each line that runs on top of it.
+const LINE_WIDTH: f64 = 1.6;
+const WIDTH_PER_COVER: f64 = 2.4;
+/// A line is covered by another if this share of its length is closer to it than [`LINE_WIDTH`].
+const COVERED_SHARE: f64 = 0.15;
+/// The outlines of the markers around their point: circle, square, triangle and diamond. They are hollow, so that
+/// several can be seen in one place.
+const MARKERS: [&str; 4] =
+    ["m-3 0a3 3 0 1 0 6 0a3 3 0 1 0-6 0", "m-3.4-3.4h6.8v6.8h-6.8z", "m0-5l4.5 8h-9z", "m0-5l5 5-5 5-5-5z"];
 
-impl Axis {
-    /// A logarithmic axis from the power of ten below the values to the one above. Values that are not above zero are
-    /// not shown.
-    pub(crate) fn log(values: impl Iterator<Item = f64>, title: &'static str, label: fn(f64) -> String) -> Self {
-        let mut lo = f64::INFINITY;
-        let mut hi = 0.0f64;
-        for value in values.filter(|value| *value > 0.0) {
-            lo = lo.min(value);
-            hi = hi.max(value);
-        }
-        if hi == 0.0 {
-            lo = 1.0;
-            hi = 10.0;
-        }
-
-        // Add a margin, and span at least half a decade.
-        let middle = (lo * hi).sqrt();
-        let lo = (lo / 1.15).min(middle / 1.8);
-        let hi = (hi * 1.15).max(middle * 1.8);
-        Self { lo, hi, log: true, label, title, marks: None }
-    }
-
-    /// An axis from zero to a little above the largest value.
-    pub(crate) fn linear(values: impl Iterator<Item = f64>, title: &'static str, label: fn(f64) -> String) -> Self {
-        let hi = values.fold(0.0, f64::max);
-        Self { lo: 0.0, hi: if hi > 0.0 { hi * 1.08 } else { 1.0 }, log: false, label, title, marks: None }
-    }
-
-    /// An axis from `lo` to `hi`.
-    pub(crate) fn fixed(lo: f64, hi: f64, title: &'static str, label: fn(f64) -> String) -> Self {
-        Self { lo, hi, log: false, label, title, marks: None }
-    }
-
-    /// Puts the grid lines at exactly these values.
-    pub(crate) fn marked(mut self, values: impl Iterator<Item = f64>) -> Self {
-        self.marks = Some(values.collect());
-        self
-    }
-
-    /// Position of a value on the axis, from 0 to 1.
-    pub(crate) fn fraction(&self, value: f64) -> f64 {
-        let position = if self.log {
-            (value.max(self.lo) / self.lo).ln() / (self.hi / self.lo).ln()
-        } else {
-            (value - self.lo) / (self.hi - self.lo)
-        };
-        position.clamp(0.0, 1.0)
-    }
-
-    /// Values that get a grid line.
-    pub(crate) fn ticks(&self) -> Vec<f64> {
-        if let Some(marks) = &self.marks {
-            return marks.clone();
-        }
-        if !self.log {
-            let step = nice_step((self.hi - self.lo) / 5.0);
-            let first = (self.lo / step).ceil() as i64;
-            return (first..).map(|i| i as f64 * step).take_while(|tick| *tick <= self.hi * 1.0001).collect();
-        }
-
-        let steps: &[f64] = if self.hi / self.lo > 300.0 { &[1.0] } else { &[1.0, 2.0, 5.0] };
-        let decades = self.lo.log10().floor() as i32..=self.hi.log10().ceil() as i32;
-        let all = decades.flat_map(|decade| steps.iter().map(move |step| step * 10f64.powi(decade)));
-        all.filter(|tick| (self.lo..=self.hi).contains(tick)).collect()
-    }
-}
-
-fn nice_step(rough: f64) -> f64 {
-    let decade = 10f64.powf(rough.log10().floor());
-    let steps = [1.0, 2.0, 2.5, 5.0, 10.0];
-    steps.into_iter().map(|step| step * decade).find(|step| *step >= rough).unwrap_or(decade * 10.0)
-}
+/// A position in a drawing, from the top left.
+type Point = (f64, f64);
 
 /// A line through points.
 pub(crate) struct Line {
     name: String,
     style: usize,
-    dashed: bool,
-    dots: bool,
+    stroke: Stroke,
+    has_markers: bool,
     points: Vec<(f64, f64)>,
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum Stroke {
+    Solid,
+    Dashed,
+    Dotted,
+    /// The points are not connected.
+    None,
+}
+
 impl Line {
-    /// A line with its name in the legend and the number of its colour. The points are ordered by x, and get dots.
+    /// A line with its name in the legend and the number of its colour. The points are ordered by x, and get markers.
     pub(crate) fn new(name: impl Into<String>, style: usize, points: impl IntoIterator<Item = (f64, f64)>) -> Self {
-        Self { name: name.into(), style: style % COLOURS, dashed: false, dots: true, points: Vec::from_iter(points) }
+        Self { name: name.into(), style, stroke: Stroke::Solid, has_markers: true, points: Vec::from_iter(points) }
     }
 
-    /// For something to compare with.
     pub(crate) fn dashed(self) -> Self {
-        Self { dashed: true, ..self }
+        Self { stroke: Stroke::Dashed, ..self }
+    }
+
+    /// For a bound or an event. It has no markers.
+    pub(crate) fn dotted(self) -> Self {
+        Self { stroke: Stroke::Dotted, has_markers: false, ..self }
+    }
+
+    /// For many points that do not follow from each other.
+    pub(crate) fn scattered(self) -> Self {
+        Self { stroke: Stroke::None, has_markers: false, ..self }
     }
 
     pub(crate) fn without_dots(self) -> Self {
-        Self { dots: false, ..self }
+        Self { has_markers: false, ..self }
+    }
+
+    /// Draws the line through `places`, and a marker with its tooltip at each of `marked`. The chart and the legend both
+    /// use this.
+    fn draw(&self, width: f64, places: &[Point], marked: &[(Point, String)]) -> String {
+        let mut svg = format!(r#"<g class="line c{}">"#, self.style % COLOURS);
+        let path: String = places.iter().map(|(x, y)| format!("{x:.1},{y:.1} ")).collect();
+        let line = |dashes: &str| format!(r#"<polyline stroke-width="{width:.1}"{dashes} points="{path}"/>"#);
+        svg += &match self.stroke {
+            Stroke::Solid => line(""),
+            Stroke::Dashed => line(r#" stroke-dasharray="6 4""#),
+            Stroke::Dotted => line(r#" stroke-dasharray="1.5 2.5""#),
+            Stroke::None => {
+                let dots: String = places.iter().map(|(x, y)| format!("M{x:.1} {y:.1}h0")).collect();
+                format!(r#"<path stroke-width="2.6" stroke-linecap="round" d="{dots}"/>"#)
+            }
+        };
+
+        if self.has_markers {
+            // When the colours repeat, each comes with another marker.
+            let outline = MARKERS[(self.style + self.style / COLOURS) % MARKERS.len()];
+            for ((x, y), tip) in marked {
+                let _ = write!(svg, r#"<path stroke-width="1.3" pointer-events="all" d="M{x:.1} {y:.1}{outline}">"#);
+                let _ = write!(svg, "<title>{}</title></path>", escape(tip));
+            }
+        }
+        svg + "</g>"
     }
 }
 
@@ -134,71 +110,121 @@ pub(crate) fn ys(lines: &[Line]) -> impl Iterator<Item = f64> {
     lines.iter().flat_map(|line| &line.points).map(|(_, y)| *y)
 }
 
-/// A chart with lines. Those without points are left out.
+/// A chart with lines. Those without points are left out. A line is drawn wider where later ones would hide it.
 pub(crate) fn lines(x: &Axis, y: &Axis, lines: &[Line]) -> String {
-    let mut svg = Svg::with_y_axis(y);
-    for tick in x.ticks() {
-        let px = at_x(x.fraction(tick));
-        svg.line("grid", (px, at_y(1.0)), (px, at_y(0.0)));
-        svg.text((px, at_y(0.0) + 18.0), "middle", &(x.label)(tick));
-    }
-    svg.text((at_x(0.5), HEIGHT - 8.0), "middle", x.title);
+    let mut svg = Svg::new(HEIGHT);
+    svg.y_axis(y);
+    svg.x_axis(x, (LEFT, TOP), (WIDTH - RIGHT, HEIGHT - BOTTOM));
+
+    let lines: Vec<&Line> = lines.iter().filter(|line| !line.points.is_empty()).collect();
+    let place = |point: &(f64, f64)| (at_x(x.fraction(point.0)), at_y(y.fraction(point.1)));
+    let places: Vec<Vec<Point>> = lines.iter().map(|line| line.points.iter().map(place).collect()).collect();
+    let widths = widths(&lines, &places);
 
     let mut legend = Vec::new();
-    for Line { name, style, dashed, dots, points } in lines.iter().filter(|line| !line.points.is_empty()) {
-        let place = |point: &(f64, f64)| (at_x(x.fraction(point.0)), at_y(y.fraction(point.1)));
-        let path: String = points.iter().map(place).map(|(px, py)| format!("{px:.1},{py:.1} ")).collect();
-        let dash = if *dashed { r#" stroke-dasharray="5 4""# } else { "" };
-        let _ = write!(svg.0, r#"<polyline class="s{style}" fill="none" stroke-width="2"{dash} points="{path}"/>"#);
+    for ((line, places), width) in lines.into_iter().zip(&places).zip(widths) {
+        let tip = |point: &(f64, f64)| format!("{}: {} at {}", line.name, (y.label)(point.1), (x.label)(point.0));
+        let marked: Vec<_> = line.points.iter().map(|point| (place(point), tip(point))).collect();
+        svg.0 += &line.draw(width, places, &marked);
 
-        if *dots {
-            for point in points {
-                let (px, py) = place(point);
-                let tip = escape(&format!("{name}: {} at {}", (y.label)(point.1), (x.label)(point.0)));
-                let _ = write!(svg.0, r#"<circle class="f{style}" cx="{px:.1}" cy="{py:.1}" r="3.4">"#);
-                let _ = write!(svg.0, "<title>{tip}</title></circle>");
-            }
-        }
-        legend.push((name.as_str(), *style, *dashed));
+        let sample = line.draw(width, &[(2.0, 7.0), (18.0, 7.0), (34.0, 7.0)], &[((18.0, 7.0), String::new())]);
+        legend.push((sample, line.name.as_str()));
     }
     svg.close(legend)
 }
 
-/// A chart with a stacked bar for each name. The values of a bar belong to the `parts`, from the bottom up.
+/// The width of each line, which exceeds that of all later lines that cover it.
+fn widths(lines: &[&Line], places: &[Vec<Point>]) -> Vec<f64> {
+    let mut widths = vec![LINE_WIDTH; lines.len()];
+    for below in (0..lines.len()).rev() {
+        for above in below + 1..lines.len() {
+            // A solid line shows through the gaps of another.
+            let can_hide = match (lines[below].stroke, lines[above].stroke) {
+                (Stroke::None, _) | (_, Stroke::None) => false,
+                (Stroke::Solid, stroke) => stroke == Stroke::Solid,
+                (Stroke::Dashed | Stroke::Dotted, _) => true,
+            };
+            if can_hide && is_covered(&places[below], &places[above]) {
+                widths[below] = widths[below].max(widths[above] + WIDTH_PER_COVER);
+            }
+        }
+    }
+    widths
+}
+
+fn is_covered(line: &[Point], by: &[Point]) -> bool {
+    const SAMPLES: u32 = 8;
+
+    let mut length = 0.0;
+    let mut covered = 0.0;
+    for &[from, to] in line.array_windows() {
+        let step = distance(from, to) / f64::from(SAMPLES);
+        for sample in 0..SAMPLES {
+            let point = between(from, to, (f64::from(sample) + 0.5) / f64::from(SAMPLES));
+            length += step;
+            if by.array_windows().any(|&[from, to]| distance_to_segment(point, from, to) < LINE_WIDTH) {
+                covered += step;
+            }
+        }
+    }
+    covered > length * COVERED_SHARE
+}
+
+fn distance(one: Point, other: Point) -> f64 {
+    (one.0 - other.0).hypot(one.1 - other.1)
+}
+
+fn between(from: Point, to: Point, share: f64) -> Point {
+    (from.0 + share * (to.0 - from.0), from.1 + share * (to.1 - from.1))
+}
+
+fn distance_to_segment(point: Point, from: Point, to: Point) -> f64 {
+    let projection = (point.0 - from.0) * (to.0 - from.0) + (point.1 - from.1) * (to.1 - from.1);
+    let share = projection / distance(from, to).powi(2).max(f64::MIN_POSITIVE);
+    distance(point, between(from, to, share.clamp(0.0, 1.0)))
+}
+
+/// A chart with a stacked bar for each name. The values of a bar belong to the `parts`, from the left. The bars are
+/// horizontal, so that any number of names has room.
 pub(crate) fn bars(
     title: &'static str,
     label: fn(f64) -> String,
     parts: &[&str],
     bars: &[(String, Vec<f64>)],
 ) -> String {
-    let y = Axis::linear(bars.iter().map(|(_, values)| values.iter().sum()), title, label);
-    let mut svg = Svg::with_y_axis(&y);
-    let slot = (at_x(1.0) - at_x(0.0)) / bars.len().max(1) as f64;
-    let width = (slot * 0.62).min(72.0);
+    const ROW: f64 = 42.0;
+    const THICKNESS: f64 = 16.0;
 
-    for (i, (name, values)) in bars.iter().enumerate() {
-        let middle = at_x(0.0) + slot * (i as f64 + 0.5);
+    let x = Axis::linear(bars.iter().map(|(_, values)| values.iter().sum()), title, label);
+    let left = 10.0;
+    let right = WIDTH - RIGHT;
+    let bottom = bars.len() as f64 * ROW + 6.0;
+    let mut svg = Svg::new(bottom + BOTTOM);
+    svg.x_axis(&x, (left, 0.0), (right, bottom));
+
+    let at = |value: f64| left + x.fraction(value) * (right - left);
+    for (row, (name, values)) in bars.iter().enumerate() {
+        let top = (row + 1) as f64 * ROW - THICKNESS;
         let mut sum = 0.0;
         for (style, value) in values.iter().enumerate().filter(|(_, value)| **value > 0.0) {
-            let low = at_y(y.fraction(sum));
-            sum += value;
-            let high = at_y(y.fraction(sum));
+            let size = ((at(sum + value) - at(sum)).max(0.5), THICKNESS);
             let tip = format!("{}: {}", parts[style], label(*value));
-            svg.rect(&format!("f{style}"), 1.0, (middle - width / 2.0, high), (width, (low - high).max(0.5)), &tip);
+            svg.rect(&format!("solid c{style}"), 1.0, (at(sum), top), size, &tip);
+            sum += value;
         }
-        svg.text((middle, at_y(y.fraction(sum)) - 5.0), "middle", &label(sum));
-        svg.text((middle, at_y(0.0) + 18.0), "middle", name);
+        svg.text((left + 3.0, top - 5.0), "start", &format!("{name}: {}", label(sum)));
     }
-    svg.close(parts.iter().enumerate().map(|(style, name)| (*name, style, false)))
+
+    let is_drawn = |style: usize| bars.iter().any(|(_, values)| values[style] > 0.0);
+    let drawn = parts.iter().enumerate().filter(|(style, _)| is_drawn(*style));
+    svg.close(drawn.map(|(style, name)| (format!(r#"<rect class="solid c{style}" width="36" height="14"/>"#), *name)))
 }
 
-/// A heat map of `bins` rows and columns. Darker cells have larger values, and unknown values stay empty.
+/// A heat map of `bins` rows and columns. Stronger cells have larger values, and unknown values stay empty.
 pub(crate) fn heat(bins: usize, cells: &[Option<f64>], row: &str, column: &str, label: fn(f64) -> String) -> String {
-    let side = 300.0;
-    let left = 64.0;
-    let top = 12.0;
-    let bottom = top + side;
-    let mut svg = Svg::new(bottom + 34.0);
+    let side = HEIGHT - TOP - BOTTOM;
+    let bottom = TOP + side;
+    let mut svg = Svg::new(HEIGHT);
 
     let lo = cells.iter().flatten().copied().fold(f64::INFINITY, f64::min);
     let hi = cells.iter().flatten().copied().fold(0.0, f64::max);
@@ -208,21 +234,29 @@ pub(crate) fn heat(bins: usize, cells: &[Option<f64>], row: &str, column: &str, 
         let share = if hi > lo { (value - lo) / (hi - lo) } else { 0.5 };
         let r = i / bins;
         let c = i % bins;
-        let tip = format!("{row} {r} to {column} {c}: {}", label(*value));
-        let corner = (left + c as f64 * cell, top + r as f64 * cell);
+        let tip = format!("{row} {} to {column} {}: {}", r + 1, c + 1, label(*value));
+        let corner = (LEFT + c as f64 * cell, TOP + r as f64 * cell);
         svg.rect("heat", opacity(share), corner, (cell * 0.96, cell * 0.96), &tip);
     }
-    svg.text((left + side / 2.0, bottom + 22.0), "middle", column);
-    svg.upright_text((left - 16.0, top + side / 2.0), row);
+
+    for bin in (0..bins).step_by(bins.div_ceil(6).max(1)) {
+        let middle = (bin as f64 + 0.5) * cell;
+        let number = (bin + 1).to_string();
+        svg.text((LEFT + middle, bottom + 17.0), "middle", &number);
+        svg.text((LEFT - 6.0, TOP + middle + 4.0), "end", &number);
+    }
+    svg.text((LEFT + side / 2.0, HEIGHT - 8.0), "middle", column);
+    svg.upright_text((LEFT - 40.0, TOP + side / 2.0), row);
 
     // The colour scale beside the map.
     for step in (0..24).map(f64::from) {
-        let corner = (left + side + 40.0, bottom - (step + 1.0) * side / 24.0);
-        svg.rect("heat", opacity(step / 23.0), corner, (16.0, side / 24.0 + 0.4), "");
+        let corner = (LEFT + side + 24.0, bottom - (step + 1.0) * side / 24.0);
+        svg.rect("heat", opacity(step / 23.0), corner, (16.0, side / 24.0), "");
     }
     if hi > 0.0 {
-        svg.text((left + side + 64.0, top + 12.0), "start", &label(hi));
-        svg.text((left + side + 64.0, bottom), "start", &label(lo));
+        for share in [0.0, 0.5, 1.0] {
+            svg.text((LEFT + side + 46.0, bottom - share * (side - 10.0)), "start", &label(lo + share * (hi - lo)));
+        }
     }
     svg.close([])
 }
@@ -233,14 +267,14 @@ fn opacity(share: f64) -> f64 {
 }
 
 fn at_x(position: f64) -> f64 {
-    MARGIN.0 + position * (WIDTH - MARGIN.0 - MARGIN.1)
+    LEFT + position * (WIDTH - LEFT - RIGHT)
 }
 
 fn at_y(position: f64) -> f64 {
-    HEIGHT - MARGIN.3 - position * (HEIGHT - MARGIN.2 - MARGIN.3)
+    HEIGHT - BOTTOM - position * (HEIGHT - TOP - BOTTOM)
 }
 
-/// A drawing that is being written. Places are (x, y), from the top left.
+/// A drawing that is being written.
 struct Svg(String);
 
 impl Svg {
@@ -248,105 +282,98 @@ impl Svg {
         Self(format!(r#"<svg viewBox="0 0 {WIDTH} {height}" role="img">"#))
     }
 
-    fn with_y_axis(y: &Axis) -> Self {
-        let mut svg = Self::new(HEIGHT);
+    fn y_axis(&mut self, y: &Axis) {
         for tick in y.ticks() {
             let py = at_y(y.fraction(tick));
-            svg.line("grid", (at_x(0.0), py), (at_x(1.0), py));
-            svg.text((at_x(0.0) - 8.0, py + 4.0), "end", &(y.label)(tick));
+            self.line("grid", (at_x(0.0), py), (at_x(1.0), py));
+            self.text((at_x(0.0) - 6.0, py + 4.0), "end", &(y.label)(tick));
         }
-        svg.line("axis", (at_x(0.0), at_y(0.0)), (at_x(1.0), at_y(0.0)));
-        svg.upright_text((14.0, at_y(0.5)), y.title);
-        svg
+        self.upright_text((13.0, at_y(0.5)), y.title);
     }
 
-    fn line(&mut self, class: &str, (x1, y1): (f64, f64), (x2, y2): (f64, f64)) {
+    /// Draws the grid in the plot between these corners, and the labels below it.
+    fn x_axis(&mut self, x: &Axis, (left, top): Point, (right, bottom): Point) {
+        let at = |tick: f64| left + x.fraction(tick) * (right - left);
+        for tick in x.ticks() {
+            self.line("grid", (at(tick), top), (at(tick), bottom));
+        }
+        self.line("axis", (left, bottom), (right, bottom));
+
+        for (tick, label) in x.labels(right - left) {
+            self.text((at(tick), bottom + 20.0), "middle", &label);
+        }
+        self.text((left.midpoint(right), bottom + BOTTOM - 6.0), "middle", x.title);
+    }
+
+    fn line(&mut self, class: &str, (x1, y1): Point, (x2, y2): Point) {
         let _ = write!(self.0, r#"<line class="{class}" x1="{x1:.1}" x2="{x2:.1}" y1="{y1:.1}" y2="{y2:.1}"/>"#);
     }
 
-    fn rect(&mut self, class: &str, opacity: f64, (x, y): (f64, f64), (width, height): (f64, f64), tip: &str) {
+    fn rect(&mut self, class: &str, opacity: f64, (x, y): Point, (width, height): (f64, f64), tip: &str) {
         let place = format!(r#"x="{x:.2}" y="{y:.2}" width="{width:.2}" height="{height:.2}""#);
         let tip = escape(tip);
         let _ =
             write!(self.0, r#"<rect class="{class}" fill-opacity="{opacity:.3}" {place}><title>{tip}</title></rect>"#);
     }
 
-    fn text(&mut self, (x, y): (f64, f64), anchor: &str, text: &str) {
+    fn text(&mut self, (x, y): Point, anchor: &str, text: &str) {
         let _ = write!(self.0, r#"<text x="{x:.1}" y="{y:.1}" text-anchor="{anchor}">{}</text>"#, escape(text));
     }
 
     /// Text that reads from the bottom up.
-    fn upright_text(&mut self, (x, y): (f64, f64), text: &str) {
+    fn upright_text(&mut self, (x, y): Point, text: &str) {
         let _ = write!(self.0, r#"<g transform="rotate(-90 {x} {y})">"#);
         self.text((x, y), "middle", text);
         self.0.push_str("</g>");
     }
 
-    /// Ends the drawing, and adds a legend of names, each with its style and whether it is dashed.
-    fn close<'a>(mut self, legend: impl IntoIterator<Item = (&'a str, usize, bool)>) -> String {
+    /// Ends the drawing, and adds a legend of small drawings with their names.
+    fn close<'a>(mut self, legend: impl IntoIterator<Item = (String, &'a str)>) -> String {
         self.0.push_str(r#"</svg><div class="legend">"#);
-        for (name, style, dashed) in legend {
-            let kind = if dashed { " dashed" } else { "" };
-            let _ = write!(self.0, r#"<span><i class="b{style}{kind}"></i>{}</span>"#, escape(name));
+        for (sample, name) in legend {
+            let _ = write!(self.0, r#"<span><svg width="36" height="14">{sample}</svg>{}</span>"#, escape(name));
         }
         self.0 + "</div>"
     }
 }
 
-/// A time in µs as a label.
-pub(crate) fn us(us: f64) -> String {
-    match us {
-        0.0 => "0".to_owned(),
-        us if us < 1000.0 => format!("{} µs", trim(us)),
-        us if us < 1_000_000.0 => format!("{} ms", trim(us / 1000.0)),
-        us => format!("{} s", trim(us / 1_000_000.0)),
-    }
-}
-
-/// A number with few digits, as a label.
-pub(crate) fn trim(value: f64) -> String {
-    let text = if value < 10.0 { format!("{value:.2}") } else { format!("{value:.0}") };
-    if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.').to_owned() } else { text }
-}
-
-/// A share as a label in percent.
-pub(crate) fn percent(share: f64) -> String {
-    format!("{}%", trim(share * 100.0))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::report::axis::trim;
 
-    fn plain(value: f64) -> String {
-        format!("{value}")
+    fn chart(drawn: &[Line]) -> String {
+        let axis = Axis::fixed(0.0, 10.0, "x", trim);
+        lines(&axis, &axis, drawn)
+    }
+
+    /// The width and the dashes of each line in this part of a chart.
+    fn strokes(svg: &str) -> Vec<&str> {
+        svg.split("<polyline ").skip(1).map(|rest| rest.split(" points").next().unwrap()).collect()
     }
 
     #[test]
-    fn ticks_are_round_numbers_inside_the_axis() {
-        let axis = Axis::log([3.0, 1000.0].into_iter(), "n", plain);
-        assert_eq!(axis.ticks(), [1.0, 10.0, 100.0, 1000.0].into_iter().filter(|t| *t >= axis.lo).collect::<Vec<_>>());
-        assert_eq!(Axis::linear([93.0].into_iter(), "y", plain).ticks(), [0.0, 25.0, 50.0, 75.0, 100.0]);
-        assert!(Axis::log(std::iter::empty(), "n", plain).ticks().contains(&10.0), "nothing at all is an axis too");
+    fn a_line_is_wider_only_if_another_would_hide_it() {
+        let widths = |end: f64| {
+            let svg =
+                chart(&[Line::new("a", 0, [(0.0, 1.0), (9.0, 5.0)]), Line::new("b", 1, [(0.0, 1.0), (9.0, end)])]);
+            strokes(&svg)[..2].join(" ")
+        };
+        assert_eq!(widths(5.0), r#"stroke-width="4.0" stroke-width="1.6""#);
+        assert_eq!(widths(9.0), r#"stroke-width="1.6" stroke-width="1.6""#);
     }
 
     #[test]
-    fn values_are_placed_in_proportion() {
-        let axis = Axis::fixed(0.0, 4.0, "x", plain);
-        assert_eq!((axis.fraction(1.0), axis.fraction(9.0)), (0.25, 1.0));
-        let log = Axis { lo: 1.0, hi: 100.0, log: true, label: plain, title: "y", marks: None };
-        assert_eq!(log.fraction(10.0), 0.5);
+    fn the_legend_shows_each_line_as_it_is_drawn() {
+        let line = |style| Line::new("name", style, [(0.0, 1.0), (9.0, 5.0)]);
+        let svg = chart(&[line(0), line(1), line(2).dashed(), line(3).dotted(), Line::new("empty", 4, [])]);
+        let (plot, legend) = svg.split_once("legend").unwrap();
+        assert_eq!((strokes(plot), strokes(plot).len()), (strokes(legend), 4));
     }
 
     #[test]
     fn text_does_not_break_the_page() {
-        let line = Line::new("<b>", 0, [(1.0, 1.0)]);
-        let x = Axis::linear([1.0].into_iter(), "x", plain);
-        assert!(!lines(&x, &x, &[line]).contains("<b>"));
-    }
-
-    #[test]
-    fn times_are_short() {
-        assert_eq!([us(0.0), us(250.0), us(1500.0), us(30_000.0), us(2e6)].join(" "), "0 250 µs 1.5 ms 30 ms 2 s");
+        assert!(!chart(&[Line::new("<b>", 0, [(1.0, 1.0)])]).contains("<b>"));
+        assert!(!bars("x", trim, &["<b>"], &[("<b>".to_owned(), vec![1.0])]).contains("<b>"));
     }
 }

@@ -11,9 +11,11 @@ use crate::bench::failover::{round_trip, us};
 use crate::bench::pool::mark::Mark;
 use crate::bench::world::{Cluster, Transport, WorldArgs};
 use crate::figure;
-use crate::figure::{Figure, Threshold, time};
+use crate::figure::{Figure, time};
 use crate::host::Host;
 use crate::stats::PercentilesMs;
+use crate::threshold::{self, Threshold};
+use crate::verdict::Verdict;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, duration_us, number, text, wide};
@@ -21,10 +23,9 @@ use sensorctl_cli::print::output::{Column, duration_us, number, text, wide};
 use stages::{Observed, Stages, watch};
 
 #[derive(Args)]
-#[command(after_help = "A global checkpoint should cost one round trip between regions and one within a region with \
+#[command(after_help = figure::help("A global checkpoint should cost one round trip between regions and one within a region with \
     its write. The stages are those of the answers that completed the quorum; if the leader's own region or disk was \
-    last, only the total is recorded. Thresholds: total_p50, total_p99, across_p50, in_region_p50, write_p50 and their \
-    p99.")]
+    last, only the total is recorded.", FIGURES))]
 pub(super) struct CheckpointArgs {
     /// Number of global checkpoints to measure
     #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u32).range(1..=10_000))]
@@ -142,7 +143,7 @@ fn p50_text(times: PercentilesMs) -> String {
 }
 
 pub(super) async fn run(driver: &Driver<'_>, args: CheckpointArgs) -> Result<(), CliError> {
-    figure::check(&args.threshold, FIGURES)?;
+    threshold::check("--threshold", &args.threshold, FIGURES)?;
     let settings = args.world.settings();
     let progress = driver.progress(u64::from(args.checkpoints) * settings.len() as u64, "watching checkpoints");
 
@@ -174,7 +175,7 @@ pub(super) async fn run(driver: &Driver<'_>, args: CheckpointArgs) -> Result<(),
         table: &|wide| output::table(COLUMNS, &report.figures, wide),
         notes: &[report.host.line(), note],
         page: None,
-        verdict: figure::check_thresholds(&args.threshold, FIGURES, &report.figures, Timed::setting),
+        verdict: Verdict::of(&args.threshold, FIGURES, &report.figures, Timed::setting),
     })
 }
 

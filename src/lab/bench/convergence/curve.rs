@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use crate::bench::convergence::result::Run;
 use crate::bench::convergence::setting::Transport;
 use crate::bench::convergence::swept::Swept;
-use crate::report::svg::{Axis, trim, us};
+use crate::report::axis::{Axis, trim, us};
 use sensorctl_cli::print::wrap::wrap_lines;
 
 /// Size of the chart without its labels, in characters. It is as wide as the terminal allows.

@@ -26,8 +26,9 @@ use indicatif::ProgressBar;
 use crate::bench::driver::{Driver, Outcome};
 use crate::bench::list::List;
 use crate::figure;
-use crate::figure::{Measured, Threshold, verdict};
 use crate::host::{Host, memory_limit};
+use crate::threshold::{self, Threshold};
+use crate::verdict::{Measured, Verdict};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output::print_note;
 use sensorctl_cli::print::wrap;
@@ -83,9 +84,9 @@ const OF_STARTED_CLUSTERS: [&str; 25] = [
 
 #[derive(Args)]
 #[command(
-    after_help = "Comma-separated lists of values are swept in every combination. Latency is measured from when a \
+    after_help = figure::help("Comma-separated lists of values are swept in every combination. Latency is measured from when a \
     write was due, not from when it was sent. A run that cannot keep its schedule lowers its rate, and says so. \
-    Method and limits: src/docs/developers/measuring.md."
+    Method and limits: src/docs/developers/measuring.md.", FIGURES)
 )]
 pub(super) struct ConvergenceArgs {
     /// Measure the running cluster instead of starting one. The queried gateway writes test entries, which needs
@@ -225,7 +226,7 @@ pub(super) async fn run(driver: &Driver<'_>, mut args: ConvergenceArgs) -> Resul
     args.compare |= args.partition.is_some();
     args.sweep |= args.compare;
     args.hub |= args.filtered && !args.joined;
-    figure::check(&args.threshold, FIGURES)?;
+    threshold::check("--threshold", &args.threshold, FIGURES)?;
     let baseline = args.baseline.as_deref().map(table::read_baseline).transpose()?;
 
     let host = Host::here();
@@ -255,13 +256,14 @@ pub(super) async fn run(driver: &Driver<'_>, mut args: ConvergenceArgs) -> Resul
         );
     }
 
+    let verdict = verdict(&report, &args.threshold);
     driver.finish(Outcome {
         document: &report,
         rows: &report.runs,
         table: &|wide| table::runs(&report.runs, wide),
         notes: &notes,
-        page: args.report.as_deref().map(|path| (path, report::page(&report, baseline.as_ref()))),
-        verdict: check_thresholds(&report, &args),
+        page: args.report.as_deref().map(|path| (path, report::page(&report, baseline.as_ref(), &verdict))),
+        verdict,
     })
 }
 
@@ -379,19 +381,28 @@ async fn measure(setting: Setting, options: RunOptions, cities: Option<Cities>, 
     measured.unwrap_or_else(|error| Run::failed(setting, error.message))
 }
 
-fn check_thresholds(report: &Report, args: &ConvergenceArgs) -> Result<(), CliError> {
-    if let [run @ Run { live: Some(live), .. }] = &report.runs[..] {
-        live::show::verdict(run, live)?;
+fn verdict(report: &Report, thresholds: &[Threshold]) -> Verdict {
+    let mut results = Vec::new();
+    for run in &report.runs {
+        let of = run.failed.is_none().then_some(run);
+        results.push(Measured { setting: run.setting.to_string(), of, invalid_reason: run.caveat() });
+    }
+    let mut verdict = Verdict::default();
+    for threshold in thresholds {
+        verdict.compare(threshold, FIGURES, &results);
     }
 
-    let measured = report.runs.iter().map(|run| Measured {
-        setting: run.setting.to_string(),
-        of: run,
-        invalid_reason: run.caveat(),
-    });
-    verdict(&figure::missed(&args.threshold, FIGURES, &measured.collect::<Vec<_>>()))?;
+    if let [run @ Run { live: Some(live), .. }] = &report.runs[..]
+        && let Err(error) = live::show::verdict(run, live)
+    {
+        verdict.fail_with(error.message.clone(), error);
+    }
 
+    // A failed run misses every threshold. Without any, it has an exit code of its own.
     let failed = report.runs.iter().filter_map(|run| Some(format!("{}: {}", run.setting, run.failed.as_ref()?)));
-    let failed: Vec<String> = failed.collect();
-    if failed.is_empty() { Ok(()) } else { Err(CliError::unreachable(failed.join("\n"))) }
+    let failed = failed.collect::<Vec<_>>().join("\n");
+    if !failed.is_empty() && verdict.has_passed() {
+        verdict.fail_with(failed.clone(), CliError::unreachable(failed));
+    }
+    verdict
 }

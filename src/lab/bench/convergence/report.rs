@@ -7,9 +7,11 @@ use crate::bench::convergence::live::show;
 use crate::bench::convergence::result::{Live, Report, Run};
 use crate::bench::convergence::swept::Swept;
 use crate::bench::convergence::table;
+use crate::report::axis::{Axis, percent, trim, us};
 use crate::report::html::{Chart, Page};
 use crate::report::svg;
-use crate::report::svg::{Axis, Line, percent, trim, us};
+use crate::report::svg::Line;
+use crate::verdict::Verdict;
 use sensorctl_cli::print::output::text;
 use sensorctl_core::vec_map::VecSet;
 
@@ -20,8 +22,8 @@ const METHOD: &str = "Writes were due at fixed times whether or not earlier ones
     from when the first node held an update, divided by “plain TCP”.";
 
 /// The whole page. With a baseline, it shows both results.
-pub(super) fn page(report: &Report, baseline: Option<&Report>) -> String {
-    let mut page = Page::new("convergence", "How long until every node holds an update");
+pub(super) fn page(report: &Report, baseline: Option<&Report>, verdict: &Verdict) -> String {
+    let mut page = Page::new("bench convergence", "How long until every node holds an update");
     page.paragraph(&lead(report));
 
     let live = report.runs.first().and_then(|run| Some((run, run.live.as_ref()?)));
@@ -39,6 +41,7 @@ pub(super) fn page(report: &Report, baseline: Option<&Report>) -> String {
 
     page.tiles(tiles(report));
     page.charts(&charts(report, baseline));
+    verdict.write_to(&mut page);
 
     let columns = [vec![text("setting", setting_text)], table::measured(&report.runs)].concat();
     let rows = report.runs.iter().map(|run| (run, baseline.and_then(|baseline| table::baseline_run(baseline, run))));
@@ -247,6 +250,10 @@ mod tests {
     use crate::bench::convergence::setting::{Setting, Transport};
     use crate::bench::pool::spreading::Spreading;
 
+    fn page(report: &Report, baseline: Option<&Report>) -> String {
+        super::page(report, baseline, &Verdict::default())
+    }
+
     fn run(nodes: usize) -> Run {
         let setting =
             Setting { transport: Transport::Memory, nodes, regions: 1, degree: 6, rate: 100.0, ..Setting::default() };
@@ -294,7 +301,7 @@ mod tests {
             ("number of nodes", "30", Setting { nodes: 30, ..plain }),
         ] {
             let page = page(&report([plain, setting].map(|setting| Run { setting, ..run(9) }).into()), None);
-            assert_eq!((page.matches("<svg").count(), page.matches("Latency by").count()), (3, 1), "{name}");
+            assert_eq!((page.matches("<figure").count(), page.matches("Latency by").count()), (3, 1), "{name}");
             assert!(page.contains(&format!("Latency by {name}:")) && page.contains(&format!(">{mark}<")), "{page}");
         }
 
@@ -306,7 +313,7 @@ mod tests {
         let failed = Run::failed(run(1000).setting, "node 3 <stopped>".to_owned());
         let report = report(vec![run(3), run(10), failed]);
         let page = page(&report, Some(&report));
-        assert!(page.ends_with("</html>\n") && page.matches("<svg").count() == 3, "{page}");
+        assert!(page.ends_with("</html>\n") && page.matches("<figure").count() == 3, "{page}");
         assert!(page.contains("node 3 &lt;stopped&gt;") && page.contains("baseline p99"));
         assert!(!page.contains("http") && !page.contains("src=") && !page.contains("NaN"), "{page}");
     }

@@ -10,7 +10,7 @@ use crate::bench::convergence::setting::Setting;
 use crate::bench::convergence::times::{HeatMap, Times};
 use crate::bench::pool::plan::Traffic;
 use crate::figure;
-use crate::figure::{Figure, measured, memory, number, time};
+use crate::figure::{Figure, count, measured, memory, micros, number, time};
 use crate::host::Host;
 use crate::stats::{Percentiles, integer_median, median};
 use sensorctl_cli::print::output::NONE;
@@ -330,9 +330,9 @@ pub(crate) const FIGURES: &[Figure<Run>] = &[
     time("p90", |run| measured(run.to_all.p90_us)),
     time("p99", |run| measured(run.to_all.p99_us)),
     time("max", |run| measured(run.to_all.max_us)),
-    number("rounds_p50", 1, |run| Some(run.rounds?.p50)),
-    number("rounds_p99", 1, |run| Some(run.rounds?.p99)),
-    number("rounds_bound", 1, |run| Some(run.rounds?.bound)),
+    number("rounds_p50", "rounds", 1, |run| Some(run.rounds?.p50)),
+    number("rounds_p99", "rounds", 1, |run| Some(run.rounds?.p99)),
+    number("rounds_bound", "rounds", 1, |run| Some(run.rounds?.bound)),
     time("to_99_p99", |run| measured(run.to_99.p99_us)),
     time("to_50_p50", |run| measured(run.to_50.p50_us)),
     time("to_50_p99", |run| measured(run.to_50.p99_us)),
@@ -345,25 +345,25 @@ pub(crate) const FIGURES: &[Figure<Run>] = &[
     time("error_p50", |run| measured(run.live.as_ref()?.error.p50_us)),
     time("error_p99", |run| measured(run.live.as_ref()?.error.p99_us)),
     time("raw_p50", |run| measured(run.raw_tcp?.p50_us)),
-    number("ratio", 2, |run| run.ratio_p50),
-    number("messages", 3, |run| run.live.is_none().then_some(run.data_messages_per_node_update)),
+    number("ratio", "factor", 2, |run| run.ratio_p50),
+    number("messages", "messages a reading", 3, |run| run.live.is_none().then_some(run.data_messages_per_node_update)),
     // The writer receives nothing.
-    number("copies", 2, |run| {
+    number("copies", "messages a reading", 2, |run| {
         let nodes = run.setting.nodes as f64;
         let is_pushed_to_all = run.live.is_none() && !run.setting.filtered && !run.setting.spreading.no_push;
         (nodes > 1.0 && is_pushed_to_all).then(|| run.data_messages_per_node_update * nodes / (nodes - 1.0))
     }),
-    number("bytes", 0, |run| Some(run.bytes_per_node_update).filter(|bytes| *bytes > 0.0)),
-    number("bytes_per_s", 0, |run| Some(run.bytes_per_node_second).filter(|bytes| *bytes > 0.0)),
+    number("bytes", "bytes a reading", 0, |run| Some(run.bytes_per_node_update).filter(|bytes| *bytes > 0.0)),
+    number("bytes_per_s", "bytes a second", 0, |run| Some(run.bytes_per_node_second).filter(|bytes| *bytes > 0.0)),
     time("worst_pair_p50", |run| measured(run.between_places.as_ref()?.worst_pair.as_ref()?.p50_us)),
     time("direct_p99", |run| measured(run.between_places.as_ref()?.direct.p99_us)),
-    number("far_bytes", 0, |run| Some(run.between_places.as_ref()?.bytes_per_update)),
-    number("far_copies", 2, |run| run.between_places.as_ref()?.copies_per_place),
+    number("far_bytes", "bytes a reading", 0, |run| Some(run.between_places.as_ref()?.bytes_per_update)),
+    number("far_copies", "messages a reading", 2, |run| run.between_places.as_ref()?.copies_per_place),
     time("heal", |run| measured(run.healing.as_ref()?.median.equal_us)),
-    number("heal_bytes", 0, |run| measured(run.healing.as_ref()?.median.bytes)),
-    time("cpu_us", |run| run.cpu_us_per_node_update),
+    number("heal_bytes", "bytes", 0, |run| measured(run.healing.as_ref()?.median.bytes)),
+    micros("cpu_us", |run| run.cpu_us_per_node_update),
     memory("rss_kib", |run| measured(run.rss_per_node_kib?)),
-    number("missed", 0, |run| if run.live.is_none() { measured(run.missed_sends) } else { None }),
+    count("missed", |run| if run.live.is_none() { measured(run.missed_sends) } else { None }),
 ];
 
 /// True if at most 1% of all `writes` began late.

@@ -2,7 +2,7 @@
 
 use crate::bench::convergence::result::Run;
 use crate::bench::convergence::setting::Setting;
-use crate::report::svg::{Axis, trim, us};
+use crate::report::axis::{Axis, trim, us};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Swept {
@@ -70,12 +70,10 @@ impl Swept {
         values.dedup();
 
         // A logarithmic axis has no zero.
-        let axis = if matches!(self, Self::Loss | Self::Payload) {
-            Axis::linear(values.iter().copied(), self.name(), self.format())
-        } else {
-            Axis::log(values.iter().copied(), self.name(), self.format())
-        };
-        axis.marked(values.into_iter())
+        if matches!(self, Self::Loss | Self::Payload) {
+            return Axis::steps(values, self.name(), self.format());
+        }
+        Axis::log(values.iter().copied(), self.name(), self.format()).marked(values.into_iter())
     }
 
     fn format(self) -> fn(f64) -> String {

@@ -12,9 +12,11 @@ use serde::Serialize;
 use crate::bench::driver::{Driver, Outcome};
 use crate::bench::world::{Cluster, Fault, Transport, WorldArgs};
 use crate::figure;
-use crate::figure::{Figure, Threshold, time};
+use crate::figure::{Figure, time};
 use crate::host::Host;
 use crate::stats::PercentilesMs;
+use crate::threshold::{self, Threshold};
+use crate::verdict::Verdict;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, NONE, number, text, wide};
@@ -23,10 +25,9 @@ use trial::{Failover, Victim};
 
 #[derive(Args)]
 #[command(
-    after_help = "With several regions, it kills in turn the leader of one region, the top-level leader alone, and \
+    after_help = figure::help("With several regions, it kills in turn the leader of one region, the top-level leader alone, and \
     the whole region of the top-level leader. With --transport sim each kill uses a new cluster, in virtual time and \
-    over simulated links; --far-ms takes a comma-separated list. Thresholds: p50, p99, max, elected_p50, elected_p99 \
-    and elected_max; they apply to every row."
+    over simulated links; --far-ms takes a comma-separated list. Thresholds apply to every row.", FIGURES)
 )]
 pub(super) struct FailoverArgs {
     /// Number of victims of each kind
@@ -149,7 +150,7 @@ pub(super) fn round_trip(ms: Option<f64>) -> String {
 }
 
 pub(super) async fn run(driver: &Driver<'_>, args: FailoverArgs) -> Result<(), CliError> {
-    figure::check(&args.threshold, FIGURES)?;
+    threshold::check("--threshold", &args.threshold, FIGURES)?;
     let victims = victims(&args)?;
     let kinds: Vec<_> = victims.iter().flat_map(|victim| args.fault.iter().map(|fault| (*victim, *fault))).collect();
     let settings = args.world.settings();
@@ -173,13 +174,14 @@ pub(super) async fn run(driver: &Driver<'_>, args: FailoverArgs) -> Result<(), C
     let report = report(&args, measured);
     let note =
         "from the fault until a new leader is elected, and until it reports that a newer checkpoint is committed";
+    let verdict = check_thresholds(&report, &args.threshold);
     driver.finish(Outcome {
         document: &report,
         rows: &report.figures,
         table: &|wide| output::table(&[SETTING, MEASURED].concat(), &report.figures, wide),
         notes: &[report.host.line(), note.to_owned()],
-        page: args.report.as_deref().map(|path| (path, report::page(&report))),
-        verdict: check_thresholds(&report, &args.threshold),
+        page: args.report.as_deref().map(|path| (path, report::page(&report, &verdict))),
+        verdict,
     })
 }
 
@@ -238,8 +240,8 @@ fn report(args: &FailoverArgs, measured: Vec<(Option<f64>, Vec<Failover>)>) -> R
     }
 }
 
-fn check_thresholds(report: &Report, thresholds: &[Threshold]) -> Result<(), CliError> {
-    figure::check_thresholds(thresholds, FIGURES, &report.figures, |failovers| {
+fn check_thresholds(report: &Report, thresholds: &[Threshold]) -> Verdict {
+    Verdict::of(thresholds, FIGURES, &report.figures, |failovers| {
         format!("{}, {}", failovers.setting(), failovers.event())
     })
 }
@@ -286,7 +288,7 @@ mod tests {
         assert_eq!(selected, [(leader, 2, 9), (region, 1, 40)]);
         let message = check_thresholds(&report, &args.threshold).unwrap_err().message;
         assert!(message.contains("region killed") && !message.contains("leader killed"), "{message}");
-        let page = report::page(&report);
+        let page = report::page(&report, &verdict);
         assert!(page.ends_with("</html>\n") && page.contains("<svg") && !page.contains("NaN"), "{page}");
     }
 

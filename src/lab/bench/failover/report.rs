@@ -1,18 +1,20 @@
 //! The page of `--report`.
 
 use crate::bench::failover::{Failovers, MEASURED, Report};
+use crate::report::axis::{Axis, percent, trim, us};
 use crate::report::html::{Chart, Page};
 use crate::report::svg;
-use crate::report::svg::{Axis, Line, percent, trim, us};
+use crate::report::svg::Line;
 use crate::stats::PercentilesMs;
+use crate::verdict::Verdict;
 use sensorctl_cli::print::output::text;
 
 const METHOD: &str = "From the fault until a new leader is elected, and until it reports that a checkpoint newer than \
     all before the fault is committed. In virtual time each failover uses a new cluster, and processing takes no \
     time.";
 
-pub(super) fn page(report: &Report) -> String {
-    let mut page = Page::new("failover", "How long until another leader has committed");
+pub(super) fn page(report: &Report, verdict: &Verdict) -> String {
+    let mut page = Page::new("bench failover", "How long until another leader has committed");
     page.paragraph(&format!("{} regions of {} voters, {}", report.regions, report.nodes, report.host.started_at));
     page.tiles(report.figures.iter().map(|figure| {
         let what = format!("median, {}, {}", figure.event(), figure.setting());
@@ -26,6 +28,7 @@ pub(super) fn page(report: &Report) -> String {
     page.charts(&charts);
 
     page.table(&[&[text("setting", Failovers::setting)], MEASURED].concat(), &report.figures);
+    verdict.write_to(&mut page);
     page.finish(&[report.host.line(), METHOD.to_owned()])
 }
 

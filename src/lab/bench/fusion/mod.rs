@@ -23,6 +23,7 @@ use serde::Serialize;
 use crate::bench::driver::{Driver, Outcome};
 use crate::bench::fusion::baselines::{Baselines, Errors};
 use crate::stats::median;
+use crate::verdict::Verdict;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, number, or_dash, text, wide};
@@ -189,7 +190,7 @@ pub(super) fn run(driver: &Driver<'_>, args: FusionArgs) -> Result<(), CliError>
         table: &|wide| tables(&report, &items, wide),
         notes: &[],
         page: args.report.as_deref().map(|path| (path, report::page(&report))),
-        verdict: Ok(()),
+        verdict: Verdict::default(),
     })
 }
 

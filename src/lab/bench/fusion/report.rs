@@ -1,9 +1,10 @@
 //! The page of `--report`.
 
 use crate::bench::fusion::{DETECTIONS, Item, Point, Report, columns};
+use crate::report::axis::{Axis, percent, trim};
 use crate::report::html::{Chart, Page};
 use crate::report::svg;
-use crate::report::svg::{Axis, Line, percent, trim};
+use crate::report::svg::Line;
 use sensorctl_core::fusion::interval::faults_tolerated;
 
 /// A line of a chart: its name, and the function that takes its value from a point.
@@ -20,7 +21,7 @@ const SHARES: &[Series] = &[
 const LIMIT_STYLE: usize = 4;
 
 pub(super) fn page(report: &Report) -> String {
-    let mut page = Page::new("fusion", "Fusion under faults");
+    let mut page = Page::new("bench fusion", "Fusion under faults");
     page.paragraph(&format!(
         "{} simulated sensors of standard uncertainty 0.1 (a curve between 18 and 22), {} windows for every point, \
          seed {}. Up to {} of them may be wrong (the dashed line); beyond it the only guarantee is that the estimate \
