@@ -19,9 +19,11 @@ pub(super) struct LatestArgs {
 
 pub(super) async fn run(cx: &Context, args: LatestArgs) -> Result<(), CliError> {
     let call = args.group.select(endpoints::LATEST_CHECKPOINT.with("linearizable", args.linearizable));
-    let latest = args.group.client(cx).await?.command(&call, TIMEOUT).await?;
+    let client = args.group.client(cx).await?;
+    let latest = client.command(&call, TIMEOUT).await?;
     let rows = latest.checkpoint.as_slice();
+    let footer = args.group.footer(cx, &client, rows).await;
     output::print_all_fields(cx.format, &latest, (fields::CHECKPOINT, rows), |wide| {
-        output::table(ls::COLUMNS, rows, wide)
+        output::table(ls::COLUMNS, rows, wide) + &footer
     })
 }

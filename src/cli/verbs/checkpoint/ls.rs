@@ -24,9 +24,13 @@ pub(super) struct LsArgs {
 
 pub(super) async fn run(cx: &Context, args: LsArgs) -> Result<(), CliError> {
     let call = args.group.select(endpoints::CHECKPOINTS.with("limit", args.limit).with_some("to", args.to));
-    let found = args.group.client(cx).await?.get(&call, TIMEOUT).await?;
+    let client = args.group.client(cx).await?;
+    let found = client.get(&call, TIMEOUT).await?;
     let rows = &found.checkpoints;
-    output::print_all_fields(cx.format, &found, (fields::CHECKPOINT, rows), |wide| output::table(COLUMNS, rows, wide))
+    let footer = args.group.footer(cx, &client, rows).await;
+    output::print_all_fields(cx.format, &found, (fields::CHECKPOINT, rows), |wide| {
+        output::table(COLUMNS, rows, wide) + &footer
+    })
 }
 
 /// Columns of checkpoints.

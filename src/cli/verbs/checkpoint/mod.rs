@@ -20,11 +20,11 @@ use clap::{Args, Subcommand};
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::NONE;
+use crate::print::output::{NONE, printable};
 use crate::print::time;
 use sensorctl_core::ledger::document::Document;
 use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::Status;
+use sensorctl_gateway::api::model::{CheckpointRow, Status};
 use sensorctl_gateway::api::request::Call;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -83,6 +83,26 @@ impl Group {
         let region = region.trim_prefix("region:");
         let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
         client_for_region(&client, &status, region)
+    }
+
+    /// The lines below a table that say whose checkpoints these are. Empty in a flat cluster, which has one ledger.
+    async fn footer(&self, cx: &Context, client: &Client, rows: &[CheckpointRow]) -> String {
+        if !cx.format.is_for_people() {
+            return String::new();
+        }
+        if self.group.as_deref() == Some("top") {
+            return "\n\nglobal checkpoints (--group top); `--group REGION` shows those of one region".to_owned();
+        }
+
+        // The checkpoints are worth showing also if this fails.
+        let status = client.get(&endpoints::STATUS, TIMEOUT).await.ok();
+        if status.as_ref().is_some_and(|status| status.mode == "flat") {
+            return String::new();
+        }
+
+        let of_rows = rows.first().and_then(|row| row.group.strip_prefix("region:"));
+        let Some(region) = of_rows.or_else(|| Some(status.as_ref()?.home()?.as_str())) else { return String::new() };
+        format!("\n\ncheckpoints of region {}; `--group top` shows the global ones", printable(region))
     }
 }
 

@@ -142,10 +142,16 @@ mod tests {
     }
 
     #[test]
-    fn every_configuration_of_the_project_is_an_example() {
+    fn every_configuration_of_the_project_is_an_example_and_in_the_index() {
         let configs = Path::new(env!("CARGO_MANIFEST_DIR")).join("configs");
+        let index = fs::read_to_string(configs.join("README.md")).unwrap();
         let entries = fs::read_dir(configs).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
-        for name in entries.filter(|name| name != "scenarios") {
+        for name in entries.filter(|name| name != "README.md") {
+            assert!(index.contains(&format!("]({name})")), "configs/README.md lacks {name}");
+            if name == "scenarios" {
+                continue;
+            }
+
             let is_it = |it: &Example| it.name == name || it.files.iter().any(|(file, _)| *file == name);
             assert!(EXAMPLES.iter().any(is_it), "{name} cannot be written by `config example`");
         }

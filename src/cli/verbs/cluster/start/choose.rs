@@ -1,5 +1,7 @@
 //! Selects the cluster to start: from a file, from size options, an existing one, or the default.
 
+use std::path::Path;
+
 use crate::client::home::LocalCluster;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
@@ -7,7 +9,7 @@ use crate::local::{files, member};
 use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::cluster::start::StartArgs;
-use sensorctl_gateway::config::{ClusterConfig, ConfigError};
+use sensorctl_gateway::config::{self, ClusterConfig, ConfigError, ConfigKind};
 
 /// The configuration that the options ask for.
 pub(super) fn configuration(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, CliError> {
@@ -22,7 +24,7 @@ pub(super) fn configuration(cx: &Context, args: &StartArgs) -> Result<ClusterCon
     }
 
     let mut config = match (&args.config, &name) {
-        (Some(path), _) => ClusterConfig::load(path).map_err(|error| config_error(&error))?,
+        (Some(path), _) => load(path)?,
         (None, _) if args.demo => parse(include_str!("../../../configs/demo.toml"), "configs/demo.toml")?,
         (None, _) if args.nodes.or(args.regions).is_some() => of_size(args.nodes, args.regions),
         (None, Some(name)) if !args.flat && cx.home.clusters().contains(name) => {
@@ -87,10 +89,52 @@ fn of_size(nodes: Option<u16>, regions: Option<u16>) -> ClusterConfig {
     }
 }
 
+fn load(path: &Path) -> Result<ClusterConfig, CliError> {
+    ClusterConfig::load(path).map_err(|error| {
+        if !is_gateway_file(path) {
+            return config_error(&error);
+        }
+        let file = path.display();
+        let why = format!("{file} is the file of one gateway, not of a cluster: run `sensorctl node --config {file}`");
+        CliError::new(Kind::Config, why)
+    })
+}
+
+/// True for a valid file of a gateway, and for one that has the section `[node]` and mistakes.
+fn is_gateway_file(path: &Path) -> bool {
+    let table =
+        std::fs::read_to_string(path).ok().and_then(|text| text.parse::<toml::Table>().ok()).unwrap_or_default();
+    let has_node_section = table.get("node").is_some_and(toml::Value::is_table) && !table.contains_key("nodes");
+    has_node_section || matches!(config::check(path), Ok((ConfigKind::Node, _)))
+}
+
 fn parse(text: &str, name: &str) -> Result<ClusterConfig, CliError> {
     ClusterConfig::parse(text, name).map_err(|error| config_error(&error))
 }
 
 fn config_error(error: &ConfigError) -> CliError {
     CliError::new(Kind::Config, error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gateways_file_is_named_in_one_line_and_a_clusters_keeps_its_errors() {
+        let folder = tempfile::tempdir().unwrap();
+        let message = |text: &str| {
+            let path = folder.path().join("küche.toml");
+            std::fs::write(&path, text).unwrap();
+            load(&path).unwrap_err().message
+        };
+
+        for gateway in [include_str!("../../../configs/node.toml"), "[node]\nmistake = 1"] {
+            let message = message(gateway);
+            assert!(message.contains("`sensorctl node --config") && message.lines().count() == 1, "{message}");
+        }
+        for cluster in ["name = \"a\"\n[[node]]\nid = \"gw-1\"", "name = \"a\"\n[[nodes]]\nmistake = 1", "name ="] {
+            assert!(!message(cluster).contains("sensorctl node"), "{cluster}");
+        }
+    }
 }
