@@ -6,12 +6,15 @@
 //!
 //! Invariant: runs of the same plan are identical.
 
+mod fault;
 mod hub;
+mod links;
 mod partition;
 mod places;
 
 use std::collections::BTreeMap;
 
+use crate::crowd::fault::Incident;
 use crate::crowd::partition::Partition;
 use crate::queue::Queue;
 use sensorctl_core::effect::{Effect, StopReason};
@@ -32,45 +35,17 @@ use sensorctl_core::time::{Mono, Now, Wall};
 use sensorctl_core::view::Activity;
 use sensorctl_core::work::Done;
 
+pub use fault::{Aftermath, Failure, WRITING_AFTER_FAULT_US};
 pub use hub::Sites;
+pub use links::Links;
 pub use places::{Crossings, HUB, Places};
 
-/// How links behave.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Links {
-    /// Mean latency between gateways of one place, in µs. Each link draws its own, from half to one and a half times
-    /// this.
-    pub near_us: u64,
-    /// Mean latency between two places, in µs. Each pair of places draws one, within a quarter of this.
-    pub far_us: u64,
-    /// Maximum extra delay of a message, as a fraction of its link's minimum latency.
-    pub jitter: f64,
-    /// Share of messages that are lost and sent again by TCP.
-    pub loss: f64,
-}
-
-/// Time after which TCP sends a lost message again, in µs.
-const RETRANSMIT_US: u64 = 200_000;
 /// Time after which a gateway gives up a dial, in µs.
 const DIAL_TIMEOUT_US: u64 = 3_000_000;
 /// Usual time until a write is durable, in µs.
 pub const DISK_US: u64 = 200;
 /// What all wall clocks show at the start, in ms since 1970.
 const WALL_MS: u64 = 1_700_000_000_000;
-
-impl Links {
-    /// Draws the minimum latency of a link, in µs.
-    pub fn draw(&self, rng: &mut Rng, far: bool) -> u64 {
-        let mean = if far { self.far_us } else { self.near_us } as f64;
-        (mean * (0.5 + rng.unit())) as u64
-    }
-
-    /// Draws the latency of one message, in µs.
-    pub fn delay(&self, rng: &mut Rng, least: u64) -> u64 {
-        let lost = if rng.chance(self.loss) { RETRANSMIT_US } else { 0 };
-        least + (least as f64 * self.jitter * rng.unit()) as u64 + lost
-    }
-}
 
 /// Settings of a scale simulation.
 #[derive(Clone, Debug, PartialEq)]
@@ -149,6 +124,8 @@ struct Conn {
     least_us: u64,
     /// For each direction, when its last message arrives. Later messages arrive no earlier.
     last: [u64; 2],
+    /// For each direction, when its last message was sent.
+    last_sent: [Option<u64>; 2],
     open: bool,
     /// For each end, whether its gateway has got `LinkDown`.
     is_down: [bool; 2],
@@ -190,6 +167,7 @@ pub struct ScaleSim {
     /// What was sent since the last [`ScaleSim::take_crossings`].
     crossings: Crossings,
     partition: Option<Partition>,
+    incident: Incident,
     members: Vec<Gateway>,
     conns: Vec<Conn>,
     queue: Queue<ScaleEvent>,
@@ -256,6 +234,7 @@ impl ScaleSim {
             has_frequent_checkpoints: false,
             crossings: Crossings::default(),
             partition: None,
+            incident: Incident::default(),
             first_regions: plan.regions,
             sites: Sites::default(),
             roster: Roster::default(),
@@ -494,7 +473,7 @@ impl ScaleSim {
             links.push((conn, side));
             (node, LinkId(links.len() as u64))
         });
-        self.conns.push(Conn { ends, least_us, last: [0; 2], open: true, is_down: [false; 2] });
+        self.conns.push(Conn { ends, least_us, last: [0; 2], last_sent: [None; 2], open: true, is_down: [false; 2] });
         self.queue.after(least_us, ScaleEvent::Accept { conn, dialed: addr(to) });
     }
 
@@ -558,7 +537,10 @@ impl ScaleSim {
                     self.held[node].push((update as u64, writer, self.queue.now()));
                 }
             }
-            Effect::Notice(notice) => self.notify_observer(node, Activity::Notice(&notice)),
+            Effect::Notice(notice) => {
+                self.note_death(&notice);
+                self.notify_observer(node, Activity::Notice(&notice));
+            }
             Effect::Reply { request, reply } => self.replies.push((request, reply)),
             Effect::Roster { .. } | Effect::Notify { .. } | Effect::Query { .. } => {}
             Effect::Stop { why: StopReason::Left } => self.kill(node),
@@ -573,11 +555,21 @@ impl ScaleSim {
         }
 
         self.notify_observer(node, Activity::Sent(&message));
-        self.count_frame(conn, side, &message);
+        let bytes = self.count_frame(conn, &message);
 
-        let delay = self.plan.links.delay(&mut self.rng, self.conns[conn].least_us);
+        // Places lose messages on their uplinks, and not on their local networks.
+        let is_far = self.is_between_places(conn);
+        let loss = if is_far || !self.places.are_several() { self.plan.links.loss } else { 0.0 };
+        let now = self.now();
+        let gap_us = self.conns[conn].last_sent[side].replace(now).map(|sent| now - sent);
+        let transit = Links { loss, ..self.plan.links }.transit(&mut self.rng, self.conns[conn].least_us, gap_us);
+        if transit.is_retransmitted {
+            self.traffic.entry(message.type_name()).or_default().1 += bytes;
+            self.crossings.bytes += if is_far { bytes } else { 0 };
+        }
+
         let last = &mut self.conns[conn].last[side];
-        let arrives = (self.queue.now() + delay).max(*last);
+        let arrives = (now + transit.delay_us).max(*last);
         *last = arrives;
         self.queue.at(arrives, ScaleEvent::Deliver { conn, side, message: Box::new(message) });
         if notify {
@@ -585,18 +577,23 @@ impl ScaleSim {
         }
     }
 
-    /// Adds a message from this side of a connection to the traffic.
-    fn count_frame(&mut self, conn: usize, side: usize, message: &Message) {
+    /// Adds a message on a connection to the traffic. Returns its size in bytes.
+    fn count_frame(&mut self, conn: usize, message: &Message) -> u64 {
         self.scratch.clear();
         message.encode(&mut self.scratch);
         let bytes = 4 + self.scratch.len();
 
         let sent = self.traffic.entry(message.type_name()).or_default();
         *sent = (sent.0 + 1, sent.1 + bytes as u64);
-        let ends = &self.conns[conn].ends;
-        if self.places.are_apart(ends[side].0, ends[1 - side].0) {
+        if self.is_between_places(conn) {
             self.crossings.count(message, bytes);
         }
+        bytes as u64
+    }
+
+    fn is_between_places(&self, conn: usize) -> bool {
+        let [(one, _), (other, _)] = self.conns[conn].ends;
+        self.places.are_apart(one, other)
     }
 
     fn hang_up(&mut self, node: usize, link: LinkId) {

@@ -161,7 +161,8 @@ impl Flood {
                 continue;
             }
             *messages += 1;
-            let delay = self.plan.links.delay(&mut self.rng, u64::from(self.least_us[end as usize]));
+            // The model has no rate, so each link counts as quiet.
+            let delay = self.plan.links.transit(&mut self.rng, u64::from(self.least_us[end as usize]), None).delay_us;
             queue.push(Reverse((at + delay, self.twins[end as usize])));
         }
     }

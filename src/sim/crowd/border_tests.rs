@@ -27,17 +27,15 @@ fn a_reading_crosses_once_between_any_two_of_many_regions() {
 }
 
 fn assert_readings_cross_after_a_border_fails(nodes: usize, regions: usize, seed: u64) {
-    for (hangs, limit_us) in [(false, 2 * SECOND), (true, 15 * SECOND)] {
+    for (failure, limit_us) in [(Failure::Kill, SECOND), (Failure::Hang, 12 * SECOND)] {
         let mut fleet = Fleet::new(nodes, regions, seed);
         let before = fleet.border_links();
         let (border, _) = *before.first().unwrap();
 
-        let (longest_us, recovered_us) = fleet.fail(border, hangs);
-        println!("{nodes} gateways, seed {seed}, hangs: {hangs}: the longest delay is {longest_us} µs");
-        assert!(recovered_us <= limit_us, "seed {seed}, hangs: {hangs}: updates were late for {recovered_us} µs");
+        let (longest_us, recovered_us) = fleet.fail(border, failure);
+        println!("{nodes} gateways, seed {seed}, {failure:?}: the longest delay is {longest_us} µs");
+        assert!(recovered_us <= limit_us, "seed {seed}, {failure:?}: updates were late for {recovered_us} µs");
 
-        // A gateway that hangs still reports its old links.
-        fleet.sim.kill(border);
         let after = fleet.border_links();
         assert_eq!(after.len(), before.len(), "another gateway has taken over");
         assert!(before.iter().all(|link| link.0 == border || after.contains(link)), "the other links stay");
@@ -99,13 +97,14 @@ fn a_hub_that_falls_silent_delays_no_reading_between_sites_that_reach_each_other
 
 #[test]
 fn sites_behind_nat_exchange_readings_soon_after_a_border_gateway_is_killed_or_hangs() {
-    for (border, hangs, limit_us) in [(0, false, 2 * SECOND), (1, false, 2 * SECOND), (0, true, 15 * SECOND)] {
+    for (border, failure, limit_us) in
+        [(0, Failure::Kill, SECOND), (1, Failure::Kill, SECOND), (0, Failure::Hang, 12 * SECOND)]
+    {
         let mut fleet = Fleet::around_hub(9, 3, 2, true);
 
-        let (_, recovered_us) = fleet.fail(border, hangs);
-        assert!(recovered_us <= limit_us, "n{border}, hangs: {hangs}: updates were late for {recovered_us} µs");
+        let (_, recovered_us) = fleet.fail(border, failure);
+        assert!(recovered_us <= limit_us, "n{border}, {failure:?}: updates were late for {recovered_us} µs");
 
-        fleet.sim.kill(border);
         assert_eq!(fleet.border_links().len(), 2, "another gateway has taken over");
     }
 }
@@ -115,7 +114,7 @@ fn sites_behind_nat_exchange_readings_soon_after_a_border_gateway_is_killed_or_h
 fn readings_of_twelve_sites_behind_nat_wait_at_most_eight_seconds_for_a_hub_gateway_that_hangs() {
     for seed in 1..=3 {
         let mut fleet = Fleet::around_hub(39, 13, seed, true);
-        let (longest_us, _) = fleet.fail(0, true);
+        let (longest_us, _) = fleet.fail(0, Failure::Hang);
         println!("seed {seed}: the longest delay is {longest_us} µs");
         assert!(longest_us <= 8 * SECOND, "seed {seed}: {longest_us} µs");
     }
@@ -127,9 +126,8 @@ fn opt_in_a_hundred_sites_behind_nat_exchange_readings_soon_after_the_border_gat
     let mut fleet = Fleet::around_hub(303, 101, 1, true);
     assert_eq!(fleet.border_links().len(), 100);
 
-    let deaths = fleet.watch_deaths(0);
-    let (longest_us, recovered_us) = fleet.measure_failure(0, true);
-    println!("the longest delay is {longest_us} µs; taken for dead: {:?}", deaths.borrow());
+    let (longest_us, recovered_us) = fleet.fail(0, Failure::Hang);
+    println!("the longest delay is {longest_us} µs");
     assert!(recovered_us <= 15 * SECOND, "updates were late for {recovered_us} µs");
 }
 

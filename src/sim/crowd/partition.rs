@@ -26,10 +26,10 @@ impl ScaleSim {
         partition.healed_at.get_or_insert(self.queue.now());
         for event in std::mem::take(&mut partition.waiting) {
             // TCP sends these frames again.
-            if let ScaleEvent::Deliver { conn, side, message } = &event
+            if let ScaleEvent::Deliver { conn, message, .. } = &event
                 && self.conns[*conn].open
             {
-                self.count_frame(*conn, *side, message);
+                self.count_frame(*conn, message);
             }
 
             if let Some(event) = self.unless_partitioned(event) {

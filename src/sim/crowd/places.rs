@@ -57,6 +57,10 @@ impl Places {
         !self.is_behind_nat || !self.are_apart(from, to) || !self.are_apart(to, HUB)
     }
 
+    pub(super) fn are_several(&self) -> bool {
+        self.count > 1
+    }
+
     pub(super) fn are_apart(&self, node: usize, other: usize) -> bool {
         node % self.count != other % self.count
     }

@@ -1,12 +1,9 @@
 //! A simulated cluster for the tests of trees and borders.
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::rc::Rc;
 
 use super::tests::plan;
 use super::*;
-use sensorctl_core::notice::Notice;
 
 pub(super) const SECOND: u64 = 1_000_000;
 
@@ -103,46 +100,19 @@ impl Fleet {
         links.into_iter().filter(|(one, other)| one < other).collect()
     }
 
-    /// Collects the gateways that any but `witness_aside` declares dead from now on.
-    pub(super) fn watch_deaths(&mut self, witness_aside: usize) -> Rc<RefCell<BTreeSet<NodeId>>> {
-        let deaths = Rc::new(RefCell::new(BTreeSet::new()));
-        let noted = Rc::clone(&deaths);
-        self.sim.look_on(Box::new(move |_, witness, activity| {
-            if let Activity::Notice(Notice::Died { node }) = activity
-                && witness != witness_aside
-            {
-                noted.borrow_mut().insert(node.clone());
-            }
-        }));
-        deaths
-    }
-
-    /// Like [`Fleet::measure_failure`], and checks that no other gateway is taken for dead.
-    pub(super) fn fail(&mut self, victim: usize, hangs: bool) -> (u64, u64) {
-        let deaths = self.watch_deaths(victim);
-        let times = self.measure_failure(victim, hangs);
-        assert_eq!(*deaths.borrow(), BTreeSet::from([name(victim)]), "no other gateway is taken for dead");
-        times
-    }
-
-    /// Lets `victim` fail while all others write for 20 s. Returns the longest delay of an update, and the time after
-    /// which none was late any more.
-    pub(super) fn measure_failure(&mut self, victim: usize, hangs: bool) -> (u64, u64) {
-        const LATE_US: u64 = 200_000;
-
-        let failed_at = self.sim.now();
-        if hangs {
-            self.sim.split(|node| node == victim);
-        } else {
-            self.sim.kill(victim);
-        }
+    /// Lets `victim` fail while all others write, and checks that none of them is taken for dead. Returns the longest
+    /// delay of an update, and the time after which none was late any more.
+    pub(super) fn fail(&mut self, victim: usize, failure: Failure) -> (u64, u64) {
+        const INTERVAL_US: u64 = 40_000;
 
         let others: Vec<usize> =
             self.all().into_iter().filter(|node| *node != victim && self.sim.node(*node).is_some()).collect();
-        let delays = self.write_in_turn(&others, 500, 40_000);
+        let mut delays = self.write_in_turn(&others, 25, INTERVAL_US);
+        self.sim.fail(victim, failure);
+        delays.extend(self.write_in_turn(&others, WRITING_AFTER_FAULT_US / INTERVAL_US, INTERVAL_US));
 
-        let late = delays.iter().filter(|(_, delay)| *delay > LATE_US);
-        let recovered = late.map(|(at, delay)| at + delay - failed_at).max().unwrap_or(0);
-        (delays.iter().map(|(_, delay)| *delay).max().unwrap(), recovered)
+        let aftermath = self.sim.aftermath(&delays);
+        assert_eq!(aftermath.taken_for_dead, []);
+        (aftermath.longest_wait_us, aftermath.normal_after_us.expect("delays become normal again"))
     }
 }
