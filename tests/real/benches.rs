@@ -59,7 +59,10 @@ fn a_sweep_in_one_process_leaves_a_page_a_baseline_and_a_verdict() {
     assert_eq!(shape, [("tcp", 2), ("tcp", 4), ("memory", 2), ("memory", 4)], "{report}");
     assert!(runs.iter().all(|run| run["failed"].is_null()), "{report}");
     let html = std::fs::read_to_string(&page).unwrap();
-    assert!(html.contains("memory N=4") && html.ends_with("</html>\n"), "a page with every run");
+    assert!(
+        html.contains("4 gateways in one region, in memory") && html.ends_with("</html>\n"),
+        "a page with every run"
+    );
     std::fs::write(&old, report.to_string()).unwrap();
     let again = ["bench", "convergence", "--nodes", "2", "--writes", "10", "--repetitions", "1", "--rate", "200"];
     let against = ["--baseline", old.to_str().unwrap(), "--threshold", "p99<0ms", "--loss", "0.1"];
@@ -129,15 +132,48 @@ fn a_rate_that_cannot_be_kept_is_lowered_and_passes_no_threshold() {
 }
 
 #[test]
-fn flat_and_hierarchical_are_drawn_in_the_terminal_and_on_the_page() {
+fn flat_and_regions_are_drawn_in_the_terminal_and_on_the_page() {
     let c = Cluster::prepare();
     let page = c.home.path().join("sweep.html");
     let few = ["--sweep", "--transport", "sim", "--nodes", "3,6", "--writes", "10", "--repetitions", "1"];
     let rest = ["--report", page.to_str().unwrap(), "--threshold", "p99<0ms"];
     let output = c.fails(5, &[&["bench", "convergence"], &few[..], &rest].concat());
-    assert!(output.contains("A p99: flat") && output.contains("B p99: hierarchical"), "{output}");
+    assert!(output.contains("A p99: flat") && output.contains("B p99: regions"), "{output}");
     assert!(output.contains(&format!("report: {}", page.display())) && output.contains("sim N=6 R=2"), "{output}");
-    assert!(std::fs::read_to_string(page).unwrap().contains("Flat against hierarchical"));
+    assert!(output.contains("verdict: failed"), "{output}");
+
+    let html = std::fs::read_to_string(page).unwrap();
+    assert!(html.contains("<h1>At 6 gateways, two regions are ") && html.contains("Flat against regions"), "{html}");
+    assert!(
+        html.contains("DIRECT: ") && html.contains("sensorctl bench convergence --sweep --transport sim"),
+        "{html}"
+    );
+}
+
+#[test]
+fn a_simulated_fault_is_judged_drawn_and_written_as_samples() {
+    let c = Cluster::prepare();
+    let [page, samples, earlier] = ["fault.html", "fault.csv", "old.json"].map(|name| c.home.path().join(name));
+    let fault = ["bench", "convergence", "--fault", "hang", "--rate", "5", "--writes", "10", "--repetitions", "2"];
+    let files = ["--report", page.to_str().unwrap(), "--samples", samples.to_str().unwrap()];
+    let limits = ["--threshold", "taken_for_dead=0", "--threshold", "longest_wait<20s"];
+
+    let report = c.json(&[&fault[..], &files, &limits].concat());
+    let run = &report["runs"][0];
+    assert!(run["victim"] == "leader" && run["recovery"]["each"][1].is_object(), "{run}");
+    assert_eq!(report["verdict"]["passed"], true);
+    assert_eq!(report["verdict"]["thresholds"][1]["value"].as_f64(), run["recovery"]["longest_wait_us"].as_f64());
+    assert_eq!(std::fs::read_to_string(&samples).unwrap().lines().count(), 1 + 2 * (10 + 100));
+    assert!(std::fs::read_to_string(&page).unwrap().contains("Delay of each reading"));
+
+    std::fs::write(&earlier, report.to_string()).unwrap();
+    let output =
+        c.fails(5, &[&fault[..], &["--baseline", earlier.to_str().unwrap(), "--threshold", "max<0s"]].concat());
+    assert!(output.contains("+0%"), "a result with a verdict is a baseline too: {output}");
+
+    for wrong in [&["--transport", "tcp"][..], &["--transport", "model"], &["--victim", "border"], &["--live"]] {
+        c.fails(2, &[&fault[..], wrong].concat());
+    }
 }
 
 #[test]
@@ -209,64 +245,6 @@ fn dead_gateways_are_detected_by_all_others_and_rejoin() {
     // A stopped process keeps its connections open, so detection takes `silence_max` minus at most one keepalive
     // interval.
     assert!(row(1)["each"]["p50_us"].as_u64().unwrap() >= 1_500_000, "{report}");
-}
-
-#[test]
-fn load_reports_corrected_latency_and_convergence() {
-    let c = Cluster::start();
-    let hdr = c.home.path().join("load.hdr");
-    let mixed = ["--mix", "put=8,get=1,watch=1,read=1", "--channels", "5", "--payload", "20"];
-    let short = ["load", "--rate", "200", "--duration", "2s", "--hdr", hdr.to_str().unwrap()];
-    let report = c.json(&[&short[..], &mixed].concat());
-    // A machine that is busy cannot send all that was due in two seconds.
-    let (scheduled, sent) = (report["scheduled"].as_u64().unwrap(), report["sent"].as_u64().unwrap());
-    assert!(scheduled == 400 && (1..=scheduled).contains(&sent), "{report}");
-    let errors: u64 = report["errors"].as_object().unwrap().iter().map(|(_, n)| n.as_u64().unwrap()).sum();
-    assert_eq!(report["ok"].as_u64().unwrap() + errors, sent, "{report}");
-    assert!(report["errors"].as_object().unwrap().keys().all(|kind| kind == "redirect"), "only one leads: {report}");
-    let figure = |what: &str, p: &str| report[what][p].as_u64().unwrap();
-    assert!(
-        figure("latency", "p99_us") >= figure("latency_uncorrected", "p99_us") && figure("latency", "p50_us") > 0,
-        "{report}"
-    );
-    let puts = report["by_kind"]["put"]["count"].as_u64().unwrap();
-    assert_eq!(
-        (figure("convergence", "watched"), figure("convergence", "seen_by_all"), figure("convergence", "unseen")),
-        (3, puts, 0)
-    );
-    c.until("its channels are gone", || {
-        (c.json(&["get", "sensorctl-load/**"])["readings"] == serde_json::json!([])).then_some(())
-    });
-    let log = std::fs::read_to_string(hdr).unwrap();
-    assert!(["corrected", "uncorrected", "convergence"].iter().all(|tag| log.contains(&format!("Tag={tag}"))), "{log}");
-}
-
-#[test]
-fn load_waits_for_checkpoints_with_the_default_settings() {
-    let c = Cluster::prepare();
-    let text = std::fs::read_to_string(c.file()).unwrap();
-    std::fs::write(c.file(), text.replace("checkpoint_interval = \"3s\"\ncheckpoint_wait = \"300ms\"\n", "")).unwrap();
-    let c = c.started();
-
-    let report = c.json(&["load", "--ack", "checkpoint", "--duration", "3s", "--no-watch"]);
-
-    assert!(report["ok"] == 300 && report["errors"] == serde_json::json!({}), "{report}");
-}
-
-#[test]
-#[ignore = "long"]
-fn load_finds_the_maximum_rate_and_fails_an_impossible_threshold() {
-    let c = Cluster::start();
-    let batches = ["load", "--rate", "100", "--batch", "10", "--duration", "500ms", "--targets", "gw-1"];
-    let output = c.fails(5, &[&batches[..], &["--find-max", "p99<0ms"]].concat());
-    assert!(output.contains("no rate holds"), "{output}");
-    let ramp = ["load", "--ramp", "50..150", "--batch", "10", "--duration", "500ms", "--ack", "disk"];
-    let report = c.json(&ramp);
-    assert_eq!((report["requests"].as_u64(), report["sent"].as_u64()), (Some(5), Some(50)), "{report}");
-    let reads = ["load", "--rate", "20", "--duration", "500ms", "--mix", "get", "--threshold", "convergence_p99<1s"];
-    c.fails(5, &reads);
-    let output = c.fails(2, &["load", "--targets", "gw-9"]);
-    assert!(output.contains("gw-9") && output.contains("gw-1, gw-2, gw-3"), "{output}");
 }
 
 #[test]

@@ -35,6 +35,8 @@ mod hung;
 mod imports;
 mod library;
 mod healthy_cluster;
+#[cfg(feature = "lab")]
+mod load;
 mod local_clusters;
 mod lost_stores;
 mod long_answers;

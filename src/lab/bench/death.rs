@@ -280,13 +280,16 @@ mod tests {
     #[test]
     fn a_threshold_is_about_all_deaths_or_about_one_kind() {
         let figures = [figure(How::Killed, 4_000, 9_000), figure(How::Stopped, 3_000_000, 4_000_000)];
-        let missed = |text: &str| check_thresholds(&figures, &[text.parse().unwrap()]).err().map(|error| error.message);
+        let missed = |text: &str| {
+            check_thresholds(&figures, &[text.parse().unwrap()]).into_result().err().map(|error| error.message)
+        };
         assert_eq!(missed("killed_p99<5ms"), None);
         assert!(missed("killed_last_p99<5ms").unwrap().contains("one killed: killed_last_p99 is 9"));
         assert_eq!(missed("stopped_last_max<6s"), None);
         let all = missed("p99<2s").unwrap();
         assert!(all.contains("stopped") && !all.contains("one killed"), "{all}");
-        let killed = check_thresholds(&figures[..1], &["stopped_p50<6s".parse().unwrap()]).unwrap_err().message;
+        let killed =
+            check_thresholds(&figures[..1], &["stopped_p50<6s".parse().unwrap()]).into_result().unwrap_err().message;
         assert!(killed.contains("not measured"), "{killed}");
         assert!(FIGURES.iter().all(|f| figures.iter().any(|of| figure::value(FIGURES, f.name, of).is_some())));
     }

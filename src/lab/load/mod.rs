@@ -62,10 +62,7 @@ use stats::Latency;
     which needs the admin role.\n\n\
     With a threshold, a failed request fails the run unless there is a threshold on errors, and a reading that does not \
     reach all gateways within 3 s after the run fails it unless there is one on unseen. Readings of a metered site may \
-    take longer.\n\n\
-    Examples:\n  \
-    sensorctl load --rate 1000 --threshold 'p99<20ms' --report load.html\n  \
-    sensorctl load --batch 100 --find-max 'p99<50ms'", FIGURES))]
+    take longer.", FIGURES))]
 pub struct LoadArgs {
     /// Readings per second; a get, watch or read counts as one reading
     #[arg(long, default_value_t = 100.0)]

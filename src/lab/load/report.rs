@@ -85,8 +85,11 @@ fn headline(report: &Report, verdict: &Verdict) -> String {
 
     if let Some(convergence) = &report.convergence {
         let gateways = if report.unwatched.is_empty() { "gateway" } else { "watched gateway" };
-        if convergence.unseen > 0 {
-            parts.push(format!("{} did not reach every {gateways} in time", counted(convergence.unseen, "reading")));
+        let unseen = counted(convergence.unseen, "reading");
+        if convergence.unseen > convergence.unseen_metered {
+            parts.push(format!("{unseen} did not reach every {gateways} in time"));
+        } else if convergence.unseen > 0 {
+            parts.push(format!("only {unseen} of metered sites had not yet reached every {gateways}"));
         } else if report.to_all().is_some() {
             let time = render(report, "convergence_p99");
             parts.push(format!("99% of the readings reached every {gateways} within {time}"));

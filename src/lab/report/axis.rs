@@ -91,9 +91,9 @@ impl Axis {
             return (first..).map(|i| i as f64 * step).take_while(|tick| *tick <= self.hi * 1.0001).collect();
         }
 
-        let coarse: [&[f64]; 3] = [&[1.0], &[1.0, 3.0], &[1.0, 2.0, 5.0]];
+        let coarse: [&[f64]; 4] = [&[1.0], &[1.0, 3.0], &[1.0, 2.0, 5.0], &[1.0, 1.5, 2.0, 3.0, 5.0, 7.0]];
         let enough = coarse.into_iter().map(|steps| self.log_ticks(steps)).find(|ticks| ticks.len() >= TICKS_WANTED);
-        enough.unwrap_or_else(|| self.log_ticks(&[1.0, 1.5, 2.0, 3.0, 5.0, 7.0]))
+        enough.unwrap_or_else(|| self.log_ticks(&[1.0, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0]))
     }
 
     /// These multiples of each power of ten, as far as they lie on the axis.
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn ticks_are_round_numbers_inside_the_axis() {
         assert_eq!(Axis::log([1.0, 1000.0].into_iter(), "n", trim).ticks(), [1.0, 10.0, 100.0, 1000.0]);
-        assert_eq!(Axis::linear([93.0].into_iter(), "y", trim).ticks(), [0.0, 25.0, 50.0, 75.0, 100.0]);
+        assert_eq!(Axis::linear([93.0].into_iter(), "y", trim).ticks(), [0.0, 20.0, 40.0, 60.0, 80.0, 100.0]);
         assert!(Axis::log(std::iter::empty(), "n", trim).ticks().contains(&10.0), "nothing at all is an axis too");
     }
 

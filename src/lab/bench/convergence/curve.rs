@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 
 use crate::bench::convergence::result::Run;
-use crate::bench::convergence::setting::Transport;
+use crate::bench::convergence::setting::{DEFAULT_DEGREE, Transport};
 use crate::bench::convergence::swept::Swept;
 use crate::report::axis::{Axis, trim, us};
 use sensorctl_cli::print::wrap::wrap_lines;
@@ -23,7 +23,8 @@ const LINE: char = '·';
 
 /// Runs that differ only in one setting, in ascending order of it.
 pub(super) struct Curve<'a> {
-    pub name: String,
+    /// What its runs have in common.
+    conditions: Vec<String>,
     pub swept: Swept,
     pub runs: Vec<&'a Run>,
 }
@@ -32,10 +33,10 @@ pub(super) struct Curve<'a> {
 pub(super) fn curves(runs: &[Run], swept: Swept, is_sweep: bool) -> Vec<Curve<'_>> {
     let mut all: Vec<Curve<'_>> = Vec::new();
     for run in runs.iter().filter(|run| run.invalid_reason().is_none()) {
-        let name = name(run, swept, is_sweep);
-        match all.iter_mut().find(|curve| curve.name == name) {
+        let conditions = all_conditions(run, swept, is_sweep);
+        match all.iter_mut().find(|curve| curve.conditions == conditions) {
             Some(curve) => curve.runs.push(run),
-            None => all.push(Curve { name, swept, runs: vec![run] }),
+            None => all.push(Curve { conditions, swept, runs: vec![run] }),
         }
     }
 
@@ -45,30 +46,36 @@ pub(super) fn curves(runs: &[Run], swept: Swept, is_sweep: bool) -> Vec<Curve<'_
 
     // The two layouts of a sweep follow each other, since the chart shows only the first curves.
     if is_sweep {
-        let order: Vec<String> = all.iter().map(|curve| conditions(curve.runs[0], swept)).collect();
+        let order: Vec<Vec<String>> = all.iter().map(|curve| conditions(curve.runs[0], swept)).collect();
         all.sort_by_cached_key(|curve| order.iter().position(|first| *first == conditions(curve.runs[0], swept)));
     }
     all
 }
 
-fn name(run: &Run, swept: Swept, is_sweep: bool) -> String {
+/// Names the settings of a run, apart from the swept one.
+fn all_conditions(run: &Run, swept: Swept, is_sweep: bool) -> Vec<String> {
     let layout = match (is_sweep, run.setting.regions) {
-        (true, 1) => "flat, ".to_owned(),
-        (true, _) => "hierarchical, ".to_owned(),
-        (false, regions) if regions > 1 && swept != Swept::Regions => format!("{regions} regions, "),
-        (false, _) => String::new(),
+        (true, 1) => Some("flat".to_owned()),
+        (true, _) => Some("regions".to_owned()),
+        (false, regions) => (regions > 1 && swept != Swept::Regions).then(|| Swept::Regions.label(&run.setting)),
     };
-    layout + &conditions(run, swept)
+    layout.into_iter().chain(conditions(run, swept)).collect()
+}
+
+/// Names the settings that all these curves have.
+pub(super) fn shared_conditions(curves: &[Curve<'_>]) -> String {
+    let mut shared = curves.first().map(|curve| curve.conditions.clone()).unwrap_or_default();
+    shared.retain(|condition| is_shared(condition, curves));
+    shared.join(", ")
+}
+
+fn is_shared(condition: &String, curves: &[Curve<'_>]) -> bool {
+    curves.iter().all(|curve| curve.conditions.contains(condition))
 }
 
 /// Names the settings of a run, apart from the swept one and the number of regions.
-fn conditions(run: &Run, swept: Swept) -> String {
+fn conditions(run: &Run, swept: Swept) -> Vec<String> {
     let s = &run.setting;
-    let transport = match s.transport {
-        Transport::Model => "model of push",
-        Transport::Sim => "full nodes in virtual time",
-        real => real.as_str(),
-    };
     let network = if s.real_places {
         // Their mean distance may change along a curve, as more of them are used.
         "real places".to_owned()
@@ -81,29 +88,47 @@ fn conditions(run: &Run, swept: Swept) -> String {
     let is_shown = |setting: Swept, is_set: bool| setting != swept && is_set;
     let interval = Swept::RepairInterval.label(s);
     let parts = [
-        (true, transport.to_owned()),
+        (true, s.transport.words().to_owned()),
         (is_shown(Swept::Nodes, true), Swept::Nodes.label(s)),
         (is_shown(Swept::Rate, s.transport != Transport::Model), Swept::Rate.label(s)),
         (s.transport.is_virtual(), network),
         (is_shown(Swept::Loss, s.loss > 0.0), format!("loss {}", s.loss_percent())),
-        (is_shown(Swept::Degree, s.transport != Transport::Live), format!("degree {}", s.degree)),
+        (
+            is_shown(Swept::Degree, s.transport != Transport::Live && s.degree != DEFAULT_DEGREE),
+            format!("degree {}", s.degree),
+        ),
         (is_shown(Swept::Payload, s.payload > 0), Swept::Payload.label(s)),
         (s.spreading.no_push, "no push".to_owned()),
         (is_shown(Swept::RepairInterval, s.spreading.repair_interval_ms.is_some()), format!("repair every {interval}")),
     ];
-    parts.into_iter().filter_map(|(is_shown, text)| is_shown.then_some(text)).collect::<Vec<_>>().join(", ")
+    parts.into_iter().filter_map(|(is_shown, text)| is_shown.then_some(text)).chain(s.fault_words()).collect()
 }
 
 impl Curve<'_> {
     /// Its name, with the points that were measured at a lower rate.
     pub(super) fn label(&self) -> String {
+        self.with_lowered_rates(self.conditions.join(", "))
+    }
+
+    /// Like [`Curve::label`], without the settings that all these curves have.
+    pub(super) fn label_among(&self, curves: &[Curve<'_>]) -> String {
+        let mut own = self.conditions.clone();
+        own.retain(|condition| !is_shared(condition, curves));
+        self.with_lowered_rates(match (own.is_empty(), curves.len()) {
+            (false, _) => own.join(", "),
+            (true, 1) => self.swept.label(&self.runs[0].setting),
+            (true, _) => "default".to_owned(),
+        })
+    }
+
+    fn with_lowered_rates(&self, name: String) -> String {
         let describe = |run: &&Run| Some(format!("{} at {}/s", self.swept.label(&run.setting), run.lowered_rate?));
         let lowered: Vec<String> = self.runs.iter().filter_map(describe).collect();
-        if lowered.is_empty() { self.name.clone() } else { format!("{} ({})", self.name, lowered.join(", ")) }
+        if lowered.is_empty() { name } else { format!("{name} ({})", lowered.join(", ")) }
     }
 
     /// The swept value and the time in µs of each run.
-    pub(super) fn points(&self, pick: fn(&Run) -> u64) -> Vec<(f64, f64)> {
+    fn points(&self, pick: fn(&Run) -> u64) -> Vec<(f64, f64)> {
         self.runs.iter().map(|run| (self.swept.value(&run.setting), pick(run) as f64)).collect()
     }
 }
@@ -208,12 +233,12 @@ mod tests {
         for mark in ['a', 'A', 'b', 'B'] {
             assert!(matches!(positions(mark)[..], [upper, lower] if upper > lower), "{mark}\n{chart}");
         }
-        assert!(chart.contains("flat, tcp, 100/s, degree 0 (N = 1000 at 20/s)"), "{chart}");
+        assert!(chart.contains("flat, TCP, 100/s, degree 0 (1,000 gateways at 20/s)"), "{chart}");
         assert!(chart.lines().all(|line| line.chars().count() <= WIDTH), "{chart}");
     }
 
     #[test]
-    fn each_flat_curve_of_a_sweep_is_followed_by_its_hierarchical_one() {
+    fn each_flat_curve_of_a_sweep_is_followed_by_its_one_with_regions() {
         let with_degree = |(regions, degree)| {
             let run = run(9, regions, 100);
             Run { setting: Setting { degree, ..run.setting }, ..run }
@@ -238,7 +263,7 @@ mod tests {
     fn the_legend_names_the_distance_between_places() {
         let legend = |places| {
             let setting = Setting { transport: Transport::Sim, link_ms: 1.0, far_ms: 30.0, ..run(9, 1, 1).setting };
-            name(&Run { setting: Setting { places, ..setting }, ..run(9, 1, 1) }, Swept::Nodes, true)
+            conditions(&Run { setting: Setting { places, ..setting }, ..run(9, 1, 1) }, Swept::Nodes).join(", ")
         };
         assert!(legend(Some(3)).contains("places 30 ms apart") && !legend(Some(3)).contains("1 ms"));
         assert!(legend(None).contains("links of 1 ms"));

@@ -47,7 +47,7 @@ fn estimate(phases: &Phases) -> u64 {
 
     let per_pair = BYTES_PER_PAIR + if options.partition.is_some() { BYTES_PER_PAIR_IN_PARTITION } else { 0 };
     let of_others = nodes * per_pair + setting.regions as u64 * BYTES_PER_REGION;
-    let of_writes = phases.writers() as u64 * BYTES_PER_WRITER + options.writes * BYTES_PER_ARRIVAL;
+    let of_writes = phases.writers() as u64 * BYTES_PER_WRITER + phases.writes() * BYTES_PER_ARRIVAL;
     BYTES_AT_ONCE + nodes * (BYTES_PER_GATEWAY + of_others + of_writes)
 }
 

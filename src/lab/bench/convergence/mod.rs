@@ -1,7 +1,10 @@
 //! `bench convergence`: how long it takes until a write on one gateway has reached all gateways.
 
+mod charts;
 mod cities;
 mod curve;
+mod fault;
+mod headline;
 pub(super) mod times;
 mod live;
 mod memory;
@@ -15,8 +18,9 @@ mod setting;
 mod swept;
 mod table;
 mod virtual_time;
+mod words;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
@@ -38,7 +42,7 @@ use sensorctl_runtime::task;
 use cities::Cities;
 use phases::{Phases, RunOptions};
 use result::{FIGURES, Report, Run};
-use setting::{Setting, Transport};
+use setting::{Fault, Setting, Transport, Victim};
 use swept::Swept;
 
 /// Defaults of the simulated links.
@@ -54,7 +58,10 @@ const PARTITION_S: std::ops::RangeInclusive<f64> = 0.1..=3600.0;
 const REPAIR_INTERVAL_S: std::ops::RangeInclusive<f64> = 0.01..=60.0;
 
 /// Options for the gateways that this command starts.
-const OF_STARTED_CLUSTERS: [&str; 25] = [
+const OF_STARTED_CLUSTERS: [&str; 28] = [
+    "fault",
+    "victim",
+    "samples",
     "compare",
     "partition",
     "full",
@@ -82,130 +89,165 @@ const OF_STARTED_CLUSTERS: [&str; 25] = [
     "no_raw",
 ];
 
+/// The headings of `--help`.
+const MODE: &str = "What to measure";
+const CLUSTER: &str = "Gateways";
+const NETWORK: &str = "Network";
+const READINGS: &str = "Readings";
+const RESULTS: &str = "Results";
+
 #[derive(Args)]
-#[command(
-    after_help = figure::help("Comma-separated lists of values are swept in every combination. Latency is measured from when a \
-    write was due, not from when it was sent. A run that cannot keep its schedule lowers its rate, and says so. \
-    Method and limits: src/docs/developers/measuring.md.", FIGURES)
-)]
+#[command(after_help = help())]
 pub(super) struct ConvergenceArgs {
+    /// Compare a flat cluster with regions on the same simulated network, for up to 100 gateways; `--nodes 100,1000`
+    /// goes further. Each repetition generates a new cluster
+    #[arg(help_heading = MODE, long, conflicts_with_all = ["regions", "transport"])]
+    compare: bool,
+    /// Measure each number of gateways flat and in regions; without --nodes from 3 to 1,000 gateways
+    #[arg(help_heading = MODE, long, conflicts_with = "regions")]
+    sweep: bool,
+    /// Like --compare, and then split each cluster for this long, write on both sides, heal it, and measure the time and
+    /// bytes until all gateways have converged
+    #[arg(help_heading = MODE, long, value_name = "TIME", value_parser = seconds, num_args = 0..=1, default_missing_value = "30s")]
+    #[arg(conflicts_with_all = ["regions", "transport"])]
+    partition: Option<f64>,
+    /// Let a gateway of a simulation fail after --writes readings, and write on for 20 s. Each repetition generates a
+    /// new cluster
+    #[arg(help_heading = MODE, long, value_enum, value_delimiter = ',', value_name = "FAULT,...", conflicts_with = "partition")]
+    fault: Vec<Fault>,
+    /// The gateway that fails [default: border; without a border gateway, leader]
+    #[arg(help_heading = MODE, long, value_enum, value_delimiter = ',', value_name = "VICTIM,...", requires = "fault")]
+    victim: Vec<Victim>,
+    /// Measure anti-entropy alone: readings are not pushed, and gossip.settle_after is 0. The times are also given in
+    /// rounds
+    #[arg(help_heading = MODE, long, conflicts_with = "filtered")]
+    no_push: bool,
     /// Measure the running cluster instead of starting one. The queried gateway writes test entries, which needs
     /// the admin role in a closed cluster
-    #[arg(long, conflicts_with_all = OF_STARTED_CLUSTERS)]
+    #[arg(help_heading = MODE, long, conflicts_with_all = OF_STARTED_CLUSTERS)]
     live: bool,
     /// With --live: how long a test entry waits for answers, up to 3m. Gateways that take longer are named, with exit
     /// code 4
-    #[arg(long, default_value = "5s", value_parser = seconds, requires = "live", value_name = "TIME")]
+    #[arg(help_heading = MODE, long, default_value = "5s", value_parser = seconds, requires = "live", value_name = "TIME")]
     timeout: f64,
-    /// Compare a flat cluster with regions on the same simulated network, for up to 100 gateways; `--nodes 100,1000`
-    /// goes further. Each repetition generates a new cluster
-    #[arg(long, conflicts_with_all = ["regions", "transport"])]
-    compare: bool,
-    /// Like --compare, and then split each cluster for this long, write on both sides, heal it, and measure the time and
-    /// bytes until all gateways have converged
-    #[arg(long, value_name = "TIME", value_parser = seconds, num_args = 0..=1, default_missing_value = "30s")]
-    #[arg(conflicts_with_all = ["regions", "transport"])]
-    partition: Option<f64>,
-    /// Let all gateways of a simulation join and write. Otherwise, above 100 gateways, they know each other from the
-    /// start and up to 50 of them write, which is several times faster. With --hub or --joined all gateways join, and
-    /// above 100 regions up to 50 write
-    #[arg(long)]
-    full: bool,
-    /// Measure each number of gateways flat and in regions; without --nodes from 3 to 1,000 gateways
-    #[arg(long, conflicts_with = "regions")]
-    sweep: bool,
+
     /// Number of gateways [default: 3; with --places 3 for each region]
-    #[arg(long, default_value_if("sweep", "true", "3,10,30,100,300,1000"), value_name = "N,...")]
+    #[arg(help_heading = CLUSTER, long, default_value_if("sweep", "true", "3,10,30,100,300,1000"), value_name = "N,...")]
     #[arg(default_value_if("compare", "true", "10,30,100"), default_value_if("partition", IsPresent, "10,30,100"))]
     nodes: Option<List<usize>>,
-    /// How the gateways are connected
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "tcp")]
-    #[arg(default_value_ifs = ["compare", "hub", "joined", "filtered"].map(|flag| (flag, "true", "sim")))]
-    #[arg(default_value_ifs = ["partition", "places"].map(|option| (option, IsPresent, "sim")))]
-    transport: Vec<Transport>,
-    /// Run the gateways in this many processes, or each in its own if no number is given [default: all in this process]
-    #[arg(long, value_name = "P", num_args = 0..=1, default_missing_value = "0")]
-    processes: Option<usize>,
-    /// Whether gateways in their own process keep a history of all readings, as real ones do. Gateways that share a
-    /// process never do
-    #[arg(long, default_value_t = true, action = clap::ArgAction::Set, value_name = "BOOL")]
-    history: bool,
-    /// Close the cluster once all gateways have joined, so that links use mutual TLS
-    #[arg(long)]
-    closed: bool,
     /// Number of regions [default: 1; with --places one for each place]
-    #[arg(long, value_name = "R,...")]
+    #[arg(help_heading = CLUSTER, long, value_name = "R,...")]
     regions: Option<List<usize>>,
-    /// Simulate real places: `world` has ten cities on four continents, and a file is a table of round trips in ms, with
-    /// a row and a column for each place. If there are more regions than places, several share a place, a few ms apart
-    #[arg(long, value_name = "world|FILE", conflicts_with = "far_ms")]
-    places: Option<PathBuf>,
     /// Simulate a fleet as `init` and `join` make it: only the first region, the hub, votes at the top level. All
     /// regions can dial each other, and have set node.direct_links = true
-    #[arg(long, conflicts_with_all = ["compare", "partition", "sweep"])]
+    #[arg(help_heading = CLUSTER, long, conflicts_with_all = ["compare", "partition", "sweep"])]
     joined: bool,
     /// Like --joined, but only the hub accepts connections. The sites are behind NAT, and do not set
     /// node.direct_links
-    #[arg(long, conflicts_with_all = ["compare", "partition", "sweep", "joined"])]
+    #[arg(help_heading = CLUSTER, long, conflicts_with_all = ["compare", "partition", "sweep", "joined"])]
     hub: bool,
     /// With --hub or --joined: the sites have filtered uplinks. Only they write, and a reading is measured until all
     /// gateways of the hub hold it. Alone, it implies --hub
-    #[arg(long, conflicts_with_all = ["compare", "partition", "sweep"])]
+    #[arg(help_heading = CLUSTER, long, conflicts_with_all = ["compare", "partition", "sweep"])]
     filtered: bool,
     /// Number of neighbours that a gateway keeps in its region
-    #[arg(long, default_value = "6", value_name = "D,...")]
+    #[arg(help_heading = CLUSTER, long, default_value = "6", value_name = "D,...")]
     degree: List<usize>,
-    /// Measure anti-entropy alone: readings are not pushed, and gossip.settle_after is 0. The times are also given in
-    /// rounds
-    #[arg(long, conflicts_with = "filtered")]
-    no_push: bool,
     /// The setting gossip.repair_interval: the length of a round of anti-entropy, from 10ms to 1m [default: 1s]
-    #[arg(long, value_parser = repair_interval_ms, value_delimiter = ',', value_name = "TIME,...")]
+    #[arg(help_heading = CLUSTER, long, value_parser = repair_interval_ms, value_delimiter = ',', value_name = "TIME,...")]
     repair_interval: Vec<u64>,
-    /// Writes per second in the whole cluster. With --live the default is 10
-    #[arg(long, default_value = "100", default_value_if("live", "true", "10"), value_name = "RATE,...")]
-    rate: List<f64>,
-    /// Size of a written value in bytes, 0 to 250; 0 is a reading without a note. The model ignores it
-    #[arg(long, default_value = "0", value_name = "BYTES,...")]
-    payload: List<usize>,
-    /// In virtual time: fraction of messages that are lost and retransmitted by TCP
-    #[arg(long, default_value = "0", value_name = "SHARE,...")]
+    /// Let all gateways of a simulation join and write. Otherwise, above 100 gateways, they know each other from the
+    /// start and up to 50 of them write, which is several times faster. With --hub or --joined all gateways join, and
+    /// above 100 regions up to 50 write
+    #[arg(help_heading = CLUSTER, long)]
+    full: bool,
+    /// Run the gateways in this many processes, or each in its own if no number is given [default: all in this process]
+    #[arg(help_heading = CLUSTER, long, value_name = "P", num_args = 0..=1, default_missing_value = "0")]
+    processes: Option<usize>,
+    /// Whether gateways in their own process keep a history of all readings, as real ones do. Gateways that share a
+    /// process never do
+    #[arg(help_heading = CLUSTER, long, default_value_t = true, action = clap::ArgAction::Set, value_name = "BOOL")]
+    history: bool,
+    /// Close the cluster once all gateways have joined, so that links use mutual TLS
+    #[arg(help_heading = CLUSTER, long)]
+    closed: bool,
+
+    /// How the gateways are connected
+    #[arg(help_heading = NETWORK, long, value_enum, value_delimiter = ',', default_value = "tcp")]
+    #[arg(default_value_ifs = ["compare", "hub", "joined", "filtered"].map(|flag| (flag, "true", "sim")))]
+    #[arg(default_value_ifs = ["partition", "places", "fault"].map(|option| (option, IsPresent, "sim")))]
+    transport: Vec<Transport>,
+    /// Simulate real places: `world` has ten cities on four continents, and a file is a table of round trips in ms, with
+    /// a row and a column for each place. If there are more regions than places, several share a place, a few ms apart
+    #[arg(help_heading = NETWORK, long, value_name = "world|FILE", conflicts_with = "far_ms")]
+    places: Option<PathBuf>,
+    /// In virtual time: fraction of messages that are lost and retransmitted by TCP. With several places, only those
+    /// between them are
+    #[arg(help_heading = NETWORK, long, default_value = "0", value_name = "SHARE,...")]
     loss: List<f64>,
     /// In virtual time: mean latency between gateways of one place, in ms; each link gets 0.5 to 1.5 times this
-    #[arg(long, default_value_t = LINK_MS, value_name = "MS")]
+    #[arg(help_heading = NETWORK, long, default_value_t = LINK_MS, value_name = "MS")]
     link_ms: f64,
     /// In virtual time: mean latency between two places, in ms; each pair gets 0.75 to 1.25 times this. Each region is at
     /// one place, and with --sweep the flat cluster is spread over the same places
-    #[arg(long, default_value_t = FAR_MS, value_name = "MS")]
+    #[arg(help_heading = NETWORK, long, default_value_t = FAR_MS, value_name = "MS")]
     far_ms: f64,
     /// In virtual time: maximum extra delay of a message, as a fraction of its link's base latency
-    #[arg(long, default_value_t = JITTER, value_name = "SHARE")]
+    #[arg(help_heading = NETWORK, long, default_value_t = JITTER, value_name = "SHARE")]
     jitter: f64,
+
+    /// Writes per second in the whole cluster. With --live the default is 10
+    #[arg(help_heading = READINGS, long, default_value = "100", default_value_if("live", "true", "10"), value_name = "RATE,...")]
+    rate: List<f64>,
+    /// Size of a written value in bytes, 0 to 250; 0 is a reading without a note. The model ignores it
+    #[arg(help_heading = READINGS, long, default_value = "0", value_name = "BYTES,...")]
+    payload: List<usize>,
     /// Number of writes in each repetition. With --live the default is 100
-    #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u64).range(10..=10_000_000))]
+    #[arg(help_heading = READINGS, long, default_value_t = 400, value_parser = clap::value_parser!(u64).range(10..=10_000_000))]
     #[arg(default_value_if("live", "true", "100"))]
     writes: u64,
     /// Number of repetitions of each setting; the figures are medians. With --sweep the default is 3, with --compare 1
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=1000))]
+    #[arg(help_heading = READINGS, long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=1000))]
     #[arg(default_value_if("sweep", "true", "3"), default_value_if("compare", "true", "1"))]
     #[arg(default_value_if("partition", IsPresent, "1"))]
     repetitions: u64,
     /// Random seed for the gateway of each write and, in virtual time, for the cluster
-    #[arg(long, default_value_t = 1)]
+    #[arg(help_heading = READINGS, long, default_value_t = 1)]
     seed: u64,
     /// Do not measure plain TCP for comparison
-    #[arg(long)]
+    #[arg(help_heading = READINGS, long)]
     no_raw: bool,
+
     /// Also write an HTML page with charts
-    #[arg(long, value_name = "FILE.html")]
+    #[arg(help_heading = RESULTS, long, value_name = "FILE.html")]
     report: Option<PathBuf>,
     /// Exit with code 5 unless every run meets this, for example 'p99<50ms'; can be repeated
-    #[arg(long, value_name = "FIGURE<VALUE")]
+    #[arg(help_heading = RESULTS, long, value_name = "FIGURE<VALUE")]
     threshold: Vec<Threshold>,
     /// Compare with an earlier result that was written with -o json
-    #[arg(long, value_name = "FILE")]
+    #[arg(help_heading = RESULTS, long, value_name = "FILE")]
     baseline: Option<PathBuf>,
+    /// With --fault: also write a CSV file with the time of writing and the delay of each reading
+    #[arg(help_heading = RESULTS, long, value_name = "FILE", requires = "fault")]
+    samples: Option<PathBuf>,
 }
+
+fn help() -> String {
+    let text = "Comma-separated lists of values are swept in every combination. Latency is measured from when a write \
+        was due, not from when it was sent. A run that cannot keep its schedule lowers its rate, and says so. \
+        Method and limits: src/docs/developers/measuring.md.";
+    let examples: String =
+        EXAMPLES.iter().map(|options| format!("\n  sensorctl bench convergence {options}")).collect();
+    format!("{}\n\nExamples:{examples}", figure::help(text, FIGURES))
+}
+
+const EXAMPLES: [&str; 5] = [
+    "--compare --report report.html",
+    "--nodes 3,10,30 --threshold 'p99<50ms'",
+    "--hub --nodes 12 --regions 6 --loss 0,0.01",
+    "--hub --nodes 18 --regions 6 --fault hang",
+    "--live",
+];
 
 impl ConvergenceArgs {
     /// True if no gateways run in this program.
@@ -257,6 +299,7 @@ pub(super) async fn run(driver: &Driver<'_>, mut args: ConvergenceArgs) -> Resul
     }
 
     let verdict = verdict(&report, &args.threshold);
+    let sampled = args.samples.as_deref().map_or(Ok(()), |path| write_samples(path, &report));
     driver.finish(Outcome {
         document: &report,
         rows: &report.runs,
@@ -264,7 +307,13 @@ pub(super) async fn run(driver: &Driver<'_>, mut args: ConvergenceArgs) -> Resul
         notes: &notes,
         page: args.report.as_deref().map(|path| (path, report::page(&report, baseline.as_ref(), &verdict))),
         verdict,
-    })
+    })?;
+    sampled
+}
+
+fn write_samples(path: &Path, report: &Report) -> Result<(), CliError> {
+    let csv = fault::samples_csv(report.runs.iter().map(|run| (&run.setting, run.recovery.as_ref())));
+    std::fs::write(path, csv).map_err(|error| CliError::because(format!("cannot write {}", path.display()), &error))
 }
 
 /// Starts and measures a cluster for each setting.
@@ -279,7 +328,7 @@ async fn measure_all(driver: &Driver<'_>, args: &ConvergenceArgs) -> Result<Vec<
         history: args.history,
         closed: args.closed,
         full: args.full,
-        new_overlays: args.compare,
+        new_overlays: args.compare || !args.fault.is_empty(),
         partition: partition(args)?,
     };
 
@@ -336,6 +385,9 @@ fn settings(args: &ConvergenceArgs, cities: Option<&Cities>) -> Result<Vec<Setti
     for setting in &settings {
         setting.check().map_err(|error| CliError::usage(error.to_string()))?;
     }
+    if !args.fault.is_empty() {
+        settings = fault::settings(&settings, &args.fault, &args.victim)?;
+    }
     warn_of_unused_options(args, &settings);
     Ok(settings)
 }
@@ -385,7 +437,7 @@ fn verdict(report: &Report, thresholds: &[Threshold]) -> Verdict {
     let mut results = Vec::new();
     for run in &report.runs {
         let of = run.failed.is_none().then_some(run);
-        results.push(Measured { setting: run.setting.to_string(), of, invalid_reason: run.caveat() });
+        results.push(Measured { setting: run.setting.words(), of, invalid_reason: run.caveat() });
     }
     let mut verdict = Verdict::default();
     for threshold in thresholds {

@@ -7,6 +7,7 @@ use indicatif::ProgressBar;
 use crate::bench::convergence::setting::{Setting, Transport};
 use sensorctl_cli::print::output::duration_ms;
 use sensorctl_core::params::CROWD;
+use sensorctl_sim::crowd::WRITING_AFTER_FAULT_US;
 
 /// A simulation of more gateways than this, or a fleet of more regions, is sampled, unless `--full` is given. Joining
 /// and the first reading of each writer cost the square of the number of gateways.
@@ -86,6 +87,19 @@ impl Phases {
         warm_up(&self.setting, self.writers())
     }
 
+    /// Number of writes after the fault of each repetition; 0 without one.
+    pub(super) fn writes_after_fault(&self) -> u64 {
+        if self.setting.fault.is_none() {
+            return 0;
+        }
+        (self.setting.rate * WRITING_AFTER_FAULT_US as f64 / 1e6).ceil() as u64
+    }
+
+    /// Number of writes that each repetition measures.
+    pub(super) fn writes(&self) -> u64 {
+        self.options.writes + self.writes_after_fault()
+    }
+
     /// Number of clusters that are started, and the repetitions in each.
     pub(super) fn clusters(&self) -> (usize, usize) {
         if self.options.new_overlays { (self.options.repetitions, 1) } else { (1, self.options.repetitions) }
@@ -93,7 +107,7 @@ impl Phases {
 
     /// The length of the run's part of the progress bar.
     pub(super) fn steps(&self) -> u64 {
-        let measured = self.options.writes * self.options.repetitions as u64;
+        let measured = self.writes() * self.options.repetitions as u64;
         if self.setting.transport == Transport::Model {
             return measured * self.steps_per_write();
         }
@@ -134,6 +148,9 @@ impl Phases {
         }
         parts.push(format!("{} × {} measured", options.repetitions, options.writes));
 
+        if setting.fault.is_some() {
+            parts.push(format!("{} more after each fault", self.writes_after_fault()));
+        }
         if let Some(partition) = options.partition {
             parts.push(format!("a partition of {}", duration_ms(partition.as_millis() as u64)));
         }

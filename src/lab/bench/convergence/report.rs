@@ -1,29 +1,29 @@
 //! The page of `--report`.
 
-use std::cmp::Reverse;
-
-use crate::bench::convergence::curve::{Curve, curves};
+use crate::bench::convergence::charts::charts;
+use crate::bench::convergence::headline::Headline;
 use crate::bench::convergence::live::show;
-use crate::bench::convergence::result::{Live, Report, Run};
-use crate::bench::convergence::swept::Swept;
+use crate::bench::convergence::result::{Report, Run};
 use crate::bench::convergence::table;
-use crate::report::axis::{Axis, percent, trim, us};
-use crate::report::html::{Chart, Page};
-use crate::report::svg;
-use crate::report::svg::Line;
+use crate::report::html::Page;
 use crate::verdict::Verdict;
 use sensorctl_cli::print::output::text;
 use sensorctl_core::vec_map::VecSet;
+use sensorctl_gateway::text::counted;
 
-const METHOD: &str = "Writes were due at fixed times whether or not earlier ones had arrived, and latency is measured \
-    from when the write was due: a stall is charged to all writes that it delayed. An update counts as held by a node \
-    once the node holds it or a newer one of the same writer. All times use the machine's monotonic clock. A run \
-    that began more than 1% of its writes late was repeated at a lower rate. The ratio is “accepted p50”, which counts \
-    from when the first node held an update, divided by “plain TCP”.";
+const METHOD: &str = "Readings were due at fixed times whether or not earlier ones had arrived, and times count from \
+    then: a stall is charged to all readings that it delayed. A reading has reached a gateway once that holds it, or a \
+    newer one of the same writer. Figures are medians of the repetitions. “Copies” counts the messages that a gateway \
+    receives for each reading.";
+const METHOD_OF_PLACES: &str = "DIRECT is the p99 of the network delay alone, a lower bound. “Far bytes” is the \
+    traffic between places for each reading.";
+const METHOD_IN_REAL_TIME: &str = "A run that began more than 1% of its writes late was repeated at a lower rate. The \
+    ratio is “accepted p50”, which counts from when the first gateway held a reading, divided by “plain TCP”.";
 
 /// The whole page. With a baseline, it shows both results.
 pub(super) fn page(report: &Report, baseline: Option<&Report>, verdict: &Verdict) -> String {
-    let mut page = Page::new("bench convergence", "How long until every node holds an update");
+    let Headline { sentence, tiles } = Headline::of(&report.runs);
+    let mut page = Page::new("bench convergence", &sentence);
     page.paragraph(&lead(report));
 
     let live = report.runs.first().and_then(|run| Some((run, run.live.as_ref()?)));
@@ -32,215 +32,85 @@ pub(super) fn page(report: &Report, baseline: Option<&Report>, verdict: &Verdict
     }
     for run in &report.runs {
         if let Some(why) = run.invalid_reason() {
-            page.warning(&format!("Failed: {}: {why}", run.as_run()));
+            page.warning(&format!("Failed: {}: {why}", run.as_run().words()));
         }
     }
-    for note in report.runs.iter().filter_map(|run| run.overload(report.host.cores)) {
-        page.paragraph(&note);
+    if report.runs.iter().any(|run| run.overload(report.host.cores).is_some()) {
+        page.warning("The gateways were short of processor time; see the notes below the table.");
     }
 
-    page.tiles(tiles(report));
+    page.tiles(tiles);
     page.charts(&charts(report, baseline));
     verdict.write_to(&mut page);
+    tables(&mut page, report, baseline);
 
-    let columns = [vec![text("setting", setting_text)], table::measured(&report.runs)].concat();
-    let rows = report.runs.iter().map(|run| (run, baseline.and_then(|baseline| table::baseline_run(baseline, run))));
-    page.compared_table(&columns, rows);
-    if report.runs.iter().any(|run| run.healing.is_some()) {
-        let columns = [vec![text("healing", setting_text)], table::filled(table::HEALING, &report.runs)].concat();
-        page.table(&columns, &report.runs);
-    }
-
-    for note in report.runs.iter().filter_map(table::sample_note).collect::<VecSet<String>>() {
+    let overloads = report.runs.iter().filter_map(|run| run.overload(report.host.cores));
+    for note in report.runs.iter().filter_map(table::sample_note).chain(overloads).collect::<VecSet<String>>() {
         page.paragraph(&note);
     }
-    let Some((run, live)) = live else { return page.finish(&[report.host.line(), METHOD.to_owned()]) };
+    let Some((run, live)) = live else { return page.finish(&method(report)) };
     page.table(show::REGIONS, &live.regions);
     page.finish(&show::notes(run, live))
 }
 
+fn tables(page: &mut Page, report: &Report, baseline: Option<&Report>) {
+    let columns = [vec![text("setting", setting_text)], table::measured(&report.runs)].concat();
+    let rows = || report.runs.iter().map(|run| (run, baseline.and_then(|baseline| table::baseline_run(baseline, run))));
+    page.compared_table(&columns, rows());
+
+    if report.runs.iter().any(|run| run.healing.is_some()) {
+        let columns = [vec![text("healing", setting_text)], table::filled(table::HEALING, &report.runs)].concat();
+        page.table(&columns, &report.runs);
+    }
+    if report.runs.iter().any(|run| run.recovery.is_some()) {
+        page.compared_table(&[&[text("fault", setting_text)], table::RECOVERY].concat(), rows());
+    }
+}
+
 fn setting_text(run: &Run) -> String {
     match run.lowered_rate {
-        Some(_) => format!("{} ({}/s could not be sustained)", run.as_run(), run.setting.rate),
-        None => run.setting.to_string(),
+        Some(_) => format!("{} ({}/s could not be sustained)", run.as_run().words(), run.setting.rate),
+        None => run.setting.words(),
     }
 }
 
+/// Says how much was measured, and when.
 fn lead(report: &Report) -> String {
-    let first = report.runs.first();
-    if let Some(run @ Run { live: Some(live), .. }) = first {
-        return format!(
-            "The running cluster, {} test entries from {}, {}",
-            run.writes, live.writer, report.host.started_at
-        );
+    let started_at = &report.host.started_at;
+    let Some(run) = report.runs.iter().find(|run| run.failed.is_none()) else { return started_at.clone() };
+    if let Some(live) = &run.live {
+        return format!("The running cluster, {} test entries from {}, {started_at}", run.writes, live.writer);
     }
-    let extent =
-        first.map(|run| format!("{} repetitions of {} updates", run.repetitions, run.writes)).unwrap_or_default();
-    let links = if report.closed { "links encrypted (TLS)" } else { "links not encrypted" };
-    format!("{} settings, {extent} each, {links}, seed {}, {}", report.runs.len(), report.seed, report.host.started_at)
-}
 
-/// The figures of the largest and the smallest cluster.
-fn tiles(report: &Report) -> Vec<(String, String)> {
-    let mut measured: Vec<&Run> = report.runs.iter().filter(|run| run.invalid_reason().is_none()).collect();
-    measured.sort_by_key(|run| Reverse(run.setting.nodes));
-    let mut listed: Vec<&Run> = measured.first().into_iter().chain(measured.last()).copied().collect();
-    listed.dedup_by(|a, b| std::ptr::eq(*a, *b));
-
-    let mut tiles = Vec::new();
-    for run in listed {
-        let setting = run.as_run();
-        tiles.push((run.render("p99"), format!("p99 to all, {setting}; the median is {}", run.render("p50"))));
-
-        if let Some(live) = &run.live {
-            tiles.push((format!("± {}", run.render("error_p99")), "error bound of that p99".to_owned()));
-            let answered = format!("{} of {}", setting.nodes - live.missing.len(), setting.nodes);
-            tiles.push((answered, "nodes answered every test entry".to_owned()));
-            if let Some(link) = &live.slowest_link {
-                tiles.push((us(link.p50_us as f64), format!("slowest link, {} to {}", link.from, link.to)));
-            }
-        }
-
-        if run.ratio_p50.is_some() {
-            let accepted = run.render("accepted_p50");
-            let what = format!("{accepted} from accepted to all against {}, medians, {setting}", run.render("raw_p50"));
-            tiles.push((format!("{} × the time of plain TCP", run.render("ratio")), what));
-        } else if let Some(rounds) = run.rounds {
-            let what = format!("rounds to all at the p99, {setting}; log2 N + ln N is {:.1}", rounds.bound);
-            tiles.push((run.render("rounds_p99"), what));
-        } else if run.data_messages_per_node_update > 0.0 && !setting.filtered {
-            tiles.push((run.render("copies"), format!("messages per update and receiving node, {setting}")));
-        }
-    }
-    tiles
-}
-
-fn charts(report: &Report, baseline: Option<&Report>) -> Vec<Chart> {
-    let mut charts = Vec::new();
-    let curves = curves(&report.runs, Swept::of(&report.runs, report.sweep), report.sweep);
-    if curves.len() > 1 && curves.iter().any(|curve| curve.runs.len() > 1) {
-        charts.push(side_by_side(&curves, report.sweep));
-    }
-    for curve in &curves {
-        if curve.runs.len() > 1 {
-            charts.push(latency(curve, baseline));
-        }
-        charts.push(distribution(curve));
-        match &curve.runs[0].live {
-            Some(live) if live.regions.len() > 1 => charts.push(slowest_regions(live)),
-            Some(_) => {}
-            None => charts.push(traffic(curve)),
-        }
-        charts.extend(curve.runs.iter().rfind(|run| run.heat.bins > 1).map(|run| heat(run)));
-    }
-    charts
-}
-
-/// Median and p99 of all curves in one chart.
-fn side_by_side(curves: &[Curve<'_>], is_sweep: bool) -> Chart {
-    let mut lines = Vec::new();
-    for (i, curve) in curves.iter().enumerate() {
-        lines.push(Line::new(format!("p50: {}", curve.label()), i, curve.points(|run| run.to_all.p50_us)));
-        lines.push(Line::new(format!("p99: {}", curve.label()), i, curve.points(|run| run.to_all.p99_us)).dashed());
-    }
-    let swept = curves[0].swept;
-    let title =
-        if is_sweep { "Flat against hierarchical".to_owned() } else { format!("All settings by {}", swept.name()) };
-    Chart::new(
-        title,
-        times_by(swept, &lines),
-        "From when an update was due until all nodes held it. Medians of the repetitions.",
+    let links = if report.runs.iter().all(|run| run.setting.transport.is_virtual()) {
+        "a simulated network"
+    } else if report.closed {
+        "links encrypted (TLS)"
+    } else {
+        "links not encrypted"
+    };
+    format!(
+        "How long a reading takes to reach every gateway: {}, {} of {} readings, {links}, seed {}, {started_at}",
+        counted(report.runs.len() as u64, "run"),
+        counted(run.repetitions as u64, "repetition"),
+        run.writes,
+        report.seed
     )
 }
 
-fn latency(curve: &Curve<'_>, baseline: Option<&Report>) -> Chart {
-    let line = |name: &str, style, pick: &dyn Fn(&Run) -> Option<u64>| {
-        let point = |run: &&Run| Some((curve.swept.value(&run.setting), pick(run)? as f64));
-        Line::new(name, style, curve.runs.iter().filter_map(point))
-    };
-    let old = |run: &Run| Some(table::baseline_run(baseline?, run)?.to_all);
-    let lines = [
-        line("to all, p99", 0, &|run| Some(run.to_all.p99_us)),
-        line("to all, p50", 1, &|run| Some(run.to_all.p50_us)),
-        line("to half the nodes, p50", 2, &|run| Some(run.to_50.p50_us)),
-        line("from accepted to all, p50", 6, &|run| Some(run.accepted_to_all.p50_us)),
-        line("plain TCP to all, p50", 3, &|run| Some(run.raw_tcp?.p50_us)).dashed(),
-        line("baseline p99", 4, &|run| Some(old(run)?.p99_us)).dashed(),
-        line("baseline p50", 5, &|run| Some(old(run)?.p50_us)).dashed(),
-    ];
-    let note = "From when an update was due until that share of the nodes held it. Medians of the repetitions.";
-    Chart::new(format!("Latency by {}: {}", curve.swept.name(), curve.label()), times_by(curve.swept, &lines), note)
-}
-
-fn times_by(swept: Swept, lines: &[Line]) -> String {
-    svg::lines(&swept.axis(svg::xs(lines)), &Axis::log(svg::ys(lines), "time", us), lines)
-}
-
-fn distribution(curve: &Curve<'_>) -> Chart {
-    let mut lines = Vec::new();
-    for (i, run) in curve.runs.iter().enumerate() {
-        let points = run.cdf.iter().map(|(us, share)| (*us as f64, *share));
-        lines.push(Line::new(curve.swept.label(&run.setting), i, points).without_dots());
+fn method(report: &Report) -> Vec<String> {
+    let any = |is: fn(&Run) -> bool| report.runs.iter().any(is);
+    let mut notes = vec![report.host.line(), METHOD.to_owned()];
+    if any(|run| run.between_places.is_some()) {
+        notes.push(METHOD_OF_PLACES.to_owned());
     }
-
-    let x = Axis::log(svg::xs(&lines), "time to all nodes", us);
-    let svg = svg::lines(&x, &Axis::fixed(0.0, 1.0, "share of updates", percent), &lines);
-    let title = format!("Distribution of the time to all nodes: {}", curve.label());
-    Chart::new(title, svg, "Share of the updates that all nodes held within a time.")
-}
-
-/// Bars that fit side by side with the names of their regions.
-const REGION_BARS_MAX: usize = 8;
-
-fn slowest_regions(live: &Live) -> Chart {
-    let mut regions: Vec<_> = live.regions.iter().filter_map(|row| Some((row.region.clone(), row.to_all?))).collect();
-    regions.sort_by_key(|(_, times)| Reverse(times.p99_us));
-    let bars: Vec<_> = regions
-        .into_iter()
-        .take(REGION_BARS_MAX)
-        .map(|(name, times)| (name, vec![times.p50_us as f64, (times.p99_us - times.p50_us) as f64]))
-        .collect();
-
-    let note = format!("Median and p99 of the slowest regions (up to {REGION_BARS_MAX}).");
-    Chart::new("Time to all nodes of a region", svg::bars("time", us, &["p50", "from p50 to p99"], &bars), &note)
-}
-
-/// Message types that have their own colour. All others share one.
-const KINDS: &[(&str, &str)] = &[
-    ("SENSOR_UPDATE", "push"),
-    ("STATE_DIGEST", "digests"),
-    ("STATE_UPDATE", "repair"),
-    ("KEEPALIVE", "keepalives"),
-    ("HEARTBEAT", "heartbeats"),
-];
-
-fn traffic(curve: &Curve<'_>) -> Chart {
-    let mut bars = Vec::new();
-    for run in &curve.runs {
-        let mut values = vec![0.0; KINDS.len() + 1];
-        for (kind, traffic) in &run.traffic {
-            let part = KINDS.iter().position(|(known, _)| known == kind).unwrap_or(KINDS.len());
-            values[part] += traffic.bytes;
-        }
-        bars.push((curve.swept.label(&run.setting), values));
+    if any(|run| !run.setting.transport.is_virtual()) {
+        notes.push(METHOD_IN_REAL_TIME.to_owned());
     }
-
-    let parts: Vec<&str> = KINDS.iter().map(|(_, name)| *name).chain(["the rest"]).collect();
-    let svg = svg::bars("bytes per node and update", bytes, &parts, &bars);
-    let note =
-        "All frames, by type: heartbeats, repair and consensus are included, and weigh more when updates are rare.";
-    Chart::new(format!("Bytes received per node and update: {}", curve.label()), svg, note)
-}
-
-fn bytes(value: f64) -> String {
-    if value >= 10_000.0 { format!("{} kB", trim(value / 1000.0)) } else { format!("{} B", trim(value)) }
-}
-
-fn heat(run: &Run) -> Chart {
-    let what = if run.heat.bins < run.setting.nodes { "group of nodes" } else { "node" };
-    let svg = svg::heat(run.heat.bins, &run.heat.means(), &format!("writing {what}"), &format!("receiving {what}"), us);
-    let note = "A column that stands out is a slow receiver, and a row that stands out is a slow writer.";
-    Chart::new(format!("Mean time from each {what} to each, {}", run.as_run()), svg, note)
+    if any(|run| run.recovery.is_some()) {
+        notes.push(table::RECOVERY_NOTE.to_owned());
+    }
+    notes
 }
 
 #[cfg(test)]
@@ -258,6 +128,7 @@ mod tests {
         let setting =
             Setting { transport: Transport::Memory, nodes, regions: 1, degree: 6, rate: 100.0, ..Setting::default() };
         let mut repetition = Repetition::default();
+        repetition.received.0.insert("SENSOR_UPDATE".into(), (200, 30_000));
         for us in 1..=100 {
             repetition.times.to_all.record(us * nodes as u64).unwrap();
         }
@@ -298,7 +169,7 @@ mod tests {
             ("rate", "20/s", Setting { rate: 20.0, ..plain }),
             ("payload", "200 B", Setting { payload: 200, ..plain }),
             ("number of regions", "3", Setting { regions: 3, ..plain }),
-            ("number of nodes", "30", Setting { nodes: 30, ..plain }),
+            ("number of gateways", "30", Setting { nodes: 30, ..plain }),
         ] {
             let page = page(&report([plain, setting].map(|setting| Run { setting, ..run(9) }).into()), None);
             assert_eq!((page.matches("<figure").count(), page.matches("Latency by").count()), (3, 1), "{name}");

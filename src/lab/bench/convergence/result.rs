@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::bench::convergence::fault::Recovery;
 use crate::bench::convergence::pairs::Pair;
 use crate::bench::convergence::setting::Setting;
 use crate::bench::convergence::times::{HeatMap, Times};
@@ -119,6 +120,9 @@ pub(super) struct Run {
     /// Additional results of `--partition`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healing: Option<Healing>,
+    /// Additional results of `--fault`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<Recovery>,
     /// Additional results of `--live`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub live: Option<Live>,
@@ -361,6 +365,9 @@ pub(crate) const FIGURES: &[Figure<Run>] = &[
     number("far_copies", "messages a reading", 2, |run| run.between_places.as_ref()?.copies_per_place),
     time("heal", |run| measured(run.healing.as_ref()?.median.equal_us)),
     number("heal_bytes", "bytes", 0, |run| measured(run.healing.as_ref()?.median.bytes)),
+    time("longest_wait", |run| measured(run.recovery.as_ref()?.longest_wait_us)),
+    time("normal_after", |run| measured(run.recovery.as_ref()?.normal_after_us?)),
+    count("taken_for_dead", |run| measured(run.recovery.as_ref()?.taken_for_dead as u64)),
     micros("cpu_us", |run| run.cpu_us_per_node_update),
     memory("rss_kib", |run| measured(run.rss_per_node_kib?)),
     count("missed", |run| if run.live.is_none() { measured(run.missed_sends) } else { None }),
@@ -437,6 +444,7 @@ impl Run {
             overlays: None,
             rounds: Rounds::of(&setting, to_all).filter(|_| !repetitions.is_empty()),
             healing: None,
+            recovery: None,
             live: None,
         }
     }
@@ -489,8 +497,9 @@ impl Run {
         }
 
         Some(format!(
-            "{setting}: {}; `sensorctl bench convergence --transport sim --nodes {} --regions {}` simulates \
+            "{}: {}; `sensorctl bench convergence --transport sim --nodes {} --regions {}` simulates \
              separate machines",
+            setting.words(),
             causes.join(", and "),
             setting.nodes,
             setting.regions

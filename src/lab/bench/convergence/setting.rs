@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bench::convergence::ConvergenceArgs;
 use crate::bench::convergence::cities::Cities;
+use crate::bench::convergence::words;
 use crate::bench::pool::plan::Schedule;
 use crate::bench::pool::spreading::Spreading;
 use sensorctl_cli::print::output::duration_ms;
@@ -41,9 +42,69 @@ impl Transport {
         }
     }
 
+    /// Name in a sentence.
+    pub(super) const fn words(self) -> &'static str {
+        match self {
+            Self::Tcp => "TCP",
+            Self::Memory => "in memory",
+            Self::Sim => "simulated",
+            Self::Model => "model of push",
+            Self::Live => "running cluster",
+        }
+    }
+
     /// True if time and links are simulated.
     pub(crate) const fn is_virtual(self) -> bool {
         matches!(self, Self::Sim | Self::Model)
+    }
+}
+
+/// How a gateway fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Fault {
+    /// Its process is killed, and its machine closes the connections
+    Kill,
+    /// It falls silent, as in a power cut
+    Hang,
+}
+
+impl Fault {
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Kill => "kill",
+            Self::Hang => "hang",
+        }
+    }
+}
+
+/// Which gateway fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Victim {
+    /// The border gateway of the first region, which is the hub if there is one
+    Border,
+    /// The leader of that region
+    Leader,
+    /// Any gateway, drawn from the seed
+    Random,
+}
+
+impl Victim {
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Border => "border",
+            Self::Leader => "leader",
+            Self::Random => "random",
+        }
+    }
+
+    pub(super) const fn words(self) -> &'static str {
+        match self {
+            Self::Border => "the border gateway",
+            Self::Leader => "the leader",
+            Self::Random => "a random gateway",
+        }
     }
 }
 
@@ -93,12 +154,17 @@ pub(super) struct Setting {
     /// Share of messages that are lost and sent again by TCP.
     #[serde(default)]
     pub loss: f64,
+    /// With `--fault`: how a gateway fails, and which.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fault: Option<Fault>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub victim: Option<Victim>,
 }
 
 /// The default of `--nodes`; with `--places`, for each region.
 const DEFAULT_NODES: usize = 3;
 /// The default of `--degree`, which the name of a run leaves out.
-const DEFAULT_DEGREE: usize = 6;
+pub(super) const DEFAULT_DEGREE: usize = 6;
 
 impl fmt::Display for Setting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -130,6 +196,9 @@ impl fmt::Display for Setting {
         }
         if self.loss > 0.0 {
             write!(f, " loss {}", self.loss_percent())?;
+        }
+        if let Some((fault, victim)) = self.fault.zip(self.victim) {
+            write!(f, " {} {}", fault.as_str(), victim.as_str())?;
         }
         match self.transport {
             Transport::Model => Ok(()),
@@ -191,6 +260,38 @@ impl Setting {
     pub(super) fn rounds_bound(&self) -> f64 {
         let nodes = self.nodes as f64;
         nodes.log2() + nodes.ln()
+    }
+
+    /// The same as its short name, in the words of the README.
+    pub(super) fn words(&self) -> String {
+        let layout = match self.regions {
+            _ if self.hub => format!("in {} around a hub", words::regions(self.regions)),
+            _ if self.joined => format!("in {} with direct links", words::regions(self.regions)),
+            regions => format!("in {}", words::regions(regions)),
+        };
+        let interval = self.spreading.repair_interval_ms.map(duration_ms);
+        let parts = [
+            Some(format!("{} {layout}", words::gateways(self.nodes))),
+            self.filtered.then(|| "filtered".to_owned()),
+            Some(self.transport.words().to_owned()),
+            (self.degree != DEFAULT_DEGREE && self.degree > 0).then(|| format!("degree {}", self.degree)),
+            self.spreading.no_push.then(|| "no push".to_owned()),
+            interval.map(|interval| format!("repair every {interval}")),
+            (self.payload > 0).then(|| format!("{} B", self.payload)),
+            (self.loss > 0.0).then(|| format!("{} loss", self.loss_percent())),
+            (self.transport != Transport::Model).then(|| format!("{}/s", self.rate)),
+            self.fault_words(),
+        ];
+        parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+    }
+
+    /// Such as `the leader hangs`; `None` without a fault.
+    pub(super) fn fault_words(&self) -> Option<String> {
+        let verb = match self.fault? {
+            Fault::Kill => "is killed",
+            Fault::Hang => "hangs",
+        };
+        Some(format!("{} {verb}", self.victim?.words()))
     }
 
     /// Says how far apart the places are.

@@ -2,7 +2,8 @@
 
 use crate::bench::convergence::result::Run;
 use crate::bench::convergence::setting::Setting;
-use crate::report::axis::{Axis, trim, us};
+use crate::bench::convergence::words;
+use crate::report::axis::{Axis, us};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Swept {
@@ -31,7 +32,7 @@ impl Swept {
 
     pub(super) fn name(self) -> &'static str {
         match self {
-            Self::Nodes => "number of nodes",
+            Self::Nodes => "number of gateways",
             Self::RepairInterval => "repair interval",
             Self::Loss => "loss",
             Self::Degree => "degree",
@@ -55,11 +56,10 @@ impl Swept {
 
     /// Names a run among the others of its curve.
     pub(super) fn label(self, setting: &Setting) -> String {
-        let value = self.format()(self.value(setting));
         match self {
-            Self::Nodes => format!("N = {}", setting.nodes),
-            Self::Regions => format!("R = {value}"),
-            _ => value,
+            Self::Nodes => words::gateways(setting.nodes),
+            Self::Regions => words::regions(setting.regions),
+            _ => self.format()(self.value(setting)),
         }
     }
 
@@ -78,7 +78,7 @@ impl Swept {
 
     fn format(self) -> fn(f64) -> String {
         match self {
-            Self::Nodes | Self::Degree | Self::Regions => trim,
+            Self::Nodes | Self::Degree | Self::Regions => |count| words::with_commas(count as usize),
             Self::RepairInterval => us,
             Self::Loss => |loss| Setting { loss, ..Setting::default() }.loss_percent(),
             Self::Rate => |rate| format!("{rate}/s"),

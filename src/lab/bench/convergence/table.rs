@@ -4,9 +4,9 @@ use std::path::Path;
 
 use crate::bench::convergence::live::show;
 use crate::bench::convergence::result::{FIGURES, Report, Run};
-use crate::bench::convergence::setting::{Setting, Transport};
+use crate::bench::convergence::setting::{Fault, Setting, Transport, Victim};
 use crate::bench::convergence::swept::Swept;
-use crate::bench::convergence::{pairs, real};
+use crate::bench::convergence::{pairs, real, words};
 use crate::bench::pool::spreading::Spreading;
 use crate::figure;
 use sensorctl_cli::error::CliError;
@@ -41,6 +41,10 @@ fn setting_columns(runs: &[Run]) -> Vec<Column<Run>> {
     }
     if runs.iter().any(|run| run.setting.loss > 0.0) {
         columns.push(number("loss", |run| run.setting.loss_percent()));
+    }
+    if runs.iter().any(|run| run.setting.fault.is_some()) {
+        columns.push(text("fault", |run| or_dash(run.setting.fault.map(Fault::as_str))));
+        columns.push(text("victim", |run| or_dash(run.setting.victim.map(Victim::as_str))));
     }
     columns
 }
@@ -98,6 +102,17 @@ pub(super) const HEALING: &[Column<Run>] = &[
     number("between places", |run| or_dash(run.healing.as_ref().map(|healing| healing.median.far_bytes))),
 ];
 
+/// Columns of `--fault`.
+pub(super) const RECOVERY: &[Column<Run>] = &[
+    number("longest wait", |run| run.render("longest_wait")),
+    number("normal after", |run| run.render("normal_after")),
+    number("taken for dead", |run| run.render("taken_for_dead")),
+];
+
+pub(super) const RECOVERY_NOTE: &str = "The living gateways wrote on for 20 s after the fault, and all figures include \
+    those readings. LONGEST WAIT, NORMAL AFTER and TAKEN FOR DEAD are of the worst repetition. A delay is normal up to \
+    twice the longest before the fault; a dash means that delays were not normal by the end.";
+
 /// The least and the greatest of the times of a run's overlays, in ms; a dash if it had only one.
 fn range_ms(run: &Run, times_us: impl Iterator<Item = u64> + Clone) -> String {
     let (Some(least), Some(greatest), Some(2..)) = (times_us.clone().min(), times_us.max(), run.overlays) else {
@@ -125,7 +140,7 @@ pub(super) fn filled(columns: &[Column<Run>], runs: &[Run]) -> Vec<Column<Run>> 
     columns.iter().filter(|column| runs.iter().any(|run| column.text(run) != NONE)).copied().collect()
 }
 
-/// A row for each run. Further tables have the healing of each, and the regions of a running cluster.
+/// A row for each run. Further tables have the healing or the fault of each, and the regions of a running cluster.
 pub(super) fn runs(runs: &[Run], wide: bool) -> String {
     let with_setting =
         |figures: Vec<Column<Run>>| output::table(&[setting_columns(runs), figures].concat(), runs, wide);
@@ -133,6 +148,9 @@ pub(super) fn runs(runs: &[Run], wide: bool) -> String {
 
     if runs.iter().any(|run| run.healing.is_some()) {
         tables.push(with_setting(filled(HEALING, runs)));
+    }
+    if runs.iter().any(|run| run.recovery.is_some()) {
+        tables.push(with_setting(RECOVERY.into()));
     }
     for live in runs.iter().filter_map(|run| run.live.as_ref()).filter(|live| live.regions.len() > 1) {
         tables.push(output::table(show::REGIONS, &live.regions, wide));
@@ -255,6 +273,9 @@ fn column_notes(report: &Report) -> Vec<String> {
                 .into(),
         );
     }
+    if report.runs.iter().any(|run| run.recovery.is_some()) {
+        notes.push(RECOVERY_NOTE.into());
+    }
 
     if report.runs.iter().any(|run| run.raw_tcp.is_some()) {
         notes.push("RATIO is ACCEPTED P50 divided by PLAIN TCP, the median time to send to as many receivers.".into());
@@ -338,14 +359,15 @@ fn run_note(run: &Run) -> Option<String> {
 
 /// Says how a large simulation was shortened.
 pub(super) fn sample_note(run: &Run) -> Option<String> {
-    let (nodes, writers) = (run.setting.nodes, run.sampled_writers?);
+    let writers = run.sampled_writers?;
+    let gateways = words::gateways(run.setting.nodes);
     Some(if run.members_known {
         format!(
-            "sim N={nodes}: gateways knew all members from the start, and {writers} of them wrote; with --full all \
+            "The simulated {gateways} knew all members from the start, and {writers} of them wrote; with --full all \
              join and write"
         )
     } else {
-        format!("sim N={nodes}: {writers} gateways wrote; with --full all write")
+        format!("Of the simulated {gateways}, {writers} wrote; with --full all write")
     })
 }
 

@@ -120,7 +120,7 @@ impl Times {
 
 /// The first update that did not reach a gateway.
 #[derive(Debug, PartialEq, thiserror::Error)]
-#[error("node {node_index} did not receive update {update}")]
+#[error("gateway {node_index} did not receive reading {update}")]
 pub(crate) struct NotReceived {
     update: u64,
     node_index: usize,

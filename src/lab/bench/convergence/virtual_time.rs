@@ -6,10 +6,11 @@ use std::time::Duration;
 use indicatif::ProgressBar;
 
 use crate::bench::convergence::cities::Cities;
+use crate::bench::convergence::fault::{Recovery, Sample, Trial, find_victim};
 use crate::bench::convergence::pairs::{self, Pair, PairTimes};
 use crate::bench::convergence::phases::{Phase, Phases, RunOptions, warm_up_rate};
 use crate::bench::convergence::result::{BetweenPlaces, Healed, Healing, Repetition, Run};
-use crate::bench::convergence::setting::Setting;
+use crate::bench::convergence::setting::{Fault, Setting};
 use crate::bench::convergence::times::Times;
 use crate::bench::pool::nodes::update_of;
 use crate::bench::pool::orders::ArrivalLog;
@@ -20,7 +21,7 @@ use crate::stats::{record, whole_us};
 use sensorctl_cli::error::CliError;
 use sensorctl_core::params::GossipParams;
 use sensorctl_core::rng::Rng;
-use sensorctl_sim::crowd::{DISK_US, HUB, Links, Places, Plan, ScaleSim, Sites};
+use sensorctl_sim::crowd::{DISK_US, Failure, HUB, Links, Places, Plan, ScaleSim, Sites};
 use sensorctl_sim::flood;
 use sensorctl_sim::flood::Flood;
 
@@ -61,13 +62,17 @@ pub(super) fn crowd(
     let mut frame_bytes = 0;
     let mut repetitions = Vec::new();
     let mut healings = Vec::new();
+    let mut trials = Vec::new();
     let mut worst_pairs = Vec::new();
     for i in 0..clusters {
         let mut cluster = Cluster::start(phases, options.seed.wrapping_add(i as u64), cities, progress)?;
         frame_bytes = cluster.warm_up();
+        cluster.choose_victim()?;
         for _ in 0..repetitions_each {
             let name = format!("{} of {}", repetitions.len() + 1, options.repetitions);
-            repetitions.push(cluster.measure(&name)?);
+            let (repetition, trial) = cluster.measure(&name)?;
+            repetitions.push(repetition);
+            trials.extend(trial);
         }
         worst_pairs.extend(cluster.worst_pair(cities));
         if let Some(duration) = options.partition {
@@ -81,7 +86,8 @@ pub(super) fn crowd(
         members_known: phases.are_members_known(),
         overlays: Some(clusters),
         healing: options.partition.map(|duration| Healing::of(duration, healings)),
-        ..Run::of(setting, frame_bytes, options.writes, &repetitions)
+        recovery: Recovery::of(trials),
+        ..Run::of(setting, frame_bytes, phases.writes(), &repetitions)
     })
 }
 
@@ -95,6 +101,16 @@ struct Cluster<'a> {
     progress: &'a ProgressBar,
     /// Number of updates so far.
     written: u64,
+    fault: Option<PlannedFault>,
+}
+
+/// The gateway that is to fail. Nothing waits for it, and it writes nothing, since its last readings may go down with it.
+#[derive(Clone, Copy)]
+struct PlannedFault {
+    victim: usize,
+    failure: Failure,
+    /// The gateway that writes in its place.
+    substitute: usize,
 }
 
 impl<'a> Cluster<'a> {
@@ -157,7 +173,7 @@ impl<'a> Cluster<'a> {
         let end = sim.now() + if has_meshes { SETTLE_MESHES_US } else { SETTLE_US };
         run_until(&mut sim, end, &settling);
         let pair_times = PairTimes::new(setting.place_count());
-        Ok(Self { sim, plan, places, pair_times, phases, progress, written: 0 })
+        Ok(Self { sim, plan, places, pair_times, phases, progress, written: 0, fault: None })
     }
 
     /// Lets each writer build its tree. Returns the size of a frame with one update.
@@ -166,43 +182,98 @@ impl<'a> Cluster<'a> {
         let interval_ns = (1e9 / warm_up_rate(&self.phases.setting)) as u64;
         let schedule = Schedule { in_turn: true, interval_ns, ..self.schedule(count) };
         self.write(schedule, &self.phases.begin(self.progress, "warming up", count));
-        self.await_delivery(schedule);
+        self.await_delivery(&self.updates(schedule));
 
         let (frames, bytes) = self.sim.take_traffic().get("SENSOR_UPDATE").copied().unwrap_or_default();
         (bytes / frames.max(1)) as usize
     }
 
-    /// Measures one repetition.
-    fn measure(&mut self, name: &str) -> Result<Repetition, CliError> {
-        let schedule = self.schedule(self.phases.options.writes);
+    /// With `--fault`, chooses the gateway that the next repetition lets fail.
+    fn choose_victim(&mut self) -> Result<(), CliError> {
+        let setting = self.phases.setting;
+        let Some((fault, victim)) = setting.fault.zip(setting.victim) else { return Ok(()) };
+        let victim = find_victim(&self.sim, victim, setting.nodes, self.plan.seed)?;
+        let failure = match fault {
+            Fault::Kill => Failure::Kill,
+            Fault::Hang => Failure::Hang,
+        };
+
+        let writers = (0..setting.possible_writers()).step_by(self.phases.writer_step());
+        let substitute = writers.map(|writer| setting.gateway_of_writer(writer)).find(|gateway| *gateway != victim);
+        self.fault = substitute.map(|substitute| PlannedFault { victim, failure, substitute });
+        if self.fault.is_none() || !(0..setting.nodes).any(|node| self.is_awaited(node)) {
+            return Err(CliError::failed("the victim is the only gateway that writes or receives; use more --nodes"));
+        }
+        Ok(())
+    }
+
+    /// Measures one repetition, and its fault if it has one.
+    fn measure(&mut self, name: &str) -> Result<(Repetition, Option<Trial>), CliError> {
         self.reset_counters();
+        let mut schedule = self.schedule(self.phases.options.writes);
+        let begun_us = schedule.begin_us;
+        let mut updates = self.updates(schedule);
         self.write(schedule, &self.phases.begin(self.progress, name, schedule.count));
+
+        let failed_us = self.sim.now();
+        if let Some(fault) = self.fault {
+            self.sim.fail(fault.victim, fault.failure);
+            schedule = self.schedule(self.phases.writes_after_fault());
+            updates.extend(self.updates(schedule));
+            self.write(schedule, &self.phases.begin(self.progress, "after the fault", schedule.count));
+        }
+
         let mut received = self.take_traffic();
         let bytes_while_writing = received.bytes();
-        self.await_delivery(schedule);
+        self.await_delivery(&updates);
         received.add(&self.take_traffic());
 
+        let (times, to_all_us) = self.take_times(&updates)?;
+        let repetition = Repetition {
+            times,
+            received,
+            bytes_while_writing,
+            writing_us: schedule.begin_us + schedule.duration_us() - begun_us,
+            rss_kib: resident_kib(),
+            direct_us: updates.iter().filter_map(|(_, writer, _)| self.direct_us(*writer)).collect(),
+            crossings: self.sim.take_crossings(),
+            ..Repetition::default()
+        };
+        Ok((repetition, self.trial(&updates, &to_all_us, failed_us)))
+    }
+
+    /// The times of these updates, and for each its time to all in µs. An error if one has not arrived.
+    fn take_times(&mut self, updates: &[(u64, usize, u64)]) -> Result<(Times, Vec<u64>), CliError> {
         let arrivals = self.sim.take_held().into_iter().enumerate().filter(|(node, _)| self.is_awaited(*node));
         let logs: Vec<ArrivalLog> =
             arrivals.map(|(node_index, arrivals)| ArrivalLog { node_index, arrivals }).collect();
-        let updates = self.updates(schedule);
-        let direct_us = updates.iter().filter_map(|(_, writer, _)| self.direct_us(*writer)).collect();
-        let on_update = |writer, delays_us: &[(usize, u64)]| self.pair_times.record(writer, delays_us);
-        Ok(Repetition {
-            times: Times::of_each(updates, self.plan.nodes, &logs, |index| self.plan.region_of(index), on_update)?,
-            received,
-            bytes_while_writing,
-            writing_us: schedule.duration_us(),
-            rss_kib: resident_kib(),
-            direct_us,
-            crossings: self.sim.take_crossings(),
-            ..Repetition::default()
-        })
+
+        let mut to_all_us = Vec::new();
+        let on_update = |writer, delays_us: &[(usize, u64)]| {
+            self.pair_times.record(writer, delays_us);
+            to_all_us.push(delays_us.iter().map(|(_, delay)| *delay).max().unwrap_or(0));
+        };
+        let region_of = |index| self.plan.region_of(index);
+        let times = Times::of_each(updates.iter().copied(), self.plan.nodes, &logs, region_of, on_update)?;
+        Ok((times, to_all_us))
+    }
+
+    /// What the fault has cost these updates; `None` without a fault.
+    fn trial(&self, updates: &[(u64, usize, u64)], to_all_us: &[u64], failed_us: u64) -> Option<Trial> {
+        let victim = self.fault?.victim;
+        let mut delays = Vec::new();
+        let mut samples = Vec::new();
+        for (&(_, writer, due_us), &delay_us) in updates.iter().zip(to_all_us) {
+            delays.push((due_us, delay_us));
+            samples.push(Sample { writer, written_us: due_us as i64 - failed_us as i64, delay_us });
+        }
+        Some(Trial::new(victim, self.sim.aftermath(&delays), samples))
     }
 
     /// True if a reading has to reach this gateway.
     fn is_awaited(&self, node: usize) -> bool {
-        !self.phases.setting.filtered || self.plan.region_of(node) == HUB
+        let is_victim = self.fault.is_some_and(|fault| fault.victim == node);
+        !is_victim && (!self.phases.setting.filtered || self.plan.region_of(node) == HUB)
     }
 
     /// The network delay from a writer to the farthest gateway that is awaited.
@@ -273,8 +344,11 @@ impl<'a> Cluster<'a> {
 
     /// For each update: its number, the gateway that writes it, and when it is due in µs.
     fn updates(&self, schedule: Schedule) -> Vec<(u64, usize, u64)> {
-        let setting = &self.phases.setting;
-        schedule.updates().map(|(update, writer, due)| (update, setting.gateway_of_writer(writer), due)).collect()
+        let gateway_of = |writer| match (self.phases.setting.gateway_of_writer(writer), self.fault) {
+            (gateway, Some(fault)) if gateway == fault.victim => fault.substitute,
+            (gateway, _) => gateway,
+        };
+        schedule.updates().map(|(update, writer, due)| (update, gateway_of(writer), due)).collect()
     }
 
     /// Writes all updates of a schedule.
@@ -286,14 +360,13 @@ impl<'a> Cluster<'a> {
     }
 
     /// Lets virtual time pass until the last update of each writer has arrived, or until the timeout.
-    fn await_delivery(&mut self, schedule: Schedule) {
+    fn await_delivery(&mut self, updates: &[(u64, usize, u64)]) {
         let timeout = self.sim.now() + self.phases.setting.spreading.arrival_timeout().as_micros() as u64;
         // Allow time for repair, in case push missed anything.
         self.sim.run_until(self.sim.now() + 1_000_000);
 
         // Writers have different trees, so an earlier update may arrive after the very last one.
-        let last_updates: BTreeMap<usize, u64> =
-            schedule.updates().map(|(update, writer, _)| (writer, update)).collect();
+        let last_updates: BTreeMap<usize, u64> = updates.iter().map(|&(update, writer, _)| (writer, update)).collect();
         let awaited: Vec<usize> = (0..self.plan.nodes).filter(|node| self.is_awaited(*node)).collect();
         for update in last_updates.into_values() {
             while !awaited.iter().all(|node| self.sim.holds(*node, update)) && self.sim.now() < timeout {
@@ -366,7 +439,7 @@ pub(super) fn model(setting: Setting, options: RunOptions, progress: &ProgressBa
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::convergence::setting::Transport;
+    use crate::bench::convergence::setting::{Transport, Victim};
     use crate::bench::pool::spreading::Spreading;
 
     fn setting(nodes: usize, regions: usize) -> Setting {
@@ -383,6 +456,34 @@ mod tests {
         let run = crowd(setting, options, None, &progress).unwrap();
         assert_eq!(progress.position(), Phases { setting, options }.steps(), "the phases fill the bar");
         run
+    }
+
+    fn with_fault(setting: Setting, fault: Fault, victim: Victim) -> Setting {
+        Setting { fault: Some(fault), victim: Some(victim), rate: 10.0, ..setting }
+    }
+
+    #[test]
+    fn readings_wait_for_a_border_gateway_that_hangs_and_hardly_for_one_that_is_killed() {
+        let fleet = Setting { hub: true, ..setting(6, 2) };
+        let [killed, hung] =
+            [Fault::Kill, Fault::Hang].map(|fault| run(with_fault(fleet, fault, Victim::Border), options()));
+        assert_eq!(hung.writes, 20 + 200);
+        let [killed, hung] = [killed, hung].map(|run| run.recovery.unwrap());
+
+        assert!(killed.longest_wait_us < 1_000_000 && hung.longest_wait_us > 1_000_000, "{killed:?}");
+        assert!(hung.normal_after_us.unwrap() > 1_000_000 && hung.taken_for_dead == 0);
+
+        let Trial { victim, samples, .. } = &hung.each[0];
+        assert_eq!(samples.iter().filter(|sample| sample.written_us < 0).count(), 20);
+        assert!(victim.is_multiple_of(2) && samples.iter().all(|sample| sample.writer != *victim));
+    }
+
+    #[test]
+    fn a_reading_that_never_arrives_fails_the_run() {
+        // Sites behind NAT have no link to each other.
+        let setting = with_fault(Setting { hub: true, ..setting(3, 3) }, Fault::Kill, Victim::Border);
+        let error = crowd(setting, options(), None, &ProgressBar::hidden()).unwrap_err();
+        assert!(error.message.contains("did not receive reading"), "{error:?}");
     }
 
     #[test]

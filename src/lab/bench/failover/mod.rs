@@ -286,9 +286,9 @@ mod tests {
         let selected: Vec<_> =
             report.figures.iter().map(|f| (f.victim, f.kills, f.committed.max_ms as u64 / 100)).collect();
         assert_eq!(selected, [(leader, 2, 9), (region, 1, 40)]);
-        let message = check_thresholds(&report, &args.threshold).unwrap_err().message;
+        let message = check_thresholds(&report, &args.threshold).into_result().unwrap_err().message;
         assert!(message.contains("region killed") && !message.contains("leader killed"), "{message}");
-        let page = report::page(&report, &verdict);
+        let page = report::page(&report, &Verdict::default());
         assert!(page.ends_with("</html>\n") && page.contains("<svg") && !page.contains("NaN"), "{page}");
     }
 
