@@ -30,6 +30,7 @@ pages! {
     access "access.md"
     alarms "alarms.md"
     backup "backup.md"
+    benchmark "benchmark.md"
     calibration "calibration.md"
     concepts "concepts.md"
     connect "connect.md"

@@ -1,6 +1,7 @@
 //! Compares the outputs in the README with those of the program, apart from numbers and the order of lines.
 
 use std::collections::BTreeSet;
+use std::process::Output;
 
 use crate::harness::Cluster;
 
@@ -10,6 +11,11 @@ pub(crate) const README: &str = include_str!("../../README.md");
 pub(crate) fn prints_the_lines_of(command: &str, c: &Cluster, arguments: &[&str]) {
     let output = c.run(arguments);
     assert!(output.status.success(), "{output:?}");
+    has_the_lines_of(command, output);
+}
+
+/// Like [`prints_the_lines_of`], for a run that has ended.
+pub(crate) fn has_the_lines_of(command: &str, output: Output) {
     let output = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     let printed = wording(&output);
     for line in wording(output_of(command)) {
