@@ -640,6 +640,8 @@ mod border_tests;
 #[cfg(test)]
 mod healing_tests;
 #[cfg(test)]
+mod takeover_tests;
+#[cfg(test)]
 mod test_entry_tests;
 #[cfg(test)]
 mod rules_tests;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::cluster::consensus::Group;
 use crate::cluster::gossip::{Border, BorderMap};
-use crate::data::state::entry::{Key, Scope, Value};
+use crate::data::state::entry::{Key, Scope};
 use crate::data::system::{self, BorderClaim};
 use crate::id::{NodeId, RegionId};
 use crate::interface::cx::Cx;
@@ -61,6 +61,11 @@ impl Borders {
     /// Reads a gateway's claim from the replica.
     pub(crate) fn load(&mut self, replication: &Replication, node: &NodeId) {
         let claim = replication.replica().system::<BorderClaim>(node).unwrap_or_default();
+        self.set_claim(node, claim);
+    }
+
+    /// Notes a gateway's claim, until the next [`Borders::load`].
+    pub(crate) fn set_claim(&mut self, node: &NodeId, claim: BorderClaim) {
         self.direct_links.set_setting(node, claim.direct);
         if claim.term > 0 {
             self.claims.insert(node.clone(), sorted(claim));
@@ -92,7 +97,7 @@ impl Borders {
     }
 
     /// The claim that this node has to publish now, if any.
-    pub(crate) fn claim_to_publish(&self, cx: &Cx<'_>, topology: Topology<'_>) -> Option<Value> {
+    pub(crate) fn claim_to_publish(&self, cx: &Cx<'_>, topology: Topology<'_>) -> Option<BorderClaim> {
         let me = &topology.me.node;
         let direct = setting_to_announce(topology);
         let announced = self.direct_links.setting_of(me);
@@ -110,24 +115,26 @@ impl Borders {
         let renew_before = cx.now.wall - topology.params.retain * 2 / 5;
         let is_old = topology.replica().get(&key_of(me)).is_some_and(|entry| entry.stamp.wall() < renew_before);
         let needs_renewal = is_old && claim != BorderClaim::default();
-        (is_changed || needs_renewal).then(|| Value::of(&claim))
+        (is_changed || needs_renewal).then_some(claim)
     }
 
     /// This node's claim, if it is the border gateway or is to take over. An empty one if its region may have none.
     fn claim_of_border_gateway(&self, now: Mono, topology: Topology<'_>) -> Option<BorderClaim> {
         let me = &topology.me.node;
-        if !self.has_claim_of(me) && !is_first_living_voter(topology) {
+        if !self.has_claim_of(me) && !topology.group().is_some_and(Group::is_voter) {
             return None;
         }
 
         let claimants = self.claimants(topology);
         let term = match claimants.get(&topology.params.region) {
             Some((node, claim)) if *node == me => claim.term,
-            Some((node, _)) if !topology.is_down(node) => return None,
             // Until its first repair, a gateway that has restarted does not know the claims of others.
-            _ if !is_first_living_voter(topology) || !topology.replication.is_filled() => return None,
-            Some((_, claim)) => claim.term.saturating_add(1),
-            None => 1,
+            _ if !topology.replication.is_filled() => return None,
+            Some((node, claim)) if has_failed(topology, node) && is_next_voter(topology, Some(node)) => {
+                claim.term.saturating_add(1)
+            }
+            None if is_next_voter(topology, None) => 1,
+            Some(_) | None => return None,
         };
         if !may_have_border(topology, &claimants) {
             return Some(BorderClaim::default());
@@ -288,11 +295,26 @@ fn sorted(mut claim: BorderClaim) -> BorderClaim {
     claim
 }
 
-fn is_first_living_voter(topology: Topology<'_>) -> bool {
+/// True if the border gateway of our region is down, or if this node and a second gateway of the region suspect it (B1).
+///
+/// A voter that is cut off suspects all others, and a bad uplink makes other regions suspect it. Neither is enough.
+fn has_failed(topology: Topology<'_>, border: &NodeId) -> bool {
+    let me = &topology.me.node;
+    let is_second = |accuser: &NodeId| {
+        let is_local = topology.replication.info_of(accuser).is_some_and(|info| info.region == topology.params.region);
+        accuser != me && is_local && !topology.is_outpost(accuser)
+    };
+
+    let accusers = || topology.replication.accusers_of(border);
+    topology.is_down(border) || (accusers().any(|accuser| accuser == me) && accusers().any(is_second))
+}
+
+/// True if this node is the first living voter of its region, apart from the `former` border gateway.
+fn is_next_voter(topology: Topology<'_>, former: Option<&NodeId>) -> bool {
     let Some(group) = topology.group().filter(|group| group.is_voter()) else { return false };
     let voters = group.voters();
-    let first = voters.iter().find(|voter| topology.runs_in(&topology.params.region, voter));
-    first == Some(topology.me)
+    let mut others = voters.iter().filter(|voter| Some(&voter.node) != former);
+    others.find(|voter| topology.runs_in(&topology.params.region, voter)) == Some(topology.me)
 }
 
 /// True if this node's region is not among the first regions.

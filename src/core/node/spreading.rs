@@ -6,7 +6,7 @@ use crate::cluster::gossip;
 use crate::cluster::liveness;
 use crate::cluster::session::Peer;
 use crate::data::hlc::Hlc;
-use crate::data::state::entry::{Entry, Key, KeyedEntry};
+use crate::data::state::entry::{Entry, Key, KeyedEntry, Value};
 use crate::data::system;
 use crate::data::system::{Addr, NodeInfo, SystemValue};
 use crate::history::History;
@@ -126,7 +126,15 @@ impl Node {
             self.on_goodbye(cx, node);
         }
 
-        let is_about_border = matches!(&fact, liveness::Fact::Changed { node, .. } if self.borders.has_claim_of(node));
+        let is_about_border = match &fact {
+            liveness::Fact::Changed { node, .. } => self.borders.has_claim_of(node),
+            // Our own suspicion changes no state if that of another gateway came first.
+            liveness::Fact::Publish { channel, .. } => {
+                let border = self.borders.local_gateway(self.topology());
+                border.is_some_and(|border| *channel == system::suspect_channel(&border))
+            }
+            liveness::Fact::Refute | liveness::Fact::Seek { .. } => false,
+        };
         self.replication.on_watched(cx, fact, self.region.part());
         if is_about_border {
             self.update_borders(cx);
@@ -238,6 +246,10 @@ impl Node {
             SystemValue::ForgetChannel(forget) => self.replication.on_channel_forgotten(cx, forget),
             SystemValue::Suspect(node, suspicion) => {
                 self.replication.on_suspicion(cx, &key.origin, entry.stamp, node, suspicion);
+                // It may be the second suspicion, at which this node takes over (B1).
+                if self.borders.has_claim_of(node) && !self.replication.is_remote(node) {
+                    self.update_borders(cx);
+                }
             }
             SystemValue::Unknown if key.channel.as_str() == system::BORDER => {
                 if !self.topology().is_outpost(&key.origin) {
@@ -286,10 +298,19 @@ impl Node {
         // After a restart, peers return the earlier claim (S4).
         self.borders.load(&self.replication, &self.me.node);
         if let Some(claim) = self.borders.claim_to_publish(cx, self.topology()) {
-            self.replication.publish(cx, system::channel(system::BORDER), claim);
+            // The routes change first. By the former ones, a successor's links to other regions are all spares, which
+            // would not carry its claim.
+            let value = Value::of(&claim);
+            self.borders.set_claim(&self.me.node, claim);
+            self.set_routes(cx);
+
+            self.replication.publish(cx, system::channel(system::BORDER), value);
             self.borders.load(&self.replication, &self.me.node);
         }
+        self.set_routes(cx);
+    }
 
+    fn set_routes(&mut self, cx: &mut Cx<'_>) {
         let links = self.borders.links(self.topology());
         self.replication.set_borders(cx, links);
     }

@@ -27,7 +27,7 @@ fn a_reading_crosses_once_between_any_two_of_many_regions() {
 }
 
 fn assert_readings_cross_after_a_border_fails(nodes: usize, regions: usize, seed: u64) {
-    for (failure, limit_us) in [(Failure::Kill, SECOND), (Failure::Hang, 12 * SECOND)] {
+    for (failure, limit_us) in [(Failure::Kill, SECOND), (Failure::Hang, 8 * SECOND)] {
         let mut fleet = Fleet::new(nodes, regions, seed);
         let before = fleet.border_links();
         let (border, _) = *before.first().unwrap();
@@ -98,7 +98,7 @@ fn a_hub_that_falls_silent_delays_no_reading_between_sites_that_reach_each_other
 #[test]
 fn sites_behind_nat_exchange_readings_soon_after_a_border_gateway_is_killed_or_hangs() {
     for (border, failure, limit_us) in
-        [(0, Failure::Kill, SECOND), (1, Failure::Kill, SECOND), (0, Failure::Hang, 12 * SECOND)]
+        [(0, Failure::Kill, SECOND), (1, Failure::Kill, SECOND), (0, Failure::Hang, 8 * SECOND)]
     {
         let mut fleet = Fleet::around_hub(9, 3, 2, true);
 
@@ -111,12 +111,12 @@ fn sites_behind_nat_exchange_readings_soon_after_a_border_gateway_is_killed_or_h
 
 #[test]
 #[ignore = "long"]
-fn readings_of_twelve_sites_behind_nat_wait_at_most_eight_seconds_for_a_hub_gateway_that_hangs() {
+fn readings_of_twelve_sites_behind_nat_wait_at_most_three_seconds_for_a_hub_gateway_that_hangs() {
     for seed in 1..=3 {
         let mut fleet = Fleet::around_hub(39, 13, seed, true);
         let (longest_us, _) = fleet.fail(0, Failure::Hang);
         println!("seed {seed}: the longest delay is {longest_us} µs");
-        assert!(longest_us <= 8 * SECOND, "seed {seed}: {longest_us} µs");
+        assert!(longest_us <= 3 * SECOND, "seed {seed}: {longest_us} µs");
     }
 }
 

@@ -106,6 +106,9 @@ struct Partner {
     answers: VecDeque<Answer>,
     /// True while a chunk is on its way to the network.
     sending: bool,
+    /// True if its link has ceased to be a border link, and the peer has sent no digest since. It may hang, so exchanges
+    /// with it hold up no others (B4).
+    is_former_border: bool,
 }
 
 /// An exchange from its opener's side.
@@ -202,6 +205,7 @@ impl Repair {
             filling: None,
             answers: VecDeque::new(),
             sending: false,
+            is_former_border: false,
         };
         self.partners.insert(peer.link, partner);
         // If both ends opened one, the same differences would be sent twice.
@@ -219,11 +223,19 @@ impl Repair {
 
     /// Opens an exchange with the peer on `link` that covers young entries as well, as soon as no other is under way.
     pub(super) fn start_with(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId) {
-        if self.partners.keys().any(|link| self.is_busy(cx, *link)) {
+        if self.is_any_busy(cx) {
             // Several peers at once would each send us the same missing entries.
             self.awaiting_first.insert(link);
         } else {
             self.open(cx, replica, link, true);
+        }
+    }
+
+    /// A link is no longer a border link.
+    pub(super) fn on_border_lost(&mut self, cx: &Cx<'_>, link: LinkId) {
+        if let Some(partner) = self.partners.get_mut(&link) {
+            partner.is_former_border = true;
+            self.schedule_first_repair(cx);
         }
     }
 
@@ -260,7 +272,8 @@ impl Repair {
 
     /// A digest came. Without symbols it opens an exchange, otherwise it answers ours.
     pub(crate) fn on_digest(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, digest: &StateDigest) {
-        let Some(partner) = self.partners.get(&link) else { return };
+        let Some(partner) = self.partners.get_mut(&link) else { return };
+        partner.is_former_border = false;
         if scope_of(partner.share) != digest.scope {
             return reject(cx, link, "a digest has a scope that the two nodes do not share");
         }
@@ -623,9 +636,14 @@ impl Repair {
 
     /// Lets the first repair of a new link begin as soon as no other exchange is under way.
     fn schedule_first_repair(&mut self, cx: &Cx<'_>) {
-        if !self.awaiting_first.is_empty() && !self.partners.keys().any(|link| self.is_busy(cx, *link)) {
+        if !self.awaiting_first.is_empty() && !self.is_any_busy(cx) {
             self.due = cx.now.mono;
         }
+    }
+
+    /// True while an exchange is under way for which others wait.
+    fn is_any_busy(&self, cx: &Cx<'_>) -> bool {
+        self.partners.iter().any(|(link, partner)| !partner.is_former_border && self.is_busy(cx, *link))
     }
 
     /// True while an exchange that we have opened is under way with this peer, or the peer fills our replica.
@@ -635,7 +653,7 @@ impl Repair {
     }
 
     fn is_filled(&self, cx: &Cx<'_>, link: LinkId) -> bool {
-        let Some(partner) = self.partners.get(&link) else { return false };
+        let Some(partner) = self.partners.get(&link).filter(|partner| !partner.is_former_border) else { return false };
         let awaits_chunk = partner.filling.is_some_and(|last_seen| self.is_recent(cx, link, last_seen));
         // On a slow link, an exchange by symbols takes as long as one by filters does on a fast link.
         let is_in_exchange = partner.open.is_some() || partner.equal.is_none();

@@ -159,6 +159,7 @@ impl Gossip {
         if borders == self.routes.borders {
             return;
         }
+        let former_links: Vec<LinkId> = self.routes.border_links().map(|(link, _)| link).collect();
         let changed = self.routes.replace(borders);
         if changed.is_empty() {
             return;
@@ -166,7 +167,11 @@ impl Gossip {
 
         let own = &self.params.region;
         self.overlay.set_bordered_regions(self.routes.borders.linked_to(own));
-        self.push.set_border_links(&self.routes.border_links().map(|(link, _)| link).collect::<Vec<_>>());
+        let links: Vec<LinkId> = self.routes.border_links().map(|(link, _)| link).collect();
+        self.push.set_border_links(&links);
+        for link in former_links.into_iter().filter(|link| !links.contains(link)) {
+            self.repair.on_border_lost(cx, link);
+        }
 
         // Sites have no part in this, and must not pay for it.
         let to_sites =

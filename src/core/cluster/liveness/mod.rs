@@ -201,6 +201,12 @@ impl FailureDetector {
         evidence.is_some_and(|evidence| evidence.suspicions.values().any(|suspicion| suspicion.refused))
     }
 
+    /// The nodes whose suspicion of this one is unrefuted, this node included.
+    pub(crate) fn accusers(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
+        let evidence = self.members.get(node).and_then(|member| member.evidence.as_ref());
+        evidence.into_iter().flat_map(|evidence| evidence.suspicions.keys())
+    }
+
     /// When a node came into its state.
     pub fn since(&self, node: &NodeId) -> Option<Mono> {
         self.members.get(node).map(|member| member.since)

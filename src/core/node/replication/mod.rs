@@ -180,6 +180,11 @@ impl Replication {
         self.liveness.evident_state_of(node)
     }
 
+    /// The nodes whose suspicion of this one is unrefuted, this node included.
+    pub(crate) fn accusers_of(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
+        self.liveness.accusers(node)
+    }
+
     /// All known nodes, from their `@node` entries.
     pub(crate) fn members(&self) -> impl Iterator<Item = (&NodeId, &NodeInfo)> {
         self.replica.members()

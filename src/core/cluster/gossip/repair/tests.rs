@@ -552,3 +552,32 @@ fn chunks_are_as_long_as_they_should_be_whatever_the_names_of_origins() {
         assert!(frames.len() > 3 && frames.iter().all(|bytes| enough.contains(bytes)), "{frames:?}");
     }
 }
+
+#[test]
+fn an_open_exchange_holds_up_the_next_unless_it_is_on_a_former_border_link() {
+    for is_border_lost in [false, true] {
+        let mut pair = Pair::new(["site", "hub"]);
+        let successor = Peer {
+            link: LinkId(2),
+            node: node(2_000),
+            store: StoreId(2),
+            region: region("hub"),
+            start: Hlc::ZERO,
+            addr: "c:1".into(),
+            dialed: None,
+            founding: false,
+        };
+
+        pair.act(0, |side, cx| {
+            side.repair.on_link_up(cx, side.replica, &successor);
+            side.repair.start_with(cx, side.replica, LINK);
+            if is_border_lost {
+                side.repair.on_border_lost(cx, LINK);
+            }
+            side.repair.start_with(cx, side.replica, successor.link);
+        });
+
+        let is_for_successor = |effect: &Effect| matches!(effect, Effect::Send { link, .. } if *link == successor.link);
+        assert_eq!(pair.sides[0].fx.iter().any(is_for_successor), is_border_lost);
+    }
+}
