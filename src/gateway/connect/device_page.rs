@@ -1,7 +1,7 @@
 //! Fetches the page of a device or an exporter again and again, and logs in as it asks: by a bearer token, or by a password in the
 //! Basic scheme (RFC 7617) or the Digest scheme (RFC 7616).
 //!
-//! Invariant: a device that asks for Digest is never sent the password itself.
+//! Invariant: a device that has asked for Digest is not sent the password itself until its source restarts.
 
 use std::time::Duration;
 
@@ -26,6 +26,7 @@ pub(crate) struct Page<'a> {
     timeout: Duration,
     client: Option<Client>,
     scheme: Option<Scheme>,
+    has_asked_for_digest: bool,
 }
 
 /// The authentication scheme that the server requires.
@@ -47,6 +48,11 @@ pub(crate) enum FetchError {
     Unreachable { server_label: &'static str, error: reqwest::Error, hint: &'static str },
     #[error("{server_label} asks for a kind of Digest login that is not supported; set it to SHA-256, MD5 or Basic")]
     UnsupportedDigest { server_label: &'static str },
+    #[error(
+        "{server_label} answers {status} without asking for Digest, as it did before, so the password is not sent in \
+         clear; if you have set it to Basic, restart the gateway"
+    )]
+    DigestWithdrawn { server_label: &'static str, status: StatusCode },
     #[error("{0}")]
     Digest(String),
     #[error("{server_label} answers {status}{advice}")]
@@ -62,7 +68,7 @@ impl<'a> Page<'a> {
         accept: &'static str,
         timeout: Duration,
     ) -> Self {
-        Self { settings, server_label, accept, timeout, client: None, scheme: None }
+        Self { settings, server_label, accept, timeout, client: None, scheme: None, has_asked_for_digest: false }
     }
 
     /// # Errors
@@ -76,8 +82,7 @@ impl<'a> Page<'a> {
 
         let mut response = self.send(&client).await?;
         if is_refusal(response.status()) && !self.settings.credentials.user.is_empty() {
-            self.scheme =
-                Some(scheme(&response).ok_or(FetchError::UnsupportedDigest { server_label: self.server_label })?);
+            self.choose_scheme(&response)?;
             response = self.send(&client).await?;
         }
         if !response.status().is_success() {
@@ -98,6 +103,21 @@ impl<'a> Page<'a> {
 
         self.client = Some(client);
         Ok(page)
+    }
+
+    /// Takes the scheme that a refusal asks for. After an error, the next request has no login, and so gets a new challenge.
+    fn choose_scheme(&mut self, refusal: &Response) -> Result<(), FetchError> {
+        let server_label = self.server_label;
+        let asked = scheme(refusal);
+        let is_basic = matches!(asked, Some(Scheme::Basic));
+        self.has_asked_for_digest |= !is_basic;
+
+        self.scheme = None;
+        if is_basic && self.has_asked_for_digest {
+            return Err(FetchError::DigestWithdrawn { server_label, status: refusal.status() });
+        }
+        self.scheme = Some(asked.ok_or(FetchError::UnsupportedDigest { server_label })?);
+        Ok(())
     }
 
     async fn send(&mut self, client: &Client) -> Result<Response, FetchError> {
@@ -169,7 +189,7 @@ fn is_refusal(status: StatusCode) -> bool {
     matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
 }
 
-/// The scheme that a refusal asks for; `None` if it is an unsupported kind of Digest.
+/// The scheme that a refusal asks for, which is Basic if it names none; `None` if it is an unsupported kind of Digest.
 fn scheme(refusal: &Response) -> Option<Scheme> {
     let mut scheme = Some(Scheme::Basic);
     for header in refusal.headers().get_all(WWW_AUTHENTICATE) {
@@ -187,10 +207,13 @@ fn scheme(refusal: &Response) -> Option<Scheme> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use axum::Router;
     use axum::extract::Path;
     use axum::http::HeaderMap;
     use axum::response::IntoResponse as _;
+    use parking_lot::Mutex;
     use tokio::net::TcpListener;
 
     use super::*;
@@ -256,5 +279,56 @@ mod tests {
                 "{path}: {outcome}"
             );
         }
+    }
+
+    const DIGEST: &str = r#"Digest qop="auth", realm="r", nonce="1""#;
+
+    /// Polls a device until it has given these statuses and challenges. Returns the scheme of each request's login, and
+    /// whether the last poll has succeeded.
+    async fn logins(answers: &'static [(u16, &'static str)]) -> (Vec<String>, bool) {
+        let logins = Arc::new(Mutex::new(Vec::new()));
+        let received = logins.clone();
+        let answer = async move |headers: HeaderMap| {
+            let login = headers.get(AUTHORIZATION).map_or("none", |login| login.to_str().unwrap());
+            let mut received = received.lock();
+            let (status, challenge) = answers[received.len()];
+            received.push(login.split(' ').next().unwrap().to_owned());
+            let challenge = (!challenge.is_empty()).then_some([(WWW_AUTHENTICATE, challenge)]);
+            (StatusCode::from_u16(status).unwrap(), challenge, "")
+        };
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        task::spawn(async { axum::serve(listener, Router::new().fallback(answer)).await });
+
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "geheim-ä").unwrap();
+        let password_file = file.path().to_str().unwrap();
+        let credentials = Credentials { user: "me", password_file, ..Credentials::default() };
+        let mut page = Page::new(WebSettings { url: &url, credentials }, "it", "*/*", Duration::from_secs(30));
+        let mut is_read = false;
+        while logins.lock().len() < answers.len() {
+            is_read = page.fetch().await.is_ok();
+        }
+        (logins.lock().clone(), is_read)
+    }
+
+    #[tokio::test]
+    async fn a_device_that_has_asked_for_digest_gets_no_basic_and_is_read_again_after_a_lockout() {
+        let (sent, is_read) =
+            logins(&[(401, DIGEST), (200, ""), (403, ""), (401, "Basic"), (401, DIGEST), (200, "")]).await;
+        assert_eq!(sent, ["none", "Digest", "Digest", "none", "none", "Digest"]);
+        assert!(is_read);
+
+        const UNSUPPORTED: &str = r#"Digest realm="r", nonce="1", algorithm=other"#;
+        let (sent, is_read) = logins(&[(401, "Basic"), (200, ""), (401, UNSUPPORTED), (403, ""), (403, "")]).await;
+        assert_eq!(sent, ["none", "Basic", "Basic", "none", "none"]);
+        assert!(!is_read);
+    }
+
+    #[tokio::test]
+    async fn a_device_with_basic_and_no_challenge_is_read_also_after_a_refusal() {
+        let (sent, is_read) = logins(&[(403, ""), (200, ""), (403, ""), (403, ""), (200, "")]).await;
+        assert_eq!(sent, ["none", "Basic", "Basic", "Basic", "Basic"]);
+        assert!(is_read);
     }
 }
