@@ -166,9 +166,14 @@ async fn a_refusal_has_the_reason_without_secrets_and_its_message_does_not_block
 }
 
 #[tokio::test]
-async fn a_page_or_a_stated_failure_is_no_delivery_to_a_chat() {
+async fn a_page_or_a_stated_failure_is_no_delivery_to_a_named_service() {
     type Answering = fn(&Request, usize) -> Answer;
-    let answers: [(Answering, bool); 6] = [
+    let answers: [(Answering, bool); 11] = [
+        (|_, _| (200, "", "\u{FEFF}<?xml version='1.0'?><html>".into()), false),
+        (|_, _| (200, "", "<!-- guest network -->".into()), false),
+        (|_, _| (200, "", "Webhook message delivery failed with error: HTTP error 429".into()), false),
+        (|_, _| (200, "", r#"{"message":"Webhook message delivery failed < 3"}"#.into()), true),
+        (|_, _| (200, "", "1".into()), true),
         (|_, _| (200, "", "\n<!DOCTYPE html><title>Sign in</title>".into()), false),
         (|_, _| (200, "", "<html lang='de'>Anmeldung für Gäste".into()), false),
         (|_, _| (200, "", r#"{"error": "no_team", "ok": false}"#.into()), false),
@@ -178,7 +183,7 @@ async fn a_page_or_a_stated_failure_is_no_delivery_to_a_chat() {
     ];
     for (answer, is_delivered) in answers {
         let (url, _) = mock(answer).await;
-        for kind in ["ntfy", "slack", "discord", "teams"] {
+        for kind in ["ntfy", "slack", "discord", "teams", "alertmanager"] {
             let outcome =
                 notifier(&format!("kind = '{kind}'\nwebhook = '{url}/a'")).send(&notification(1, "warm")).await;
             assert_eq!(outcome.is_ok(), is_delivered, "{kind}: {outcome:?}");
@@ -406,6 +411,72 @@ async fn a_refusal_of_the_sender_drops_no_mail_and_blames_no_address() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert_eq!(recipients(&received), to);
+}
+
+/// A mock mail server that gives the first mail to `first@` this reply at one step: `RCPT`, `DATA`, or `.` for the content.
+/// Returns its port, and the recipients of the mails that it has taken.
+async fn mail_server_replying_once(step: &'static str, reply: &'static str) -> (u16, Arc<Mutex<Vec<String>>>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let all: Arc<Mutex<Vec<String>>> = Arc::default();
+    let taken = all.clone();
+
+    task::spawn(async move {
+        let mut odd_reply = Some(reply);
+        while let Ok((stream, _)) = listener.accept().await {
+            let (read, mut write) = stream.into_split();
+            let mut lines = BufReader::new(read).lines();
+            let mut to = String::new();
+            let mut is_in_content = false;
+            write.write_all(b"220 mock\r\n").await.unwrap();
+
+            while let Ok(Some(line)) = lines.next_line().await {
+                if is_in_content && line != "." {
+                    continue;
+                }
+                if let Some(address) = line.strip_prefix("RCPT TO:<") {
+                    to = address.split('@').next().unwrap().to_owned();
+                }
+
+                let usual = if line == "DATA" { "354 go on" } else { "250 ok" };
+                let answer = odd_reply.take_if(|_| to == "first" && line.starts_with(step)).unwrap_or(usual);
+                is_in_content = line == "DATA" && answer == usual;
+                if line == "." && answer == usual {
+                    taken.lock().push(to.clone());
+                }
+                let _ = write.write_all(format!("{answer}\r\n").as_bytes()).await;
+            }
+        }
+    });
+    (port, all)
+}
+
+#[tokio::test]
+async fn a_mail_stays_due_unless_its_address_or_content_is_refused_and_delays_no_other_address() {
+    for (step, reply, stays_due) in [
+        ("RCPT", "554 5.7.1 <a@example.org>: Sender address rejected", true),
+        ("RCPT", "550-5.4.5 Daily limit\r\n550 5.4.5 exceeded", true),
+        ("DATA", "550 5.4.5 Daily limit exceeded", true),
+        ("DATA", "554 no", true),
+        ("DATA", "250 ok", true),
+        (".", "354 go on", true),
+        ("RCPT", "550 5.1.1 no such user, see 5.7.1", false),
+        ("RCPT", "550 5.4.50 other", false),
+        (".", "550 5.7.1 spam", false),
+    ] {
+        let (port, taken) = mail_server_replying_once(step, reply).await;
+        let send = mail_receiver("duty", port, &["first@example.org", "second@example.org"]);
+        let notifier = Notifier::from_shared(Shared::default(), vec![send]);
+        let receiver = notifier.receiver("duty").unwrap();
+
+        notifier.send(&notification(1, "warm")).await.unwrap();
+        assert_eq!(*taken.lock(), ["second"], "{step}: {reply}");
+        assert!(receiver.mailer.check_addresses(&receiver.send).await.is_err(), "{step}: {reply}");
+
+        notifier.send_deferred_mail().await;
+        let expected: &[&str] = if stays_due { &["second", "first"] } else { &["second"] };
+        assert_eq!(*taken.lock(), expected, "{step}: {reply}");
+    }
 }
 
 const FULL_AND_OTHER: &[&str] = &["full@example.org", "b@example.org"];

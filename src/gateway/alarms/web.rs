@@ -17,7 +17,7 @@ use crate::config::credentials::{SecretError, SecretFormat};
 use crate::config::receivers::{Service, is_web_address};
 use crate::connect::http;
 use crate::connect::web::retry_after;
-use crate::formats::body_template;
+use crate::formats::{body_template, text};
 use crate::tls::ca_file::explain;
 
 const TELEGRAM: &str = "https://api.telegram.org";
@@ -29,6 +29,8 @@ const EXCERPT_MAX: usize = 200;
 const RETRY_AFTER_DEFAULT: Duration = Duration::from_secs(10);
 /// Shorter parts of a URL are not treated as secrets.
 const SECRET_BYTES_MIN: usize = 6;
+/// How the connectors of Teams begin an error, which they send with the status 200.
+const TEAMS_ERRORS: [&str; 2] = ["Webhook message delivery failed", "Microsoft Teams endpoint returned HTTP error"];
 
 /// Makes the requests to one receiver.
 #[derive(Default)]
@@ -79,11 +81,8 @@ impl WebClient {
 
         let answer = request.headers(headers).send().await.map_err(|error| explain(&error.without_url()))?;
         let status = answer.status();
-        let is_chat = matches!(
-            send.kind,
-            Some(Service::Ntfy | Service::Slack | Service::Discord | Service::Telegram | Service::Teams)
-        );
-        if status.is_success() && !is_chat {
+        // A plain webhook may answer anything.
+        if status.is_success() && send.kind.is_none() {
             return Ok(());
         }
 
@@ -184,11 +183,10 @@ async fn beginning_of(mut answer: Response) -> Vec<u8> {
 /// Whether the body of an answer is a page, as of a sign-in portal, or says that the request has failed. The content type
 /// does not tell: Slack labels its `ok` as `text/html`.
 fn shows_failure(body: &[u8]) -> bool {
-    let text = String::from_utf8_lossy(body);
-    let text = text.trim_start_matches('\u{feff}').trim_start();
-    let begins_with = |start: &str| text.get(..start.len()).is_some_and(|first| first.eq_ignore_ascii_case(start));
-    begins_with("<!doctype html")
-        || begins_with("<html")
+    let decoded = text::decode(body);
+    let text = decoded.trim_start();
+    text.starts_with('<')
+        || TEAMS_ERRORS.iter().any(|error| text.starts_with(error))
         || serde_json::from_str::<Value>(text).is_ok_and(|json| json["ok"] == false)
 }
 

@@ -1,5 +1,6 @@
 //! One mail, and its submission to one address over SMTP.
 
+use std::error::Error as _;
 use std::time::{Duration, UNIX_EPOCH};
 
 use jiff::Timestamp;
@@ -8,6 +9,7 @@ use lettre::message::{Mailbox, SinglePart};
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
 use lettre::transport::smtp::client::{Certificate, CertificateStore, SmtpConnection, TlsParameters};
 use lettre::transport::smtp::extension::{ClientId, Extension, MailBodyParameter, MailParameter};
+use lettre::transport::smtp::response::{Response, Severity};
 use lettre::transport::smtp::{Error as SmtpError, commands};
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
@@ -50,12 +52,29 @@ impl Failure {
         Self::Server(Refusal { is_permanent: error.is_permanent(), ..describe(send, error).into() })
     }
 
-    fn of_address(send: &SendConfig, error: &SmtpError) -> Self {
+    /// An error from the recipient on. Unless it `may_be_permanent`, the mail stays due whatever the reply is.
+    fn of_address(send: &SendConfig, error: &SmtpError, may_be_permanent: bool) -> Self {
         if error.status().is_none_or(|code| SERVER_REPLIES.contains(&code.to_string().as_str())) {
             return Self::of_server(send, error);
         }
-        Self::Address { why: describe(send, error), is_permanent: error.is_permanent() }
+        Self::Address { why: describe(send, error), is_permanent: may_be_permanent && error.is_permanent() }
     }
+}
+
+/// Whether a refusal has the enhanced status of a policy, 5.7.x, or the 5.4.5 of Gmail's daily limit (RFC 3463). Postfix
+/// refuses a sender only at `RCPT`, so such a reply says nothing about the address.
+fn is_of_policy(error: &SmtpError) -> bool {
+    let reply = error.source().map(ToString::to_string).unwrap_or_default();
+    reply.split_whitespace().next().is_some_and(|status| status.starts_with("5.7.") || status == "5.4.5")
+}
+
+/// Fails if a positive reply to `step` is of another class, as when the server's replies are one command late.
+fn check_class(send: &SendConfig, step: &str, reply: &Response, expected: Severity) -> Result<(), Failure> {
+    if reply.code().severity == expected {
+        return Ok(());
+    }
+    let why = format!("the mail server {} answers {step} with the unexpected code {}", send.server, reply.code());
+    Err(Failure::Address { why, is_permanent: false })
 }
 
 fn describe(send: &SendConfig, error: &SmtpError) -> String {
@@ -117,12 +136,17 @@ fn transact(connection: &mut SmtpConnection, send: &SendConfig, message: &lettre
     let sender = commands::Mail::new(envelope.from().cloned(), parameters);
     connection.command(sender).map_err(|error| Failure::of_server(send, &error))?;
 
-    let of_address = |error| Failure::of_address(send, &error);
     for to in envelope.to() {
-        connection.command(commands::Rcpt::new(to.clone(), Vec::new())).map_err(of_address)?;
+        let reply = connection.command(commands::Rcpt::new(to.clone(), Vec::new()));
+        reply.map_err(|error| Failure::of_address(send, &error, !is_of_policy(&error)))?;
     }
-    connection.command(commands::Data).map_err(of_address)?;
-    connection.message(&content).map(drop).map_err(of_address)
+
+    // The server has accepted the address and has not seen the content, so neither is the cause of a refusal.
+    let reply = connection.command(commands::Data).map_err(|error| Failure::of_address(send, &error, false))?;
+    check_class(send, "DATA", &reply, Severity::PositiveIntermediate)?;
+
+    let reply = connection.message(&content).map_err(|error| Failure::of_address(send, &error, true))?;
+    check_class(send, "the content", &reply, Severity::PositiveCompletion)
 }
 
 /// Why a mail or its transport cannot be built from the settings.
