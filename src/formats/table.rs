@@ -21,7 +21,7 @@ use crate::text::{decode, transcode};
 pub(crate) use error::SplitDecimals;
 pub use error::TableError;
 
-use workbook::Workbook;
+use workbook::{PercentCells, Workbook};
 
 /// The header and the first row must lie within this many bytes.
 const HEAD_BYTES: usize = 4 * LINE_BYTES_MAX;
@@ -49,8 +49,7 @@ pub struct Cells<'a> {
     layout: &'a Layout,
     /// Whether a cell has several lines.
     has_line_breaks: bool,
-    /// The columns of a workbook whose cells in this row are formatted as percent.
-    pub(crate) percentages: &'a [usize],
+    pub(crate) percent: &'a PercentCells,
 }
 
 impl Cells<'_> {
@@ -316,10 +315,10 @@ impl Table {
         let layout = &self.layout;
         let mut rows = 0;
         if let Some(sheet) = &self.sheet {
-            return Workbook::open(&self.path, self.is_legacy)?.rows(sheet, |line, record, percentages| {
+            return Workbook::open(&self.path, self.is_legacy)?.rows(sheet, |line, record, percent| {
                 rows += 1;
                 let has_line_breaks = has_line_breaks(record);
-                rows <= layout.rows || take(line, Cells { record, layout, has_line_breaks, percentages })
+                rows <= layout.rows || take(line, Cells { record, layout, has_line_breaks, percent })
             });
         }
 
@@ -329,6 +328,7 @@ impl Table {
         let mut csv = reader(layout.delimiter, QuoteWatch::new(input.chain(end)).take(ROW_BYTES_MAX));
         let mut record = ByteRecord::new();
         let mut flux = None;
+        let percent = PercentCells::default();
 
         loop {
             csv.get_mut().set_limit(ROW_BYTES_MAX);
@@ -354,7 +354,7 @@ impl Table {
                 legacy::read_as_latin_1(&mut record);
             }
             let is_data = flux.as_mut().is_none_or(|flux| flux.align(&mut record));
-            if is_data && !take(line, Cells { record: &record, layout, has_line_breaks, percentages: &[] }) {
+            if is_data && !take(line, Cells { record: &record, layout, has_line_breaks, percent: &percent }) {
                 return Ok(());
             }
         }

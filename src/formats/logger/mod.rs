@@ -174,8 +174,6 @@ pub struct Logger {
     has_day_numbers: bool,
     /// Whether many times end in an unknown abbreviation. Behind a few, it is a remark such as `START`.
     has_unknown_zones: bool,
-    /// See [`Logger::decimal_doubt`].
-    decimal_doubt: Option<String>,
     /// Whether a time named no zone.
     is_local: bool,
     /// The decimal separators of each column.
@@ -214,7 +212,7 @@ impl Logger {
     /// The assumed time zone, if a time had none and the user specified none.
     pub fn assumed_zone(&self) -> Option<String> {
         let is_assumed = self.is_local && self.settings.zone.is_none() && self.stated_zone == Stated::Nothing;
-        is_assumed.then(|| self.zone.iana_name().unwrap_or("UTC").to_owned())
+        is_assumed.then(|| zone::name(&self.zone))
     }
 
     /// The zone that the table states and that of this machine, if the first is used and gives other times.
@@ -267,11 +265,6 @@ impl Logger {
     pub fn percent_columns(&self) -> Vec<&str> {
         let values = self.header.columns.values.iter().filter(|value| self.percentages.contains(&value.column));
         values.map(|value| value.header.as_str()).collect()
-    }
-
-    /// A sentence, if commas at the end of the rows may come from decimal commas.
-    pub fn decimal_doubt(&self) -> Option<&str> {
-        self.decimal_doubt.as_deref()
     }
 
     /// The column or sensor whose values a channel has.
@@ -395,7 +388,6 @@ impl Logger {
             newest_first: false,
             has_day_numbers: false,
             has_unknown_zones: false,
-            decimal_doubt: None,
             is_local: false,
             marks: Vec::new(),
             unnamed: BTreeSet::new(),
@@ -482,7 +474,7 @@ impl Logger {
         self.has_day_numbers = !self.settings.times.is_empty() || names_date;
 
         self.table.rows(|_, cells| {
-            self.percentages.extend(cells.percentages);
+            self.percentages.extend(&cells.percent.multiplied);
 
             // The first column often counts the rows.
             let unnamed = (1..cells.width()).filter(|i| names.get(*i).is_none_or(String::is_empty));
@@ -545,11 +537,8 @@ impl Logger {
         if has_trailing_commas {
             self.table.allow_trailing_separators(usize::MAX);
         } else {
-            let separators = row_ends.trailing_separators(&self.table, &self.header, of_all_columns)?;
+            let separators = row_ends.trailing_separators(&self.table, &self.header, &marks)?;
             self.table.allow_trailing_separators(separators);
-            if separators > 0 && self.table.has_commas() {
-                self.decimal_doubt = row_ends.doubt(&self.header, &marks);
-            }
         }
         self.marks = marks.into_iter().map(|marks| marks.or(of_all_columns)).collect();
         self.order = match self.settings.order.or(self.header.order.filter(|order| dates.allow(*order))) {

@@ -57,30 +57,15 @@ impl RowEnds {
         self.rows
     }
 
-    /// What to tell the user if the rows are read as ending in separators, although a column may have split decimals.
-    /// `marks` has those of each column.
-    pub(super) fn doubt(&self, header: &Header, marks: &[DecimalMarks]) -> Option<String> {
-        let mut without_decimals =
-            header.columns.values.iter().filter(|value| marks[value.column] == DecimalMarks::default());
-        without_decimals.find_map(|value| {
-            let [whole, next] = self.whole_numbers.get(&value.column)?;
-            Some(format!(
-                "{}: the rows end in a comma, and {whole},{next} is read as two values; if it means {whole}.{next}, \
-                 write decimals with a point",
-                value.header
-            ))
-        })
-    }
-
-    /// The number of separators that end the rows. `marks` are the decimal marks that were found within cells.
+    /// The number of separators that end the rows. `marks` are the decimal marks within the cells of each column.
     ///
     /// # Errors
-    /// If all rows end in a comma, and nothing shows whether two of their cells are one number.
+    /// If the rows end in a comma, and nothing shows whether two of their cells are one number.
     pub(super) fn trailing_separators(
         &self,
         table: &Table,
         header: &Header,
-        marks: DecimalMarks,
+        marks: &[DecimalMarks],
     ) -> Result<usize, LoggerError> {
         if !table.has_commas() {
             return Ok(usize::MAX);
@@ -93,15 +78,15 @@ impl RowEnds {
             return Ok(0);
         }
 
-        // A program that keeps its decimals in their cells splits none.
-        if marks.point || marks.comma {
-            return Ok(*count);
-        }
-        if *count == 0 || *rows < self.rows {
+        // Without any decimals in the table, a comma that only some rows end in is the sign of a split number.
+        let has_decimals = |column: usize| marks[column] != DecimalMarks::default();
+        if *count == 0 || (*rows < self.rows && !(0..marks.len()).any(has_decimals)) {
             return Ok(0);
         }
 
-        let Some((column, [whole, decimals])) = self.whole_numbers.first_key_value() else { return Ok(*count) };
+        // A program that keeps its decimals in their cells splits none, but another may have written the next column.
+        let doubtful = self.whole_numbers.iter().find(|(column, _)| !has_decimals(**column));
+        let Some((column, [whole, decimals])) = doubtful else { return Ok(*count) };
         let [column, whole, decimals] = [&header.names[*column], whole, decimals].map(String::clone);
         Err(LoggerError::TrailingComma { column, whole, decimals })
     }

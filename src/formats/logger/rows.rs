@@ -258,6 +258,11 @@ impl Logger {
         let first_split = if may_be_moved { row_ends::first_split(&self.header, cells) } else { None };
         let content = |column: usize| match cells.check_decimals(first_split.unwrap_or(column).min(column)) {
             Err(why) if cell::is_value(&cells.text(column)) => Content::Ambiguous(row_ends::advice(&why, cells)),
+            _ if cells.percent.conditional.contains(&column) => Content::Ambiguous(format!(
+                "the format of {} has a condition and a percent sign, so it may mean 100 times as much: give the cell \
+                 a format without a condition",
+                cells.text(column)
+            )),
             _ => {
                 if !self.marks[column].comma
                     && let Some(value) = cell::short_decimal(cells.bytes(column))

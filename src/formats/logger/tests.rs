@@ -470,12 +470,28 @@ fn the_cells_behind_a_split_number_are_read_only_to_undo_an_import_of_0_1_7() {
 }
 
 #[test]
-fn whole_numbers_before_a_separator_are_read_with_a_remark_beside_decimals() {
+fn whole_numbers_before_a_separator_need_an_option_also_beside_decimals() {
     for (row, is_doubtful) in [("3.3,21,5,", true), ("3.3,21.5,40,", false), ("3.3,21,5", false)] {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        fs::write(file.path(), format!("time,U (V),temp (C),hum (%)\n2024-03-04 12:00,{row}\n")).unwrap();
-        let logger = Logger::open(file.path(), berlin()).unwrap();
-        assert_eq!(logger.decimal_doubt().is_some_and(|doubt| doubt.contains("21.5")), is_doubtful, "{row}");
+        let table = format!("time,U (V),temp (C),hum (%)\n2024-03-04 12:00,{row}\n");
+        let why = parse_with(&table, Options::default()).err();
+        assert_eq!(why.as_ref().map(|why| why.contains("--trailing-comma")), is_doubtful.then_some(true), "{why:?}");
+
+        let options = Options { has_trailing_commas: true, ..Options::default() };
+        assert_eq!(parse_with(&table, options).unwrap().readings.len(), 3, "{row}");
+    }
+}
+
+#[test]
+fn only_utc_is_called_utc() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(file.path(), "time,t\n2024-07-01 12:00,4\n").unwrap();
+    for (zone, name) in [
+        (TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap(), "local"),
+        (TimeZone::fixed(jiff::tz::offset(2)), "UTC+02"),
+        (TimeZone::UTC, "UTC"),
+    ] {
+        let logger = Logger::open_with(file.path(), Options { machine_zone: Some(zone), ..Options::default() });
+        assert_eq!(logger.unwrap().assumed_zone().unwrap(), name);
     }
 }
 

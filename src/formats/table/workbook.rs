@@ -28,6 +28,24 @@ pub(super) struct Workbook {
     keeps_fractions: bool,
 }
 
+/// The columns in which a row has a number whose format has a percent sign.
+#[derive(Default)]
+pub(crate) struct PercentCells {
+    /// Those that are read in percent.
+    pub multiplied: Vec<usize>,
+    /// Those whose format also has a condition, which decides whether the sign applies.
+    pub conditional: Vec<usize>,
+}
+
+/// How a style shows a number.
+#[derive(Clone, Copy, PartialEq)]
+enum Scale {
+    Plain,
+    Percent,
+    /// Either, as in `[<1]0.0%;0.0`.
+    Conditional,
+}
+
 impl Workbook {
     /// Opens a file that has passed [`check_size`].
     pub(super) fn open(path: &Path, keeps_fractions: bool) -> Result<Self, TableError> {
@@ -44,28 +62,31 @@ impl Workbook {
     pub(super) fn rows(
         &mut self,
         sheet: &str,
-        mut take: impl FnMut(u64, &ByteRecord, &[usize]) -> bool,
+        mut take: impl FnMut(u64, &ByteRecord, &PercentCells) -> bool,
     ) -> Result<(), TableError> {
         let is_1904 = self.xlsx.has_1904_epoch();
         let mut cells = self.xlsx.worksheet_cells_reader(sheet).map_err(TableError::Xlsx)?;
-        let is_percent = Vec::from_iter(cells.styles().iter().map(|style| !self.keeps_fractions && is_percent(style)));
+        let scales = if self.keeps_fractions { Vec::new() } else { cells.styles().iter().map(scale).collect() };
 
         let mut record = ByteRecord::new();
-        let mut percentages = Vec::new();
+        let mut percent = PercentCells::default();
         let mut line = 0;
         while let Some((cell, style)) = cells.next_cell_with_style_id().map_err(TableError::Xlsx)? {
-            let percentage = if is_percent.get(style) == Some(&true) { percentage(cell.get_value()) } else { None };
-            let is_percentage = percentage.is_some();
-            let Some(text) = percentage.or_else(|| text(cell.get_value(), is_1904)) else { continue };
+            let value = cell.get_value();
+            let is_number = matches!(value, DataRef::Int(_) | DataRef::Float(_));
+            let scale = if is_number { scales.get(style).copied().unwrap_or(Scale::Plain) } else { Scale::Plain };
+            let text = if scale == Scale::Percent { percentage(value) } else { text(value, is_1904) };
+            let Some(text) = text else { continue };
             let row = u64::from(cell.get_position().0) + 1;
             let column = cell.get_position().1 as usize;
 
             if row != line {
-                if !record.is_empty() && !take(line, &record, &percentages) {
+                if !record.is_empty() && !take(line, &record, &percent) {
                     return Ok(());
                 }
                 record.clear();
-                percentages.clear();
+                percent.multiplied.clear();
+                percent.conditional.clear();
                 line = row;
             }
 
@@ -80,11 +101,15 @@ impl Workbook {
                 record.push_field(b"");
             }
             record.push_field(text.as_bytes());
-            percentages.extend(is_percentage.then_some(column));
+            match scale {
+                Scale::Plain => {}
+                Scale::Percent => percent.multiplied.push(column),
+                Scale::Conditional => percent.conditional.push(column),
+            }
         }
 
         if !record.is_empty() {
-            take(line, &record, &percentages);
+            take(line, &record, &percent);
         }
         Ok(())
     }
@@ -128,18 +153,28 @@ fn unpacks_within(zip: &[u8], mut left: u64) -> bool {
 /// Whether a style shows numbers multiplied by 100. A percent sign that is quoted, escaped or in brackets is only printed.
 ///
 /// Source: the number format codes of ECMA-376, part 1, 18.8.31.
-fn is_percent(style: &Style) -> bool {
-    let mut code = style.number_format.iter().flat_map(|format| format.format_code.chars());
+fn scale(style: &Style) -> Scale {
+    let mut code = style.number_format.iter().flat_map(|format| format.format_code.chars()).peekable();
+    let mut has_percent = false;
+    let mut has_condition = false;
     while let Some(c) = code.next() {
+        has_percent |= c == '%';
+        has_condition |= c == '[' && matches!(code.peek(), Some('<' | '>' | '='));
         match c {
-            '%' => return true,
             '"' => code.find(|c| *c == '"'),
             '[' => code.find(|c| *c == ']'),
             '\\' | '_' | '*' => code.next(),
             _ => None,
         };
     }
-    false
+
+    if !has_percent {
+        Scale::Plain
+    } else if has_condition {
+        Scale::Conditional
+    } else {
+        Scale::Percent
+    }
 }
 
 /// A number in percent, with all its digits. Moving the decimal point keeps 0.07 from becoming 7.000000000000001.
@@ -204,7 +239,16 @@ mod tests {
     }
 
     /// The styles from 4 on. Those before are the built-in general, date, `0%` and `0.00%`.
-    const FORMATS: [&str; 5] = [r"[Red]0.0\ %;-0.0\ %", "0&quot; %&quot;", r"0\%", "0_%", "0[$%-407]"];
+    const FORMATS: [&str; 8] = [
+        r"[Red]0.0\ %;-0.0\ %",
+        "0&quot; %&quot;",
+        r"0\%",
+        "0_%",
+        "0[$%-407]",
+        "[&lt;1]0.0&quot;%&quot;;0",
+        "[&lt;1]0.0%;0.0",
+        "0%;[Red][&gt;=2]0",
+    ];
 
     #[test]
     fn a_cell_is_multiplied_by_100_if_it_is_shown_so() {
@@ -219,6 +263,7 @@ mod tests {
             (6, "45", "45"),
             (7, "45", "45"),
             (8, "45", "45"),
+            (9, "45", "45"),
         ] {
             let row = format!(
                 r#"<row r="3"><c r="B3" s="1"><v>45355.5</v></c><c r="D3" s="{style}"><v>{held}</v></c></row>"#
@@ -239,6 +284,24 @@ mod tests {
             let noted = if held == shown { "" } else { "Влага" };
             assert_eq!(value_and_notes(false), (shown.parse().ok(), noted.to_owned()), "style {style}");
             assert_eq!(value_and_notes(true).0, held.parse().ok());
+        }
+    }
+
+    #[test]
+    fn a_cell_whose_format_has_a_condition_and_a_percent_sign_is_unreadable_and_its_neighbour_is_read() {
+        for style in [10, 11] {
+            let cells = format!(r#"<c r="C3"><v>4</v></c><c r="D3" s="{style}"><v>45.5</v></c>"#);
+            let sheet = format!(r#"{HEADER}<row r="3"><c r="B3" s="1"><v>45355.5</v></c>{cells}</row>"#);
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(file.path(), workbook(&[&sheet], false)).unwrap();
+
+            let mut read = Vec::new();
+            let take = |row: Result<crate::logger::Reading, String>| {
+                read.push(row.map(|row| row.value));
+                true
+            };
+            Logger::open_with(file.path(), Options::default()).unwrap().read(take).unwrap();
+            assert!(matches!(&read[..], [Ok(4.0), Err(why)] if why.contains("without a condition")), "{read:?}");
         }
     }
 

@@ -154,7 +154,6 @@ impl Source {
                 .push(format!("{column}: cells that are formatted as percent are multiplied by 100, so 0.45 is 45 %"));
         }
         remarks.extend(self.roundings());
-        remarks.extend(self.logger.decimal_doubt().map(str::to_owned));
         remarks
     }
 }

@@ -341,7 +341,9 @@ impl Sequence {
         // Two sensors are often called `north` and `south`.
         let are_directions = self.texts().filter(|text| words::is_compass_point(text)).count() >= 3;
         let are_states = self.texts().all(|text| words::is_state(text) && !cell::is_value(text));
-        let is_setting = column.is_numbered && words::names_setting(header);
+        // `boiler` may hold the state of one machine, or the numbers of several.
+        let is_on_or_off = words::names_setting(header) && self.texts().all(words::is_switch_state);
+        let is_setting = column.is_numbered && (words::names_stage(header) || is_on_or_off);
         self.counts_rows(column) || are_directions || are_states || is_setting || words::describes_rows(header)
     }
 

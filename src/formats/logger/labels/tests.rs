@@ -189,6 +189,25 @@ fn a_machine_on_a_timer_is_one_sensor_unless_its_column_has_another_name() {
 }
 
 #[test]
+fn the_word_of_a_machine_exempts_only_0_and_1() {
+    let on_change = |labels: [&str; 2]| {
+        let mut rng = Rng::new(7);
+        let mut second = 0;
+        Vec::from_iter((0..240).map(|i| {
+            second += 20 + rng.below(580) as u64;
+            let machine = usize::from(rng.below(4) == 0);
+            (second, labels[machine].to_owned(), [70.0, 35.0][machine] + ripple(i))
+        }))
+    };
+
+    for header in ["boiler", "Kühlung"] {
+        assert!(is_mixed(header, &on_change(["1", "2"])), "{header}");
+        assert!(!is_mixed(header, &on_change(["1", "0"])), "{header}");
+    }
+    assert!(!is_mixed("burner stage", &on_change(["1", "2"])));
+}
+
+#[test]
 fn weekdays_compass_words_switchings_and_mostly_empty_columns_split_nothing() {
     let daily = |days: &str| {
         let days = Vec::from_iter(days.split(' '));
@@ -273,7 +292,8 @@ fn labels_on_schedules_of_their_own_are_asked_about_whatever_they_are_called() {
 
     // A timer gives the same rows, so the words decide.
     assert!(!is_mixed("fan", &sensors(&["1", "2", "3"], staggered)));
-    assert!(!is_mixed("boiler", &sensors(&["0", "1", "2"], staggered)));
+    assert!(is_mixed("boiler", &sensors(&["0", "1", "2"], staggered)));
+    assert!(!is_mixed("boiler stage", &sensors(&["0", "1", "2"], staggered)));
     assert!(!is_mixed("mode", &sensors(&["heat", "off"], staggered)));
     assert!(!is_mixed("tide", &sensors(&["high", "low"], |j, i| i * 44_700 + j * 15_000)));
 }
