@@ -119,6 +119,14 @@ impl Decoded {
         }
     }
 
+    /// Drops the times that the message states, so that its values get the time of its arrival.
+    pub fn drop_times(&mut self) {
+        self.has_time = false;
+        for value in &mut self.values {
+            value.has_time = false;
+        }
+    }
+
     /// Moves values to the skipped fields.
     pub fn skip(&mut self, why: &str, is_skipped: impl Fn(&Measured) -> bool) {
         let skipped = self.values.extract_if(.., |value| is_skipped(value)).filter(|value| !value.is_timestamp);

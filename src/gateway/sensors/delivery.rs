@@ -9,6 +9,10 @@ use sensorctl_core::time::Wall;
 pub(super) struct Delivery<'a> {
     /// The longest that it may have waited at the broker.
     pub waited: Duration,
+    /// Whether it may have waited there, however briefly, or is delivered again.
+    pub is_queued: bool,
+    /// Whether the broker had no session of this source, so that nothing was queued before this connection.
+    pub is_new_session: bool,
     /// The MQTT client that has sent it, if that is known.
     pub client: Option<&'a str>,
     /// Whether that client is a broker, which passes on the messages of others.

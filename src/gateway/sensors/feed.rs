@@ -238,7 +238,7 @@ impl Feed {
         &self,
         mut readings: Readings,
         refused: Vec<String>,
-        stated: Option<(TimesOf<'_>, Wall)>,
+        stated: Option<(TimesOf, Wall)>,
         question: Option<SourceQuery>,
     ) {
         let is_complete = refused.is_empty();
@@ -287,7 +287,7 @@ impl Feed {
     }
 
     /// Takes note of readings, and returns the bad ones for the sensors whose clock is behind.
-    fn record(&self, readings: &Readings, stated: Option<(TimesOf<'_>, Wall)>) -> Readings {
+    fn record(&self, readings: &Readings, stated: Option<(TimesOf, Wall)>) -> Readings {
         let mut tracker = self.tracker();
         let mut behind = Readings::new();
         if let Some((times_of, now)) = stated {
@@ -315,10 +315,7 @@ impl Feed {
     /// Drops the times that a message states, if the source is set to date readings by their arrival.
     pub(super) fn apply_timestamps(&self, message: &mut Decoded) {
         if self.timestamps == Some(TimeSource::Arrival) {
-            message.has_time = false;
-            for value in &mut message.values {
-                value.has_time = false;
-            }
+            message.drop_times();
         }
     }
 
@@ -328,7 +325,7 @@ impl Feed {
     }
 
     /// The same for a message whose times need not be those of its device's clock.
-    pub(super) async fn send_message_with(&self, mut message: Decoded, times_of: TimesOf<'_>, now: Wall) {
+    pub(super) async fn send_message_with(&self, mut message: Decoded, times_of: TimesOf, now: Wall) {
         self.apply_timestamps(&mut message);
         let readings = self.tracker().take(&mut message, self.interval, now);
         for (what, why) in &message.skipped {

@@ -21,7 +21,7 @@ use crate::sensors::delivery::Delivery;
 use crate::sensors::feed::Feed;
 use crate::sensors::presence::{Presence, State, Subject};
 use crate::sensors::telegraf::{SeriesMessage, SeriesRouter};
-use crate::sensors::tracker::{CHANNELS_MAX, TimesOf};
+use crate::sensors::tracker::{CHANNELS_MAX, TimesOf, Tracker};
 use crate::sensors::{bridge_cache, retained, valves};
 use sensorctl_core::time::{Mono, Wall};
 use sensorctl_core::vec_map::VecSet;
@@ -266,6 +266,11 @@ impl Messages {
         }
         allow_for_sleep(&origin, &mut decoded, feed);
         feed.apply_timestamps(&mut decoded);
+        // The device has just been heard, so the clock of its bridge is wrong. A leak may be reported only once.
+        let is_live = !message.is_retained && !delivery.is_queued;
+        if doubt.is_heard && is_live && has_stepped_back(&decoded, &feed.tracker()) {
+            decoded.drop_times();
+        }
         decoded.client = delivery.client.map(str::to_owned);
         decoded.is_relayed |= delivery.is_relayed;
         decoded.is_at_most_once = delivery.is_at_most_once;
@@ -303,7 +308,7 @@ impl Messages {
         if shows_presence && !is_about_presence {
             self.presence.on_message(&decoded);
         }
-        let times_of = if doubt.is_cache { TimesOf::DelayedMessage } else { times_of(&origin, delivery) };
+        let times_of = if doubt.is_cache { TimesOf::DelayedMessage } else { times_of(delivery) };
         feed.send_message_with(decoded, times_of, now).await;
         if doubt.is_heard {
             bridge_cache::on_heard(&origin, &mut feed.tracker());
@@ -414,14 +419,19 @@ fn parse(message: &IncomingMessage) -> Result<Value, topics::PayloadError> {
     topics::parse(&message.topic, &message.payload)
 }
 
+/// Whether a message states a time before the newest reading of one of its channels.
+fn has_stepped_back(message: &Decoded, tracker: &Tracker) -> bool {
+    let is_before_newest =
+        |value: &Measured| tracker.known_of(value).is_some_and(|known| known.times.is_step_back(value.reading.time));
+    message.has_time && message.values.iter().any(is_before_newest)
+}
+
 /// Whose clock the times of a message tell about.
-fn times_of<'a>(origin: &'a Origin<'_>, delivery: Delivery<'_>) -> TimesOf<'a> {
-    match (&origin.bridge, delivery.batch_time) {
-        _ if !delivery.waited.is_zero() => TimesOf::DelayedMessage,
-        (Some(bridge), _) => TimesOf::Bridge(bridge),
-        (None, Some(newest)) => TimesOf::Batch { newest },
-        (None, None) => TimesOf::Device,
+fn times_of(delivery: Delivery<'_>) -> TimesOf {
+    if !delivery.waited.is_zero() {
+        return TimesOf::DelayedMessage;
     }
+    delivery.batch_time.map_or(TimesOf::Device, |newest| TimesOf::Batch { newest })
 }
 
 /// Gives the values of a device that sleeps its interval. They stay valid while it is offline, and are not repeated,

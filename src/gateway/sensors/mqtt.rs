@@ -2,6 +2,8 @@
 //!
 //! Invariant: a message of QoS 1 is acknowledged only when the node has its readings.
 
+mod queue;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -13,7 +15,6 @@ use crate::connect::mqtt::{Incoming, Receipt, Subscriber};
 use crate::formats::announced;
 use crate::formats::description::Identity;
 use crate::sensors::bridge_cache::BRIDGE_STATE;
-use crate::sensors::delivery::Delivery;
 use crate::sensors::feed::Feed;
 use crate::sensors::file::positions::Positions;
 use crate::sensors::messages::Messages;
@@ -23,16 +24,13 @@ use sensorctl_core::id::NodeId;
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::entropy;
 
+use queue::Queue;
+
 /// Initial and maximum reconnect delay. The maximum is also the delay before retrying a refused subscription.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// A connection that lasts this long counts as stable.
 const STABLE: Duration = Duration::from_secs(10);
-/// After a shorter outage, the arrival of a message is close enough to its time.
-const OUTAGE_MIN: Duration = Duration::from_secs(15);
-/// The queue counts as drained after this long without a message, or at the latest after the second duration.
-const QUEUE_GAP: Duration = Duration::from_millis(500);
-const QUEUE_MAX: Duration = Duration::from_secs(30);
 
 /// A source's identity at the broker, and its subscriptions.
 #[derive(Serialize, Deserialize)]
@@ -121,9 +119,7 @@ struct Source<'a> {
 impl Source<'_> {
     /// Subscribes, and reads until the connection ends. The broker may have queued messages while we were `offline`.
     async fn listen(&mut self, link: &mut Subscriber, offline: Duration) {
-        let mut is_late = link.is_resumed && offline > OUTAGE_MIN;
-        // On a busy broker there is no pause that shows the end of the queue, but a short outage leaves a short one.
-        let queue_max = (offline / 2).min(QUEUE_MAX);
+        let mut queue = Queue::new(link.is_resumed, offline);
 
         // Subscribe to announcements first, so that the first readings have their units.
         let mut unanswered = BTreeSet::new();
@@ -147,7 +143,6 @@ impl Source<'_> {
         let mut reviews = interval_at(opened + REVIEW_INTERVAL, REVIEW_INTERVAL);
         reviews.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut followed = BTreeSet::new();
-        let mut drained_at = opened + QUEUE_GAP;
         loop {
             if self.subscribes_to_more && followed.len() < self.messages.availability_topics().len() {
                 for topic in self.messages.availability_topics().difference(&followed) {
@@ -156,6 +151,7 @@ impl Source<'_> {
                 followed.clone_from(self.messages.availability_topics());
             }
 
+            let drained_at = queue.deadline();
             let batch = tokio::select! {
                 biased;
                 _ = retries.tick() => {
@@ -167,14 +163,14 @@ impl Source<'_> {
                 _ = reviews.tick() => {
                     self.messages.suspend_queued(self.feed).await;
                     // A queued message may still change a value.
-                    if !is_late {
+                    if !queue.is_late() {
                         self.messages.review(self.feed).await;
                     }
                     continue;
                 }
                 batch = link.next() => batch,
-                () = sleep_until(drained_at), if is_late => {
-                    is_late = false;
+                () = sleep_until(drained_at.unwrap_or(opened)), if drained_at.is_some() => {
+                    queue.end();
                     continue;
                 }
             };
@@ -182,14 +178,12 @@ impl Source<'_> {
                 break;
             }
 
-            is_late &= opened.elapsed() < queue_max;
+            queue.before_batch();
             let mut receipts: Vec<Receipt> = Vec::new();
             for incoming in batch {
                 match incoming {
                     Incoming::Message(message, receipt) => {
-                        let waited =
-                            if is_late && receipt.is_some() { offline + opened.elapsed() } else { Duration::ZERO };
-                        let delivery = Delivery { waited, is_at_most_once: receipt.is_none(), ..Delivery::default() };
+                        let delivery = queue.delivery(&message, receipt.as_ref());
                         self.messages.take(&message, delivery, self.feed).await;
                         receipts.extend(receipt);
                     }
@@ -222,7 +216,7 @@ impl Source<'_> {
                     link.acknowledge(receipt);
                 }
             }
-            drained_at = Instant::now() + QUEUE_GAP;
+            queue.after_batch();
         }
 
         // Some brokers disconnect instead of refusing a subscription. So alternate connections omit the announcement

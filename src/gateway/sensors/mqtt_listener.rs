@@ -181,7 +181,8 @@ impl Shared {
 
     async fn take(&self, topic: String, payload: &[u8], age: Age, delivery: Delivery<'_>) {
         let message = IncomingMessage { topic, payload: payload.to_vec(), is_retained: age == Age::Retained };
-        let delivery = if age == Age::Queued { Delivery { waited: Duration::MAX, ..delivery } } else { delivery };
+        let delivery =
+            if age == Age::Queued { Delivery { waited: Duration::MAX, is_queued: true, ..delivery } } else { delivery };
         self.messages.lock().await.take(&message, delivery, &self.feed).await;
     }
 }
@@ -280,7 +281,8 @@ impl Client {
             // Devices set the retain flag on live measurements too.
             let age = self.replay.as_mut().map_or(Age::New, |replay| replay.age(&message, Instant::now()));
             let topic = String::from_utf8_lossy(&message.topic).into_owned();
-            let delivery = Delivery { is_at_most_once: message.qos == QoS::AtMostOnce, ..self.delivery(name) };
+            let is_at_most_once = message.qos == QoS::AtMostOnce;
+            let delivery = Delivery { is_at_most_once, is_queued: message.dup, ..self.delivery(name) };
             shared.take(topic, &message.payload, age, delivery).await;
         }
         let answer = match message.qos {

@@ -79,14 +79,21 @@ impl SeriesMessage {
     fn new(message: IncomingMessage, mut series: Series, delivery: Delivery<'_>, arrived: Mono) -> Self {
         // Only the steps between times count, so the monotonic clock can stand in for the sender's.
         series.time.get_or_insert(Wall::from_millis(0) + arrived.since(Mono::ZERO));
-        let Delivery { waited, client, is_relayed, is_at_most_once, batch_time } = delivery;
+        let Delivery { waited, client, is_relayed, is_at_most_once, batch_time, .. } = delivery;
         let client = client.map(str::to_owned);
         Self { message, series, arrived, untagged_as: None, waited, client, is_relayed, is_at_most_once, batch_time }
     }
 
     pub(super) fn delivery(&self) -> Delivery<'_> {
         let Self { waited, is_relayed, is_at_most_once, batch_time, .. } = *self;
-        Delivery { waited, client: self.client.as_deref(), is_relayed, is_at_most_once, batch_time }
+        Delivery {
+            waited,
+            client: self.client.as_deref(),
+            is_relayed,
+            is_at_most_once,
+            batch_time,
+            ..Delivery::default()
+        }
     }
 
     fn bytes(&self) -> usize {

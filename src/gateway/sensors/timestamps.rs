@@ -54,6 +54,12 @@ impl Timestamps {
         }
     }
 
+    /// Whether a device's timestamp is before the channel's newest reading. Its last one is not: the gateway's own readings
+    /// follow that by milliseconds.
+    pub(super) fn is_step_back(&self, time: Wall) -> bool {
+        time < self.newest && self.stated.as_ref().is_none_or(|stated| stated.time != time)
+    }
+
     /// The time for a reading with a device timestamp. The same timestamp and value are a duplicate. A new value with
     /// the same timestamp indicates a clock with whole seconds or, if that persists, a timestamp that is not the
     /// measurement time.

@@ -29,7 +29,6 @@ use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
 
-use device_clock::OutdatedMessages;
 pub(super) use lag::{TimesOf, Ttl};
 pub(super) use sensor::{Health, TrackedSensor};
 
@@ -47,8 +46,6 @@ pub(super) const TEMPERATURE: &str = "temperature";
 pub(super) struct Tracker {
     known: BTreeMap<Channel, TrackedSensor>,
     claims: Claims,
-    /// By the name of the bridge. See `lag`.
-    bridge_lags: BTreeMap<String, OutdatedMessages>,
     /// Whether the persisted channels are out of date.
     is_changed: bool,
 }

@@ -23,7 +23,11 @@ pub(crate) enum Incoming {
 }
 
 /// What acknowledges a message.
-pub(crate) struct Receipt(ManualAck);
+pub(crate) struct Receipt {
+    ack: ManualAck,
+    /// Whether the broker has sent the message before.
+    pub is_redelivered: bool,
+}
 
 enum Request {
     Subscribe(String, QoS),
@@ -110,7 +114,7 @@ async fn send(
                 client.subscribe(filter, qos).await
             }
             Request::Unsubscribe(filter) => client.unsubscribe(filter).await,
-            Request::Acknowledge(Receipt(ack)) => client.manual_ack(ack).await,
+            Request::Acknowledge(Receipt { ack, .. }) => client.manual_ack(ack).await,
         };
     }
 }
@@ -138,7 +142,8 @@ async fn receive(
                 let topic = String::from_utf8_lossy(&message.topic).into_owned();
                 let received =
                     IncomingMessage { topic, payload: message.payload.to_vec(), is_retained: message.retain };
-                Incoming::Message(received, client.prepare_ack(&message).map(Receipt))
+                let receipt = client.prepare_ack(&message).map(|ack| Receipt { ack, is_redelivered: message.dup });
+                Incoming::Message(received, receipt)
             }
             Ok(_) => continue,
             Err(error) => return chain(&error),

@@ -28,7 +28,7 @@ pub(super) struct Lag {
 pub(super) struct OutdatedMessages {
     earlier: Option<SteadyRun>,
     /// It stays apart, since its batch may not be complete.
-    pub last: Message,
+    last: Message,
 }
 
 #[derive(Clone, Copy)]
@@ -99,7 +99,7 @@ impl OutdatedMessages {
 }
 
 impl Message {
-    pub(super) fn lag(self) -> Duration {
+    fn lag(self) -> Duration {
         Duration::from_millis(self.arrived.millis_after(self.stated).max(0).unsigned_abs())
     }
 }

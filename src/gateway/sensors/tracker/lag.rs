@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::device_clock::{Message, OutdatedMessages, is_steady, rounded};
-use super::{CHANNELS_MAX, TrackedSensor, Tracker};
+use super::device_clock::{Lag, Message, OutdatedMessages, is_steady, rounded};
+use super::{TrackedSensor, Tracker};
 use crate::formats::Readings;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::Reading;
@@ -20,11 +20,9 @@ pub(in crate::sensors) type Ttl<'a> = &'a dyn Fn(&Channel, Option<u32>) -> Durat
 
 /// What the times of readings that arrive together tell about a clock.
 #[derive(Clone, Copy)]
-pub(in crate::sensors) enum TimesOf<'a> {
+pub(in crate::sensors) enum TimesOf {
     /// One device has stated them.
     Device,
-    /// This bridge has stated them, as it does for all its devices.
-    Bridge(&'a str),
     /// They are a part of a device's batch, which counts by its newest time.
     Batch { newest: Wall },
     /// Each channel may be of another device.
@@ -38,47 +36,29 @@ impl Tracker {
     pub(in crate::sensors) fn record_stated(
         &mut self,
         readings: &Readings,
-        times_of: TimesOf<'_>,
+        times_of: TimesOf,
         ttl: Ttl<'_>,
         now: Wall,
     ) -> Readings {
-        let (mut suspects, has_recovered) = self.find_outdated(readings, times_of, ttl, now);
+        let suspects = self.find_outdated(readings, times_of, ttl, now);
         for (channel, reading) in readings {
             self.record(channel, reading);
-        }
-
-        let mut bridge_lag = None;
-        if let (TimesOf::Bridge(bridge), Some(stated)) = (times_of, newest_stated(readings, now)) {
-            if has_recovered {
-                self.bridge_lags.remove(bridge);
-            }
-            bridge_lag = self.follow_bridge(bridge, Message { arrived: now, stated }, !suspects.is_empty());
-            if bridge_lag.is_some() {
-                let outdated = self.known.iter().filter(|(_, known)| known.is_outdated_at(bridge));
-                suspects = outdated.map(|(channel, _)| channel.clone()).collect();
-            }
         }
 
         let failed = suspects.into_iter().filter_map(|channel| {
             let known = self.known.get_mut(&channel)?;
             let ttl = ttl(&channel, known.metadata.interval_s);
-            Some((channel, known.fail_if_behind(bridge_lag, ttl, now)?))
+            Some((channel, known.fail_if_behind(ttl, now)?))
         });
         failed.collect()
     }
 
-    /// The channels for which a message has no current reading, and whether it has one for a channel that lacked it.
-    fn find_outdated(
-        &mut self,
-        readings: &Readings,
-        times_of: TimesOf<'_>,
-        ttl: Ttl<'_>,
-        now: Wall,
-    ) -> (Vec<Channel>, bool) {
+    /// The channels for which a message has no current reading.
+    fn find_outdated(&mut self, readings: &Readings, times_of: TimesOf, ttl: Ttl<'_>, now: Wall) -> Vec<Channel> {
         let of_batch = match times_of {
             TimesOf::EachChannel => None,
             TimesOf::Batch { newest } => Some(newest),
-            TimesOf::Device | TimesOf::Bridge(_) | TimesOf::DelayedMessage => newest_stated(readings, now),
+            TimesOf::Device | TimesOf::DelayedMessage => newest_stated(readings, now),
         };
         let mut newest = BTreeMap::<&Channel, &Reading>::new();
         for (channel, reading) in readings {
@@ -89,7 +69,6 @@ impl Tracker {
         }
 
         let mut outdated = Vec::new();
-        let mut has_recovered = false;
         for (channel, reading) in newest {
             let known = self.known.entry(channel.clone()).or_default();
             let stated = reading.time.max(of_batch.unwrap_or_default());
@@ -99,7 +78,7 @@ impl Tracker {
             let is_superseded = stated < latest && latest <= now;
             let is_expired = stated < now && stated + ttl(channel, reading.interval_s) < now;
             if !is_superseded && !is_expired {
-                has_recovered |= std::mem::take(&mut known.lag).messages.is_some();
+                known.lag = Lag::default();
                 continue;
             }
 
@@ -109,40 +88,15 @@ impl Tracker {
             }
             outdated.push(channel.clone());
         }
-        (outdated, has_recovered)
-    }
-
-    /// Takes note of a bridge's message, and returns the lag of the bridge's clock if it is behind.
-    fn follow_bridge(&mut self, bridge: &str, message: Message, is_outdated: bool) -> Option<Duration> {
-        let mut messages = self.bridge_lags.remove(bridge);
-        // A device that reports rarely has current readings although the clock is behind. They count while they are
-        // older than the newest reading of a sensor that has lost one.
-        let is_newer = |known: &TrackedSensor| known.is_outdated_at(bridge) && message.stated < known.times.newest;
-        if is_outdated || (messages.is_some() && self.known.values().any(is_newer)) {
-            OutdatedMessages::add(&mut messages, message);
-        } else {
-            messages.take_if(|messages| !is_steady(messages.last.lag(), message.lag()));
-        }
-
-        let messages = messages?;
-        if self.bridge_lags.len() < CHANNELS_MAX {
-            self.bridge_lags.insert(bridge.to_owned(), messages);
-        }
-        messages.steady_lag()
+        outdated
     }
 }
 
 impl TrackedSensor {
-    /// Whether this bridge has sent an outdated reading for the sensor, and no current one since.
-    fn is_outdated_at(&self, bridge: &str) -> bool {
-        self.lag.messages.is_some() && self.device.bridge.as_deref() == Some(bridge)
-    }
-
     /// The bad reading of a sensor that is behind, unless it has one already that is valid.
-    fn fail_if_behind(&mut self, bridge_lag: Option<Duration>, ttl: Duration, now: Wall) -> Option<Reading> {
+    fn fail_if_behind(&mut self, ttl: Duration, now: Wall) -> Option<Reading> {
         let messages = self.lag.messages?;
-        let of_bridge = bridge_lag.iter().copied().find(|lag| is_steady(*lag, messages.last.lag()));
-        let lag = match (messages.steady_lag().or(of_bridge), self.lag.reported) {
+        let lag = match (messages.steady_lag(), self.lag.reported) {
             (Some(lag), Some(reported)) if is_steady(lag, reported) => reported,
             (lag, reported) => lag.or(reported)?,
         };

@@ -16,7 +16,7 @@ async fn only_live_messages_show_that_a_clock_is_behind_and_all_keep_their_times
             let message = serde_json::json!({ "t": 4, "time": stated.to_string() });
             let origin = Origin::named("freezer");
             let delivery = Delivery { waited: if is_delayed { HOUR } else { Duration::ZERO }, ..Delivery::default() };
-            feed.send_message_with(payload::all(&origin, &message, now), times_of(&origin, delivery), now).await;
+            feed.send_message_with(payload::all(&origin, &message, now), times_of(delivery), now).await;
         }
 
         let sent = std::iter::from_fn(|| sensed.try_recv().ok()).flat_map(|sensed| sensed.readings);
@@ -28,6 +28,43 @@ async fn only_live_messages_show_that_a_clock_is_behind_and_all_keep_their_times
         assert_eq!(status.ok, is_delayed);
         assert_eq!(status.error.is_some_and(|it| it.starts_with("the clock of freezer is 1 h behind")), !is_delayed);
     }
+}
+
+#[tokio::test]
+async fn a_live_report_with_a_link_quality_from_before_the_newest_reading_has_the_time_of_its_arrival() {
+    for (field, is_queued, is_dated_anew) in
+        [("linkquality", false, true), ("linkquality", true, false), ("a", false, false)]
+    {
+        let mut reader = Reader::new();
+        let start = reader.feed.now();
+        let mut time_of = async |seen: Wall, is_wet: bool, is_queued: bool| {
+            let report = format!(r#"{{"{field}":9,"water_leak":{is_wet},"last_seen":{}}}"#, seen.as_millis());
+            reader.delivery.is_queued = is_queued;
+            let (_, leak) = reader.readings("zigbee2mqtt/Spüle", &report).await.pop().unwrap();
+            assert_eq!(leak.usable_value(), Some(f64::from(is_wet)));
+            leak.time
+        };
+
+        let dry_at = start - Duration::from_secs(5);
+        for _ in 0..2 {
+            assert_eq!(time_of(dry_at, false, false).await, dry_at);
+        }
+        let time = time_of(start - HOUR, true, is_queued).await;
+        assert!(if is_dated_anew { time >= start } else { time == start - HOUR }, "{field} {is_queued}");
+    }
+}
+
+#[tokio::test]
+async fn a_repeated_report_keeps_its_time_after_its_value_was_suspended_and_resumed() {
+    let mut reader = Reader::new();
+    let seen = reader.feed.now() - HOUR;
+    let report = format!(r#"{{"linkquality":9,"t":4,"last_seen":{}}}"#, seen.as_millis());
+    reader.readings("zigbee2mqtt/a", &report).await;
+    for state in ["offline", "online"] {
+        let inferred = reader.readings("zigbee2mqtt/a/availability", state).await;
+        reader.feed.tracker().record_inferred(&inferred);
+    }
+    assert_eq!(reader.readings("zigbee2mqtt/a", &report).await[1].1.time, seen);
 }
 
 #[tokio::test]

@@ -9,13 +9,11 @@ struct Source(Tracker);
 
 impl Source {
     /// Takes a message that arrives at this second, with a reading for each channel and lag. Returns the bad readings.
-    fn take(&mut self, second: u64, times_of: TimesOf<'_>, lags: &[(&str, u64)]) -> Readings {
+    fn take(&mut self, second: u64, times_of: TimesOf, lags: &[(&str, u64)]) -> Readings {
         let now = at(second);
         let mut readings = Readings::new();
         for (name, lag) in lags {
             let channel = Channel::new(name).unwrap();
-            let known = self.0.known.entry(channel.clone()).or_default();
-            known.device.bridge = if let TimesOf::Bridge(bridge) = times_of { Some(bridge.to_owned()) } else { None };
             readings.push((channel, Reading::new(1.0, now - Duration::from_secs(*lag))));
         }
         self.0.record_stated(&readings, times_of, &ttl, now)
@@ -160,40 +158,5 @@ fn on_a_page_each_channel_has_a_clock_and_delayed_messages_tell_nothing() {
         let lags = [("old", HOUR), ("new", if expected.is_empty() { HOUR } else { 1 })];
         let failed = [0, 20, 40].map(|second| source.take(second, times_of, &lags)).concat();
         assert_eq!(Vec::from_iter(failed.iter().map(|(channel, _)| channel.as_str())), expected);
-    }
-}
-
-#[test]
-fn the_messages_of_a_bridge_count_together_and_fail_only_sensors_with_outdated_readings() {
-    for (last_bridge, expected) in [("z", &["slow/door", "slow/leak", "t"][..]), ("other", &[])] {
-        let mut source = Source::default();
-        let bridge = TimesOf::Bridge("z");
-        source.take(0, bridge, &[("slow/leak", 0), ("slow/door", 0), ("slow/quiet", 0)]);
-        for (second, channel) in [(10, "slow/leak"), (20, "slow/new"), (30, "slow/door")] {
-            assert!(source.take(second, bridge, &[(channel, 1800)]).is_empty());
-        }
-
-        let failed = source.take(40, TimesOf::Bridge(last_bridge), &[("t", 1800)]);
-        assert_eq!(Vec::from_iter(failed.iter().map(|(channel, _)| channel.as_str())), expected);
-        assert_eq!(source.fault(40).is_some_and(|fault| fault.contains("clock of z is")), !expected.is_empty());
-    }
-}
-
-#[test]
-fn one_lost_leak_fails_its_sensor_if_the_bridge_stays_behind_it_and_one_that_was_only_overtaken_does_not() {
-    for (lag, expected) in [(1800, &["slow/leak"][..]), (5, &[])] {
-        let mut source = Source::default();
-        let messages = [(0, "slow/leak", 0), (1, "slow/leak", lag), (20, "slow/a", lag), (40, "slow/b", lag)];
-        let failed =
-            messages.map(|(second, name, lag)| source.take(second, TimesOf::Bridge("z"), &[(name, lag)])).concat();
-        assert_eq!(Vec::from_iter(failed.iter().map(|(channel, _)| channel.as_str())), expected);
-    }
-}
-
-#[test]
-fn a_message_with_the_right_time_shows_that_its_bridge_is_not_behind() {
-    let mut source = Source::default();
-    for (second, channel, lag) in [(0, "a", HOUR), (20, "b", HOUR), (30, "c", 1), (40, "d", HOUR)] {
-        assert!(source.take(second, TimesOf::Bridge("z"), &[(channel, lag)]).is_empty());
     }
 }

@@ -1,0 +1,82 @@
+//! Tells the messages that a broker has queued from live ones. MQTT marks neither them nor the end of the queue.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::connect::mqtt::{IncomingMessage, Receipt};
+use crate::sensors::delivery::Delivery;
+
+/// After a shorter outage, the arrival of a message is close enough to its time.
+const OUTAGE_MIN: Duration = Duration::from_secs(15);
+/// The queue counts as drained after this long without a message.
+const GAP: Duration = Duration::from_millis(500);
+/// A busy broker has no such pause. Its queue is given half the time of the outage, within these bounds.
+const DRAIN_TIME_MIN: Duration = Duration::from_secs(5);
+const DRAIN_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// The queue with which one connection begins.
+pub(super) struct Queue {
+    is_resumed: bool,
+    is_draining: bool,
+    outage: Duration,
+    opened: Instant,
+    last_batch: Instant,
+    /// The topics whose retained message has come with QoS 1. A broker keeps the order within a topic and QoS, so it has
+    /// nothing older of these.
+    drained_topics: BTreeSet<String>,
+}
+
+impl Queue {
+    /// `is_resumed` says whether the broker has kept the session during the `outage`.
+    pub(super) fn new(is_resumed: bool, outage: Duration) -> Self {
+        let opened = Instant::now();
+        Self {
+            is_resumed,
+            is_draining: is_resumed,
+            outage,
+            opened,
+            last_batch: opened,
+            drained_topics: BTreeSet::new(),
+        }
+    }
+
+    /// Whether messages are arriving that may have waited for long.
+    pub(super) fn is_late(&self) -> bool {
+        self.is_draining && self.outage > OUTAGE_MIN
+    }
+
+    /// When the queue counts as drained unless another message comes; `None` if it is.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.is_draining.then_some(self.last_batch + GAP)
+    }
+
+    pub(super) fn end(&mut self) {
+        self.is_draining = false;
+        self.drained_topics.clear();
+    }
+
+    pub(super) fn before_batch(&mut self) {
+        if self.opened.elapsed() >= (self.outage / 2).clamp(DRAIN_TIME_MIN, DRAIN_TIME_MAX) {
+            self.end();
+        }
+    }
+
+    pub(super) fn after_batch(&mut self) {
+        self.last_batch = Instant::now();
+    }
+
+    /// Takes note of a message, and returns how it has come. Only one with a receipt can have been queued.
+    pub(super) fn delivery(&mut self, message: &IncomingMessage, receipt: Option<&Receipt>) -> Delivery<'static> {
+        let live = Delivery { is_new_session: !self.is_resumed, ..Delivery::default() };
+        let Some(receipt) = receipt else { return Delivery { is_at_most_once: true, ..live } };
+
+        if self.is_draining && message.is_retained {
+            self.drained_topics.insert(message.topic.clone());
+        }
+        let is_in_queue = self.is_draining && !self.drained_topics.contains(&message.topic);
+        let waited = if self.is_late() { self.outage + self.opened.elapsed() } else { Duration::ZERO };
+        Delivery { waited, is_queued: is_in_queue || receipt.is_redelivered, ..live }
+    }
+}
