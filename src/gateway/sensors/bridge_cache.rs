@@ -1,17 +1,19 @@
 //! Tells the reports of Zigbee devices from the cache of zigbee2mqtt, which sends each device's last state when it or Home
 //! Assistant starts.
 //!
-//! The cache is no copy of the last message: it lacks `linkquality`, and may have nulls. So values are compared. After a
-//! crash it is up to five minutes older than that message, so a changed value may be from the cache too.
+//! The cache is no copy of the last message: it mostly lacks `linkquality`, and may have nulls. So values are compared.
+//! After a crash it is up to five minutes older than that message, so a changed value may be from the cache too.
 //!
 //! | a message | is |
 //! |---|---|
-//! | JSON without `linkquality`, of a device that has ever sent that field | the cache |
-//! | a single value of such a device, right after its JSON | a copy of that JSON |
-//! | the first on its topic since the bridge has started, or any while its device is offline | possibly the cache |
+//! | JSON without `linkquality`, of a device that has ever sent that field | suspect |
+//! | the first on its topic within [`SENDING_TIME`] of the bridge's start, unless its `last_seen` is after that start | suspect |
+//! | the first, however late, after a start that the source has missed | suspect |
+//! | a single value right after the JSON of a device that sends `linkquality` | a copy of that JSON |
+//! | without a change, soon after the start of Home Assistant or while its device is offline | a repeat |
 //!
-//! The bridge also merges its cache into every later report. So an on/off value in which the cache contradicts the last
-//! good reading is *disputed* until it changes.
+//! The bridge also merges its cache into every later report. So a suspect value that contradicts the last one is
+//! *disputed* until it changes.
 //!
 //! Invariant: a value that may be from the cache never becomes a good reading with a new time.
 
@@ -22,7 +24,7 @@ use serde_json::Value;
 
 use crate::formats::payload::{Decoded, Measured, mark_uncertain};
 use crate::formats::profile::Origin;
-use crate::sensors::cache_state::{CHANGES_MAX, CacheState, Disputed};
+use crate::sensors::cache_state::{CHANGES_MAX, CacheState};
 use crate::sensors::tracker::{CHANNELS_MAX, Tracker};
 use sensorctl_core::reading::Quality;
 use sensorctl_core::reading::note::CACHED;
@@ -30,6 +32,10 @@ use sensorctl_core::time::{Mono, Wall};
 
 /// Where a bridge with the usual base topic says that it has started or stopped.
 pub(super) const BRIDGE_STATE: &str = "zigbee2mqtt/bridge/state";
+/// Where Home Assistant says that it has started.
+pub(super) const HOME_ASSISTANT_STATUS: &str = "homeassistant/status";
+/// For how long after that a bridge may be sending its cache. It begins after 30 s.
+const RESENDING_TIME: Duration = Duration::from_secs(60);
 /// For how long after its start a bridge may be sending its cache.
 const SENDING_TIME: Duration = Duration::from_secs(30);
 /// With `output: attribute_and_json`, each value follows the JSON on a topic of its own within this time.
@@ -45,33 +51,56 @@ pub(super) struct BridgeCache {
     starts: BTreeMap<String, Start>,
     /// By topic: when a device that sends a link quality has last sent JSON.
     last_json: BTreeMap<String, Mono>,
+    home_assistant_started: Option<Mono>,
 }
 
 /// The last start of a bridge.
 struct Start {
-    /// When it has finished sending its cache, at the latest.
-    sent_by: Wall,
+    /// When the source has learned of it.
+    time: Wall,
     /// The topics on which it has published since.
     topics: BTreeSet<String>,
 }
 
 impl BridgeCache {
     pub(super) fn on_start(&mut self, bridge: &str, now: Wall) {
-        self.starts.retain(|_, start| now < start.sent_by);
-        self.starts.insert(bridge.to_owned(), Start { sent_by: now + SENDING_TIME, topics: BTreeSet::new() });
+        self.starts.retain(|_, start| now < start.time + SENDING_TIME);
+        self.starts.insert(bridge.to_owned(), Start { time: now, topics: BTreeSet::new() });
     }
 
-    /// Notes a message, and returns whether it is the first on its topic since its bridge has just started.
-    pub(super) fn is_first_since_start(&mut self, origin: &Origin<'_>, now: Wall) -> bool {
-        let Some(start) = origin.bridge.as_ref().and_then(|bridge| self.starts.get_mut(bridge)) else {
-            return false;
-        };
-        if now >= start.sent_by {
-            return false;
+    /// Takes note of a start at an unknown time, whose cache may have been sent to nobody. Only the sensors that are
+    /// known have a value that it could contradict.
+    pub(super) fn on_missed_start(&mut self, bridge: &str, tracker: &mut Tracker, now: Wall) {
+        if !tracker.has_bridge(bridge) {
+            return;
+        }
+
+        for (_, known) in tracker.sensors_mut().filter(|(_, known)| known.device.bridge.as_deref() == Some(bridge)) {
+            known.cache.has_missed_start = true;
+        }
+        tracker.mark_changed();
+        self.on_start(bridge, now);
+    }
+
+    pub(super) fn on_home_assistant_start(&mut self, now: Mono) {
+        self.home_assistant_started = Some(now);
+    }
+
+    /// Whether Home Assistant has just started, so that bridges send their caches again.
+    pub(super) fn is_resending(&self, now: Mono) -> bool {
+        self.home_assistant_started.is_some_and(|started| now.since(started) < RESENDING_TIME)
+    }
+
+    /// Notes a message. If it is the first on its topic since its bridge has just started, returns the time of that start.
+    pub(super) fn start_before(&mut self, origin: &Origin<'_>, now: Wall) -> Option<Wall> {
+        let start = self.starts.get_mut(origin.bridge.as_ref()?)?;
+        if now >= start.time + SENDING_TIME {
+            return None;
         }
 
         // Once no more topics can be remembered, any message may be the first.
-        start.topics.len() >= TOPICS_MAX || start.topics.insert(origin.topic.clone())
+        let is_first = start.topics.len() >= TOPICS_MAX || start.topics.insert(origin.topic.clone());
+        is_first.then_some(start.time)
     }
 
     /// Takes note of the JSON of a device that sends a link quality.
@@ -105,17 +134,30 @@ pub(super) fn without_nulls(mut message: Value) -> Value {
 pub(super) struct Doubt {
     /// It lacks the link quality that its device has sent before, so it is.
     pub is_cache: bool,
-    /// It is the first on its topic since its bridge has started, so it may be.
-    pub is_after_start: bool,
+    /// It is the first on its topic since its bridge has started at this time, so it may be.
+    pub start: Option<Wall>,
     /// Its device is reported offline, so it may be.
     pub is_offline: bool,
-    /// It has a `linkquality`, so the bridge has heard the device since its start.
+    /// Its bridge is sending its cache for Home Assistant, so it is if it changes nothing.
+    pub is_resent: bool,
+    /// It has a `linkquality`, as the report of a device does. So does a cache that an old bridge has saved.
     pub is_heard: bool,
 }
 
 impl Doubt {
     pub(super) fn may_be_cached(self) -> bool {
-        self.is_cache || self.is_after_start || self.is_offline
+        self.is_suspect() || self.is_offline
+    }
+
+    fn is_suspect(self) -> bool {
+        self.is_cache || self.start.is_some()
+    }
+
+    /// Clears the doubt of a start if the message states a later time.
+    pub(super) fn allow_for_time(&mut self, message: &Decoded) {
+        if message.has_time {
+            self.start.take_if(|start| message.values.iter().all(|value| value.reading.time >= *start));
+        }
     }
 }
 
@@ -147,16 +189,23 @@ pub(super) fn on_heard(origin: &Origin<'_>, tracker: &mut Tracker) {
     }
 }
 
-/// Disputes the on/off values in which a message from the cache contradicts the last good ones.
-pub(super) fn dispute_switches(message: &Decoded, tracker: &mut Tracker, now: Wall) {
-    for switch in message.values.iter().filter(|value| value.is_switch) {
-        if let Some(value) = switch.reading.value
-            && let Some((_, known)) = tracker.sensor_of(switch)
-            && known.cache.disputed.is_none()
-            && known.cache.last_good.is_some_and(|good| good != value)
+/// Disputes the suspect values of a message that contradict the last ones.
+pub(super) fn dispute(message: &Decoded, doubt: Doubt, is_retained: bool, tracker: &mut Tracker, now: Wall) {
+    if !doubt.is_suspect() && message.bridge.is_none() {
+        return;
+    }
+
+    for measured in &message.values {
+        let has_missed_start = tracker.known_of(measured).is_some_and(|known| known.cache.has_missed_start);
+        if (doubt.is_suspect() || has_missed_start)
+            && let Some(value) = measured.reading.value
+            && let Some((_, known)) = tracker.sensor_of(measured)
         {
-            known.cache.disputed = Some(Disputed { value, since: now });
-            tracker.mark_changed();
+            // A retained message may be from before the start, so the first one is still to come.
+            known.cache.has_missed_start &= is_retained;
+            if known.cache.dispute(value, now) || has_missed_start {
+                tracker.mark_changed();
+            }
         }
     }
 }
@@ -186,8 +235,15 @@ pub(super) fn filter_cached(
     tracker: &mut Tracker,
     now: Wall,
 ) -> Liveness {
+    if doubt.is_suspect() && message.has_time {
+        message.skip(REPEATED, |value| tracker.known_of(value).is_some_and(|it| value.reading.time <= it.times.newest));
+    }
+
     if doubt.is_cache {
         filter_certain_cache(origin, message, tracker);
+        Liveness::Unknown
+    } else if doubt.is_resent && !message.has_time && changes_nothing(message, tracker) {
+        message.skip(REPEATED, |_| true);
         Liveness::Unknown
     } else if !doubt.may_be_cached() {
         Liveness::Alive
@@ -198,13 +254,18 @@ pub(super) fn filter_cached(
     }
 }
 
+/// Whether all values of a message are the last ones of their sensors. A null may repeat a null.
+fn changes_nothing(message: &Decoded, tracker: &Tracker) -> bool {
+    message.values.iter().all(|value| match Comparison::of(value, tracker) {
+        Comparison::Same => true,
+        Comparison::NoLastValue => value.reading.value.is_none(),
+        Comparison::Changed => false,
+    })
+}
+
 /// For a message that lacks its device's link quality. Its `last_seen` is stored apart from its values, so it may be
 /// later than they are.
 fn filter_certain_cache(origin: &Origin<'_>, message: &mut Decoded, tracker: &mut Tracker) {
-    if message.has_time {
-        message.skip(REPEATED, |value| tracker.known_of(value).is_some_and(|it| value.reading.time <= it.times.newest));
-    }
-
     let is_changed =
         |value: &Measured| value.reading.value.is_some() && Comparison::of(value, tracker) == Comparison::Changed;
     let has_changed = message.values.iter().any(is_changed);
@@ -259,17 +320,13 @@ fn filter_by_last_values(message: &mut Decoded, doubt: Doubt, tracker: &Tracker)
 
     // A change is a new report, except after a start: the cache may then be older than the last values.
     let has_changed = message.values.iter().any(|value| compare(value) == Comparison::Changed);
-    if has_changed && !doubt.is_after_start {
+    if has_changed && !doubt.is_suspect() {
         return Liveness::Alive;
     }
 
     message.skip(REPEATED, |value| compare(value) == Comparison::Same);
-
-    // Only a changed value that comes with a link quality is known to be new.
-    let is_new = |value: &Measured| doubt.is_heard && compare(value) == Comparison::Changed;
-    mark_uncertain(message.values.iter_mut().filter(|value| !is_new(value)), CACHED);
-
-    if has_changed && doubt.is_heard { Liveness::Alive } else { Liveness::Unknown }
+    mark_uncertain(&mut message.values, CACHED);
+    Liveness::Unknown
 }
 
 /// How a value compares with the last one of its sensor.

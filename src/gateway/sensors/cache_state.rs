@@ -25,12 +25,15 @@ pub(super) struct CacheState {
     pub cached_changes: u8,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disputed: Option<Disputed>,
-    /// Its last value that was not from the cache.
+    /// Whether the source has missed a start of its bridge, and has not read a value of the sensor since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_missed_start: bool,
+    /// Its last value, which a failure leaves as it is.
     #[serde(skip)]
-    pub last_good: Option<f64>,
+    last_value: Option<f64>,
 }
 
-/// An on/off value that has come from the cache, against the last good one.
+/// A value that may have come from the cache, against the last one.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Disputed {
     pub value: f64,
@@ -40,24 +43,31 @@ pub(super) struct Disputed {
 impl CacheState {
     /// Whether any of it is in the source's file.
     pub(super) fn is_stored(&self) -> bool {
-        self.has_link_quality || self.disputed.is_some()
+        self.has_link_quality || self.disputed.is_some() || self.has_missed_start
     }
 
     /// Takes note of the sensor's last reading before the source has started.
     pub(super) fn restore(&mut self, reading: &Reading) {
-        if !reading.may_be_cached() {
-            self.last_good = reading.value;
+        self.last_value = reading.value;
+    }
+
+    /// Takes note of a suspect value, and returns whether that begins a dispute.
+    ///
+    /// A last value that is disputed itself counts like a good one: it may be a real leak, which has raised an alarm.
+    pub(super) fn dispute(&mut self, value: f64, now: Wall) -> bool {
+        let contradicts = self.last_value.is_some_and(|last| last != value);
+        let is_new = contradicts && self.disputed.is_none_or(|disputed| disputed.value != value);
+        if is_new {
+            self.disputed = Some(Disputed { value, since: now });
         }
+        is_new
     }
 
     /// Takes note of the sensor's newest reading, and returns whether that ends a dispute.
     pub(super) fn record(&mut self, reading: &Reading) -> bool {
         let Some(value) = reading.value else { return false };
-        let has_ended = self.disputed.take_if(|disputed| disputed.value != value).is_some();
-        if has_ended || !reading.may_be_cached() {
-            self.last_good = Some(value);
-        }
-        has_ended
+        self.last_value = Some(value);
+        self.disputed.take_if(|disputed| disputed.value != value).is_some()
     }
 
     pub(super) fn mark_if_disputed(&self, reading: &mut Reading) {

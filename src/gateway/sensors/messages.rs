@@ -16,14 +16,14 @@ use crate::formats::payload::{Decoded, Measured, mark_uncertain};
 use crate::formats::profile::{Availability, Content, Envelope, Origin, Profiles, Transport};
 use crate::formats::topics::Pick;
 use crate::formats::{payload, topics};
-use crate::sensors::bridge_cache::{BRIDGE_STATE, BridgeCache, Doubt, Liveness};
+use crate::sensors::bridge_cache::{BRIDGE_STATE, BridgeCache, Doubt, HOME_ASSISTANT_STATUS, Liveness};
 use crate::sensors::delivery::Delivery;
 use crate::sensors::feed::Feed;
 use crate::sensors::presence::{Presence, State, Subject};
 use crate::sensors::telegraf::{SeriesMessage, SeriesRouter};
 use crate::sensors::tracker::{CHANNELS_MAX, TimesOf, Tracker};
 use crate::sensors::{bridge_cache, retained, valves};
-use sensorctl_core::time::{Mono, Wall};
+use sensorctl_core::time::Mono;
 use sensorctl_core::vec_map::VecSet;
 
 /// Base topics of zigbee2mqtt that are remembered.
@@ -91,8 +91,17 @@ impl Messages {
 
     /// Whether the filters name devices of zigbee2mqtt, and not the topic on which it says that it has started.
     pub(super) fn lacks_bridge_state(&self) -> bool {
-        let is_of_bridge = |filter: &String| filter.starts_with("zigbee2mqtt/") || filter.starts_with("+/");
-        self.filters.iter().any(is_of_bridge) && self.matched(BRIDGE_STATE).is_none()
+        self.names_usual_bridge() && self.matched(BRIDGE_STATE).is_none()
+    }
+
+    /// Whether the filters may name devices of zigbee2mqtt, and not the topic on which Home Assistant says that it has started.
+    pub(super) fn lacks_home_assistant_status(&self) -> bool {
+        // Announcements may show a bridge with another base topic.
+        (self.names_usual_bridge() || self.reads_units()) && self.matched(HOME_ASSISTANT_STATUS).is_none()
+    }
+
+    fn names_usual_bridge(&self) -> bool {
+        self.filters.iter().any(|filter| filter.starts_with("zigbee2mqtt/") || filter.starts_with("+/"))
     }
 
     /// Whether announced units are used. Picks specify their own units.
@@ -179,10 +188,11 @@ impl Messages {
 
         let topic = message.topic.as_str();
         let now = feed.now();
-        let base = topic.strip_suffix("/bridge/devices").or_else(|| topic.strip_suffix("/bridge/info"));
-        if self.bases.len() < BASES_MAX {
-            self.bases.extend(base.map(str::to_owned));
-        }
+        let arrived = match naming {
+            Naming::Open { arrived } => arrived,
+            Naming::Decided { .. } => feed.clocks().mono,
+        };
+        self.learn_base(topic, feed);
 
         if self.reads_units() && self.record_announcement(message, feed).await {
             return;
@@ -195,6 +205,14 @@ impl Messages {
         let json = parsed.as_ref().unwrap_or(&Value::Null);
         let is_availability = feed.announced().record_availability(topic, json);
         let is_state = feed.announced().is_state_topic(topic);
+        if topic == HOME_ASSISTANT_STATUS {
+            if json == "online" && !message.is_retained {
+                self.cache.on_home_assistant_start(arrived);
+            }
+            if self.matched(topic).is_none() {
+                return;
+            }
+        }
         if topic.starts_with("homeassistant/") && !is_state && self.reads_units() {
             return feed.skip("homeassistant/#", "no announcement names it as a state topic");
         }
@@ -209,7 +227,7 @@ impl Messages {
         let (availability, content) = profiles.classify(&envelope, json);
         let is_about_presence = is_availability || availability.is_some();
         if let Some(availability) = availability {
-            self.on_availability(availability, message, now);
+            self.on_availability(availability, message, delivery, feed);
             if !self.picks.is_empty() && self.picks.iter().all(|pick| !pick.path.is_empty()) {
                 return;
             }
@@ -224,10 +242,6 @@ impl Messages {
             Content::Nothing => return,
             Content::Ignored(why, _) if self.picks.is_empty() => return feed.skip(topic, why),
             Content::Data(origin) | Content::Ignored(_, origin) => origin,
-        };
-        let arrived = match naming {
-            Naming::Open { arrived } => arrived,
-            Naming::Decided { .. } => feed.clocks().mono,
         };
         if let Some(device) = self.cache.copied_topic(topic, json, arrived) {
             return feed.skip(&format!("{device}/+"), "it is a copy of a value in the device's JSON");
@@ -248,11 +262,13 @@ impl Messages {
             }
         }
 
-        let doubt = Doubt {
+        let is_heard = bridge_cache::has_link_quality(json);
+        let mut doubt = Doubt {
             is_cache: bridge_cache::is_cache(&origin, json, &mut feed.tracker()),
-            is_after_start: !message.is_retained && self.cache.is_first_since_start(&origin, now),
+            start: if message.is_retained { None } else { self.cache.start_before(&origin, now) },
             is_offline: origin.bridge.is_some() && self.presence.is_offline(&origin.device),
-            is_heard: bridge_cache::has_link_quality(json),
+            is_resent: (is_heard || origin.bridge.is_some()) && self.cache.is_resending(arrived),
+            is_heard,
         };
         let parsed = if doubt.may_be_cached() { parsed.map(bridge_cache::without_nulls) } else { parsed };
         let mut decoded = match parsed {
@@ -271,6 +287,7 @@ impl Messages {
         if doubt.is_heard && is_live && has_stepped_back(&decoded, &feed.tracker()) {
             decoded.drop_times();
         }
+        doubt.allow_for_time(&decoded);
         decoded.client = delivery.client.map(str::to_owned);
         decoded.is_relayed |= delivery.is_relayed;
         decoded.is_at_most_once = delivery.is_at_most_once;
@@ -281,9 +298,7 @@ impl Messages {
         if message.is_retained {
             retained::keep_states(&mut decoded, feed);
         }
-        if doubt.is_cache {
-            bridge_cache::dispute_switches(&decoded, &mut feed.tracker(), now);
-        }
+        bridge_cache::dispute(&decoded, doubt, message.is_retained, &mut feed.tracker(), now);
 
         if message.is_retained {
             if decoded.values.iter().all(|value| !value.on_change) {
@@ -312,6 +327,17 @@ impl Messages {
         feed.send_message_with(decoded, times_of, now).await;
         if doubt.is_heard {
             bridge_cache::on_heard(&origin, &mut feed.tracker());
+        }
+    }
+
+    /// Remembers the base topic of a bridge that announces itself. Its state may come first, and then counts if its
+    /// sensors are known from before a restart.
+    fn learn_base(&mut self, topic: &str, feed: &Feed) {
+        let Some((base, subject)) = topic.rsplit_once("/bridge/") else { return };
+        let is_bridge =
+            matches!(subject, "devices" | "info") || (subject == "state" && feed.tracker().has_bridge(base));
+        if is_bridge && self.bases.len() < BASES_MAX {
+            self.bases.insert(base.to_owned());
         }
     }
 
@@ -394,13 +420,19 @@ impl Messages {
         }
     }
 
-    fn on_availability(&mut self, availability: Availability, message: &IncomingMessage, now: Wall) {
+    fn on_availability(
+        &mut self,
+        availability: Availability,
+        message: &IncomingMessage,
+        delivery: Delivery<'_>,
+        feed: &Feed,
+    ) {
         let Availability { name, is_bridge, is_online } = availability;
         let except = (!message.is_retained).then(|| message.topic.clone());
         let state = if is_online { State::Online } else { State::Offline { except } };
         if is_bridge {
-            if is_online && !message.is_retained {
-                self.cache.on_start(&name, now);
+            if is_online {
+                self.on_bridge_online(&name, message.is_retained, delivery, feed);
             }
             self.presence.set(Subject::Bridge(name), state);
         } else {
@@ -408,6 +440,20 @@ impl Messages {
                 self.presence.drop_retained(&name);
             }
             self.presence.set(Subject::Device(name), state);
+        }
+    }
+
+    fn on_bridge_online(&mut self, bridge: &str, is_retained: bool, delivery: Delivery<'_>, feed: &Feed) {
+        if !is_retained {
+            self.cache.on_start(bridge, feed.now());
+        }
+
+        // A session that goes on would have had a start in its queue, unless the bridge sends only its will with QoS 1.
+        let is_news = delivery.is_new_session || self.presence.is_bridge_offline(bridge);
+        let is_missed = if is_retained { is_news } else { delivery.is_queued };
+        if is_missed {
+            self.cache.on_missed_start(bridge, &mut feed.tracker(), feed.now());
+            feed.state_changed.notify_one();
         }
     }
 }

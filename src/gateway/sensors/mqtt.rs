@@ -14,7 +14,7 @@ use crate::config::sources::MqttSource;
 use crate::connect::mqtt::{Incoming, Receipt, Subscriber};
 use crate::formats::announced;
 use crate::formats::description::Identity;
-use crate::sensors::bridge_cache::BRIDGE_STATE;
+use crate::sensors::bridge_cache::{BRIDGE_STATE, HOME_ASSISTANT_STATUS};
 use crate::sensors::feed::Feed;
 use crate::sensors::file::positions::Positions;
 use crate::sensors::messages::Messages;
@@ -130,8 +130,12 @@ impl Source<'_> {
         if self.subscribes_to_more && self.messages.lacks_bridge_state() {
             unanswered.insert(BRIDGE_STATE);
         }
+        if self.subscribes_to_more && self.messages.lacks_home_assistant_status() {
+            unanswered.insert(HOME_ASSISTANT_STATUS);
+        }
         for filter in &unanswered {
-            link.subscribe(filter, false);
+            // A start of the bridge has to wait at the broker while the connection is down.
+            link.subscribe(filter, *filter == BRIDGE_STATE);
         }
         for filter in self.topics {
             link.subscribe(filter, true);

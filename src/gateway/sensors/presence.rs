@@ -93,6 +93,10 @@ impl Presence {
         matches!(self.states.get(&Subject::Device(device.to_owned())), Some(State::Offline { .. }))
     }
 
+    pub(super) fn is_bridge_offline(&self, bridge: &str) -> bool {
+        matches!(self.states.get(&Subject::Bridge(bridge.to_owned())), Some(State::Offline { .. }))
+    }
+
     /// Nothing is known of a subject any more.
     pub(super) fn forget(&mut self, subject: &Subject) {
         self.states.remove(subject);

@@ -97,6 +97,11 @@ impl Tracker {
         self.known.get(channel)
     }
 
+    /// Whether a sensor is behind this bridge.
+    pub(super) fn has_bridge(&self, bridge: &str) -> bool {
+        self.known.values().any(|known| known.device.bridge.as_deref() == Some(bridge))
+    }
+
     /// The sensor that a value is of, if it is known.
     pub(super) fn sensor_of(&mut self, value: &Measured) -> Option<(&Channel, &mut TrackedSensor)> {
         self.known.iter_mut().find(|(_, known)| known.identity.has_key_of(value))

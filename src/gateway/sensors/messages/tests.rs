@@ -11,9 +11,8 @@ use crate::formats::Readings;
 use crate::intake::Sensed;
 use crate::sensors::mocks::shown;
 use crate::sensors::owners::{Claims, Owners};
-use crate::sensors::tracker::Tracker;
 use sensorctl_core::reading::Quality;
-use sensorctl_core::time::Now;
+use sensorctl_core::time::{Now, Wall};
 use sensorctl_runtime::clock::Clock;
 
 const WAIT: &str = "(wait)";
@@ -196,7 +195,7 @@ async fn the_cache_of_a_bridge_gives_no_new_good_reading() {
 }
 
 #[tokio::test]
-async fn after_the_start_of_a_bridge_a_changed_value_is_good_only_with_a_link_quality() {
+async fn after_the_start_of_a_bridge_a_first_message_is_good_only_with_a_later_time() {
     let (freezer, sink, bridge) = ("zigbee2mqtt/freezer", "zigbee2mqtt/sink", "zigbee2mqtt/bridge/state");
     let steps = [
         (freezer, r#"{"linkquality":9,"t":-19}"#, "freezer/linkquality 9, freezer/t -19"),
@@ -206,7 +205,7 @@ async fn after_the_start_of_a_bridge_a_changed_value_is_good_only_with_a_link_qu
         (sink, r#"{"battery":90,"water_leak":true}"#, "sink/water_leak uncertain"),
         (bridge, "online", ""),
         (sink, r#"{"battery":90,"linkquality":null,"water_leak":false}"#, "sink/water_leak uncertain"),
-        (freezer, r#"{"linkquality":8,"t":-19}"#, "freezer/linkquality 8"),
+        (freezer, r#"{"linkquality":8,"t":-19}"#, "freezer/linkquality uncertain"),
         (bridge, "online", ""),
         (freezer, r#"{"linkquality":null,"t":-19}"#, ""),
         (freezer, r#"{"linkquality":9,"t":-19}"#, "freezer/linkquality 9, freezer/t -19"),

@@ -1,5 +1,5 @@
 use rumqttc::mqttbytes::QoS;
-use rumqttc::mqttbytes::v4::{Packet, PubAck};
+use rumqttc::mqttbytes::v4::{Packet, PubAck, Publish};
 use tempfile::tempdir;
 
 use crate::config::mqtt::Broker;
@@ -69,6 +69,45 @@ async fn a_source_of_one_zigbee_device_hears_that_its_bridge_has_started() {
     broker.publish("zigbee2mqtt/bridge/state", "online", QoS::AtMostOnce).await;
     broker.publish("zigbee2mqtt/freezer", r#"{"t":-19}"#, QoS::AtMostOnce).await;
     source.expect(&["t uncertain"]).await;
+}
+
+#[tokio::test]
+async fn a_source_that_has_missed_a_start_of_the_bridge_doubts_a_report_from_after_that_start() {
+    const STATE: &str = "zigbee2mqtt/bridge/state";
+    let online =
+        |pkid, retain| Packet::Publish(Publish { pkid, retain, ..Publish::new(STATE, QoS::AtLeastOnce, "online") });
+    // Whether the session goes on, whether each `online` is retained, and what the next report gives.
+    for (has_session, states, expected) in [
+        (true, &[true][..], "t -19"),
+        (true, &[true, false], "t -19"),
+        (true, &[false, true], "t uncertain"),
+        (false, &[true], "t uncertain"),
+    ] {
+        let (dir, (listener, addr)) = (tempdir().unwrap(), port().await);
+        let pick = "pick = [{ path = 't', channel = 't' }]";
+        let mut source = Running::start(&dir, &(settings(&addr, &["zigbee2mqtt/freezer"]) + pick));
+        let (mut broker, _) = MqttPeer::accept(&listener, false).await;
+        for (filter, qos) in [("homeassistant/status", QoS::AtMostOnce), (STATE, QoS::AtLeastOnce)] {
+            let Some(Packet::Subscribe(asked)) = broker.next().await else { panic!("it subscribes first") };
+            assert_eq!((&*asked.filters[0].path, asked.filters[0].qos), (filter, qos));
+        }
+        broker.publish("zigbee2mqtt/freezer", r#"{"linkquality":9,"t":-9}"#, QoS::AtMostOnce).await;
+        source.expect(&["t -9"]).await;
+        drop(broker);
+
+        let (mut broker, _) = MqttPeer::accept(&listener, has_session).await;
+        for (id, is_retained) in (1..).zip(states) {
+            broker.send(online(id, *is_retained)).await;
+        }
+        // A message behind the states shows that the source has read them.
+        broker.publish("other", "1", QoS::AtMostOnce).await;
+        source.status(|status| status.skipped.iter().any(|input| input.what == "other")).await;
+
+        let seen = jiff::Timestamp::now().as_millisecond();
+        let report = format!(r#"{{"linkquality":9,"t":-19,"last_seen":{seen}}}"#);
+        broker.publish("zigbee2mqtt/freezer", &report, QoS::AtMostOnce).await;
+        source.expect(&[expected]).await;
+    }
 }
 
 #[tokio::test]

@@ -29,6 +29,7 @@ async fn a_switch_that_the_cache_has_changed_stays_current_and_uncertain_until_i
             reader.wait(31);
             let (_, resumed) = reader.readings(BRIDGE, "online").await.remove(1);
             assert!(resumed.may_be_cached() && resumed.cached_since == first.cached_since, "{resumed:?}");
+            reader.expect(&[(SINK, &cache, "")]).await;
 
             for value in [good, cached] {
                 let (_, changed) = reader.readings(SINK, &report(value)).await.pop().unwrap();
@@ -39,14 +40,145 @@ async fn a_switch_that_the_cache_has_changed_stays_current_and_uncertain_until_i
 }
 
 #[tokio::test]
-async fn a_cache_that_agrees_disputes_nothing_and_a_number_is_good_with_its_next_report() {
-    let report = r#"{"linkquality":9,"t":5,"water_leak":true}"#;
+async fn a_number_that_the_cache_has_changed_is_good_with_its_next_change_and_one_that_agrees_at_once() {
     let steps = [
-        (SINK, report, "sink/linkquality 9, sink/t 5, sink/water_leak 1"),
-        (SINK, r#"{"t":4,"water_leak":true}"#, "sink/t uncertain"),
-        (SINK, r#"{"linkquality":9,"t":4,"water_leak":true}"#, "sink/linkquality 9, sink/t 4, sink/water_leak 1"),
+        (SINK, r#"{"h":40,"linkquality":9,"t":-9}"#, "sink/h 40, sink/linkquality 9, sink/t -9"),
+        (SINK, r#"{"h":40,"t":-19}"#, "sink/t uncertain"),
+        (SINK, r#"{"h":40,"linkquality":9,"t":-19}"#, "sink/h 40, sink/linkquality 9, sink/t uncertain"),
+        (SINK, r#"{"h":55,"linkquality":9,"t":-19}"#, "sink/h 55, sink/linkquality 9, sink/t uncertain"),
+        (SINK, r#"{"h":55,"linkquality":9,"t":-18}"#, "sink/h 55, sink/linkquality 9, sink/t -18"),
+        (SINK, r#"{"h":55,"linkquality":9,"t":-19}"#, "sink/h 55, sink/linkquality 9, sink/t -19"),
     ];
     Reader::new().expect(&steps).await;
+}
+
+#[tokio::test]
+async fn a_change_in_the_first_message_after_a_start_is_disputed_despite_its_link_quality() {
+    for (before, first) in [(WET, DRY), (DRY, WET)] {
+        let mut reader = Reader::new();
+        reader.readings(SINK, before).await;
+        reader.readings(BRIDGE, "online").await;
+        for _ in 0..2 {
+            let (_, leak) = reader.readings(SINK, first).await.pop().unwrap();
+            assert_eq!((leak.value, leak.may_be_cached()), (Some(f64::from(first == WET)), true));
+        }
+        assert!(reader.readings(SINK, before).await[1].1.quality.is_good());
+    }
+}
+
+#[tokio::test]
+async fn the_cache_of_a_second_start_does_not_end_the_dispute_about_a_leak() {
+    let mut reader = Reader::new();
+    reader.readings(SINK, DRY).await;
+    let steps = [
+        (BRIDGE, "online", ""),
+        (SINK, WET, "sink/linkquality uncertain, sink/water_leak uncertain"),
+        (BRIDGE, "online", ""),
+        (SINK, CACHED_DRY, "sink/water_leak uncertain"),
+        (SINK, DRY, "sink/linkquality 8, sink/water_leak uncertain"),
+    ];
+    reader.expect(&steps).await;
+}
+
+#[tokio::test]
+async fn only_a_last_seen_after_the_start_clears_a_first_message() {
+    for (age_s, is_good) in [(0, true), (10, false), (60, false)] {
+        let mut reader = Reader::new();
+        let seen =
+            |message: &str, time: Wall| message.replacen('{', &format!(r#"{{"last_seen":{},"#, time.as_millis()), 1);
+        reader.readings(SINK, &seen(WET, reader.feed.now() - Duration::from_secs(20))).await;
+        reader.readings(BRIDGE, "online").await;
+
+        let first = seen(DRY, reader.feed.now() - Duration::from_secs(age_s));
+        let (_, leak) = reader.readings(SINK, &first).await.pop().unwrap();
+        assert_eq!((leak.value, leak.quality.is_good()), (Some(0.0), is_good), "{age_s}");
+    }
+}
+
+/// Restarts a reader, which gets the last values of its sensors as from its gateway.
+fn restarted_with(reader: &Reader, latest: &Readings) -> Reader {
+    let restarted = reader.restarted();
+    for (channel, reading) in latest {
+        restarted.feed.tracker().restore_value(channel.clone(), reading);
+    }
+    restarted
+}
+
+#[tokio::test]
+async fn after_a_missed_start_the_first_message_is_suspect_however_late_and_a_restart_alone_makes_none_so() {
+    let queued = Delivery { is_queued: true, ..Delivery::default() };
+    let new_session = Delivery { is_new_session: true, ..Delivery::default() };
+    // Each state of the bridge, and whether it is retained.
+    for (delivery, states, is_missed) in [
+        (queued, &[("online", false)][..], true),
+        (queued, &[("offline", false), ("online", true)], true),
+        (new_session, &[("online", true)], true),
+        (queued, &[("online", true)], false),
+        (Delivery::default(), &[("online", true)], false),
+    ] {
+        for base in ["zigbee2mqtt", "haus/süd"] {
+            let (sink, quiet) = (format!("{base}/sink"), format!("{base}/quiet"));
+            let mut reader = Reader::new();
+            reader.readings(&format!("{base}/bridge/info"), "{}").await;
+            let latest = [reader.readings(&sink, WET).await, reader.readings(&quiet, DRY).await].concat();
+
+            let mut reader = Reader { delivery, ..restarted_with(&reader, &latest) };
+            for (state, is_retained) in states {
+                reader.is_retained = *is_retained;
+                reader.readings(&format!("{base}/bridge/state"), state).await;
+            }
+
+            // Another restart ends the 30 s after the start.
+            let mut reader = restarted_with(&reader, &latest);
+            reader.readings(&format!("{base}/bridge/info"), "{}").await;
+            let mut is_good = async |topic: &str, message| reader.readings(topic, message).await[1].1.quality.is_good();
+            for _ in 0..2 {
+                assert_eq!(is_good(&sink, DRY).await, !is_missed, "{base} {states:?}");
+            }
+            assert!(is_good(&sink, WET).await && is_good(&sink, DRY).await);
+            assert!(is_good(&quiet, DRY).await, "a late report that agrees renews its value");
+            assert!(is_good(&quiet, WET).await);
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_first_session_of_a_source_doubts_nothing_and_a_missed_start_no_other_device() {
+    let mut reader = Reader::new();
+    reader.delivery.is_new_session = true;
+    let announce = async |reader: &mut Reader| {
+        reader.is_retained = true;
+        reader.readings(BRIDGE, "online").await;
+        reader.is_retained = false;
+    };
+
+    announce(&mut reader).await;
+    reader.expect(&[(SINK, WET, "sink/linkquality 9, sink/water_leak 1"), ("esp", "1", "esp 1")]).await;
+    announce(&mut reader).await;
+    reader.expect(&[(SINK, WET, ""), ("esp", "2", "esp 2")]).await;
+}
+
+#[tokio::test]
+async fn a_message_without_a_change_is_skipped_for_a_minute_after_the_start_of_home_assistant() {
+    let report = r#"{"linkquality":9,"t":4,"voltage":null}"#;
+    let mut reader = Reader::new();
+    reader.readings(SINK, report).await;
+    reader.readings("esp", "1").await;
+
+    reader.is_retained = true;
+    reader.readings(HOME_ASSISTANT_STATUS, "online").await;
+    reader.is_retained = false;
+    reader.readings(HOME_ASSISTANT_STATUS, "offline").await;
+    assert!(reader.readings(SINK, report).await[1].1.quality.is_good());
+
+    reader.readings(HOME_ASSISTANT_STATUS, "online").await;
+    reader.ahead = Duration::from_secs(30);
+    let heard = r#"{"linkquality":8,"t":4}"#;
+    let renewed = "sink/linkquality 8, sink/t 4";
+    reader.expect(&[(SINK, report, ""), ("esp", "1", "esp 1"), (SINK, heard, renewed), (SINK, heard, "")]).await;
+
+    reader.ahead = Duration::from_secs(60);
+    reader.expect(&[(SINK, heard, renewed)]).await;
 }
 
 #[tokio::test]
@@ -168,7 +300,7 @@ async fn a_device_fails_after_three_changes_in_a_row_without_a_link_quality_unti
         let status = reader.feed.status();
         assert!(!status.ok && status.error.unwrap().starts_with("sink has stopped sending linkquality"));
 
-        reader.expect(&[(SINK, r#"{"linkquality":9,"t":6}"#, "sink/linkquality 9, sink/t 6")]).await;
+        reader.expect(&[(SINK, r#"{"linkquality":9,"t":7}"#, "sink/linkquality 9, sink/t 7")]).await;
         assert!(reader.feed.status().ok);
     }
 }
@@ -212,13 +344,15 @@ async fn a_link_quality_that_was_filtered_out_before_an_upgrade_leaves_no_doubt(
 }
 
 #[tokio::test]
-async fn a_device_without_a_link_quality_gives_good_values_after_its_first_message() {
+async fn a_device_without_a_link_quality_is_suspect_only_in_its_first_message() {
     let mut reader = Reader::new();
     let steps = [
         ("zigbee2mqtt/other", WET, "other/linkquality 9, other/water_leak 1"),
         (SINK, r#"{"water_leak":true}"#, "sink/water_leak 1"),
         (BRIDGE, "online", ""),
         (SINK, r#"{"water_leak":false}"#, "sink/water_leak uncertain"),
+        (SINK, r#"{"water_leak":false}"#, "sink/water_leak uncertain"),
+        (SINK, r#"{"water_leak":true}"#, "sink/water_leak 1"),
         (SINK, r#"{"water_leak":false}"#, "sink/water_leak 0"),
     ];
     reader.expect(&steps).await;
