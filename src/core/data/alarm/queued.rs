@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use crate::data::alarm::about::is_switch_value;
 use crate::data::alarm::finding::{Cached, Finding, Verdict};
 use crate::data::alarm::scene::Scene;
 use crate::data::state::entry::Key;
@@ -53,7 +52,6 @@ pub(super) fn qualify<'a>(
     let mut outdated = 0;
     let mut recent = 0;
     let mut cached_since = Vec::new();
-    let mut is_of_switches = true;
     for (key, reading) in readings {
         let age = Duration::from_millis(scene.at.millis_after(reading.time).unsigned_abs());
         if reading.queued_s.is_some() && age < SETTLED_AFTER {
@@ -66,7 +64,6 @@ pub(super) fn qualify<'a>(
             outdated += 1;
         } else if reading.may_be_cached() {
             cached_since.push(reading.cached_since.unwrap_or(reading.time));
-            is_of_switches &= reading.unit.is_none() && reading.value.is_some_and(is_switch_value);
         } else if reading.usable_value().is_some() {
             recent += 1;
         }
@@ -77,5 +74,5 @@ pub(super) fn qualify<'a>(
     cached_since.sort_by(|a, b| b.cmp(a));
     finding.may_be_outdated = outdated >= decisive;
     let since = decisive.checked_sub(outdated + 1).and_then(|index| cached_since.get(index));
-    finding.cached = since.map(|since| Cached { since: *since, is_of_switches });
+    finding.cached = since.map(|since| Cached { since: *since, is_of_switches: true });
 }

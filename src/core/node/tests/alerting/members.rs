@@ -540,14 +540,14 @@ fn a_cached_state_holds_only_an_earlier_alarm_until_a_later_acknowledgement() {
 }
 
 #[test]
-fn an_acknowledgement_does_not_end_an_alarm_for_a_cached_temperature() {
+fn an_acknowledgement_ends_an_alarm_for_a_cached_temperature_and_a_real_one_rings_again() {
     let mut room = Room::new(above("warmest", -15.0), "temp", Some("°C"), -19.0);
     room.set("a", -9.5);
     assert_eq!(room.run(5), ["room above"]);
     room.cache("a", -19.5);
-    room.run(5);
+    assert_eq!(room.run(NOTICED_S), NOTHING);
     room.acknowledge();
-    assert_eq!(room.run(10), NOTHING);
+    assert_eq!(room.run(NOTICED_S), ["room unwatched"]);
     room.set("a", -9.5);
-    assert_eq!(room.run(10), NOTHING);
+    assert_eq!(room.run(10), ["room above"]);
 }
