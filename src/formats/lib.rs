@@ -2,7 +2,7 @@
 //!
 //! | module | reads |
 //! |---|---|
-//! | [`text`] | UTF-8, UTF-16 and Windows-1252 |
+//! | [`text`] | encodings |
 //! | [`lines`] | lines of a limited length, out of bytes |
 //! | [`json`] | a reading in JSON. Only this module decides what a unit, a time or a missing value means |
 //! | [`value`], [`times`], [`names`] | numbers with units, dates, and channel names as devices write them |

@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 use crate::json::{PushError, PushReading};
 use crate::names::{NAME_BYTES_MAX, composed, short};
 use crate::opcua_status::{OPCUA_STATUS, apply_opcua_status};
+use crate::text::has_replacement;
 use crate::{Readings, value};
 use sensorctl_values::reading::DEVICE_BYTES_MAX;
 use sensorctl_values::spelling::is_letter;
@@ -119,6 +120,8 @@ pub(crate) enum LineError {
     TrailingText { key: String },
     #[error("invalid number {excerpt:?}")]
     InvalidNumber { excerpt: String },
+    #[error("a name or a tag is not valid UTF-8")]
+    StrayByte,
     #[error("bad timestamp")]
     InvalidTimestamp,
     #[error("time outside range")]
@@ -132,6 +135,8 @@ pub struct Lines<'a> {
     rest: &'a str,
     database: &'a str,
     precision: Precision,
+    /// Whether the body had bytes that are not valid in its encoding. Only then does U+FFFD stand for one.
+    pub has_stray_bytes: bool,
     /// What is wrong with the first lines that were left out.
     pub refused: Vec<String>,
     /// How many were left out.
@@ -141,7 +146,7 @@ pub struct Lines<'a> {
 impl<'a> Lines<'a> {
     /// A parser for a write to `database`.
     pub fn new(body: &'a str, database: &'a str, precision: Precision) -> Self {
-        Self { rest: body, database, precision, refused: Vec::new(), refused_count: 0 }
+        Self { rest: body, database, precision, has_stray_bytes: false, refused: Vec::new(), refused_count: 0 }
     }
 
     /// The readings of the next lines, until there are `enough`; none at the end.
@@ -167,6 +172,10 @@ impl<'a> Lines<'a> {
     fn line(&self, line: &str, now: Wall) -> Result<Readings, LineError> {
         let Line { measurement, tags, fields, time } = Line::split(line)?;
         let time = self.precision.timestamp(time)?.map(|time| time.to_string());
+        let is_damaged = |name: &str| self.has_stray_bytes && has_replacement(name);
+        if is_damaged(&measurement) || tags.iter().any(|(key, value)| is_damaged(key) || is_damaged(value)) {
+            return Err(LineError::StrayByte);
+        }
 
         let mut name = format!("{}/{}", part(self.database), part(&measurement));
         for (key, value) in &tags {
@@ -182,6 +191,9 @@ impl<'a> Lines<'a> {
         let mut readings = Readings::new();
         for field in numeric_fields(fields) {
             let (field, value) = field?;
+            if is_damaged(&field) {
+                return Err(LineError::StrayByte);
+            }
             if readings.len() == FIELDS_MAX {
                 return Err(LineError::TooManyFields);
             }

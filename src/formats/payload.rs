@@ -15,6 +15,7 @@ use serde_json::Value;
 use crate::json::CLOCKS_SET;
 use crate::names::{NAME_BYTES_MAX, short, whole_part};
 use crate::profile::{Format, Origin, Profile};
+use crate::text::{StrayByte, has_replacement};
 use crate::value::ParsedValue;
 use crate::{columns, path, value};
 use sensorctl_values::id::{Channel, NameError};
@@ -124,6 +125,20 @@ impl Decoded {
         self.has_time = false;
         for value in &mut self.values {
             value.has_time = false;
+        }
+    }
+
+    /// Makes the values bad whose unit has a stray byte.
+    pub fn fail_damaged_units(&mut self) {
+        for Measured { channel, reading, .. } in &mut self.values {
+            if reading.unit.take_if(|unit| has_replacement(unit)).is_some() {
+                reading.value = None;
+                reading.quality = Quality::Bad;
+                reading.note = Some("its unit has a byte that is not valid text".to_owned());
+                if self.refused.is_empty() {
+                    self.refused.push(StrayByte(format!("the unit of {channel}")).to_string());
+                }
+            }
         }
     }
 
@@ -254,6 +269,9 @@ pub fn pick(picks: &[Pick], open: &[&str], origin: &Origin<'_>, source: &str, me
         let keys = pick.path.trim_matches('.');
         let Some(steps) = path::steps(message, keys) else {
             decoded.skipped.push((format!("{:?} of {source}", pick.path), "it is not in the message".to_owned()));
+            if origin.has_stray_bytes && !keys.is_ascii() {
+                decoded.refused.push(StrayByte(format!("{source} lacks {:?}, and", pick.path)).to_string());
+            }
             if path::is_beyond_list(message, keys) {
                 decoded.lists.push(channel);
             }
@@ -277,12 +295,16 @@ pub fn pick(picks: &[Pick], open: &[&str], origin: &Origin<'_>, source: &str, me
         }
     }
 
+    if origin.has_stray_bytes {
+        decoded.fail_damaged_units();
+    }
     if decoded.is_telegraf {
         telegraf::apply_status(telegraf::opcua_status(message), &mut decoded);
     }
 
     if let Some(pick) = picks.first()
         && decoded.skipped.len() == picks.len()
+        && decoded.refused.is_empty()
     {
         decoded.refused.push(format!("{source} has no {:?}", pick.path));
     }
@@ -354,6 +376,14 @@ impl Number {
     /// `word` is what the device has sent in place of a value.
     fn failed(word: &str) -> Self {
         Self { value: Err(format!("the device says {word}")), unit: None, is_switch: false }
+    }
+}
+
+/// The number in a text whose unit has a stray byte. The unit stays damaged, so that its reading becomes bad.
+fn number_with_damaged_unit(text: &str) -> Option<Number> {
+    match value::parse(&text.replace(char::REPLACEMENT_CHARACTER, "°")) {
+        Ok(ParsedValue::Value(value, Some(_))) => Some(Number::amount(value, Some(char::REPLACEMENT_CHARACTER.into()))),
+        _ => None,
     }
 }
 

@@ -56,7 +56,7 @@ fn check(profile: &Profile, profiles: &Profiles) -> Result<(), AddProfileError> 
 
 fn outcome(example: &Example, profiles: &Profiles) -> Result<Vec<String>, ExampleError> {
     if example.source == Transport::Weather {
-        let decoded = weather::read(profiles, "weather", &weather::fields(&example.payload), Wall::default())?;
+        let decoded = weather::read(profiles, "weather", &weather::fields(&example.payload), false, Wall::default())?;
         return Ok(decoded.values.iter().map(line).collect());
     }
 

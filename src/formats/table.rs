@@ -1,10 +1,10 @@
 //! Tables in files, as spreadsheets and loggers write them: with commas, semicolons or tabs, title rows and further
-//! columns; in UTF-8, Windows-1252 or UTF-16; plain, gzip or `.xlsx`.
+//! columns; in any encoding that the user names; plain, gzip or `.xlsx`.
 
 mod flux;
 mod fridge_tag;
 mod error;
-mod legacy;
+mod encoding;
 mod workbook;
 
 use std::borrow::Cow;
@@ -17,10 +17,11 @@ use flate2::bufread::MultiGzDecoder;
 
 use crate::lines::{LINE_BYTES_MAX, LimitLines, is_line_end};
 use crate::names::composed;
-use crate::text::{decode, transcode};
+use crate::text::Encoding;
 pub(crate) use error::SplitDecimals;
-pub use error::TableError;
+pub use error::{InvalidText, TableError};
 
+use encoding::Decoding;
 use workbook::{PercentCells, Workbook};
 
 /// The header and the first row must lie within this many bytes.
@@ -43,6 +44,19 @@ const FORMATS: [(&[u8], &str); 6] = [
 
 const ZIP: &[u8] = b"PK\x03\x04";
 
+/// A file, and its encoding unless it has a byte order mark. A bare path is of a file in UTF-8.
+#[derive(Clone, Copy)]
+pub struct Input<'a> {
+    pub path: &'a Path,
+    pub encoding: Encoding,
+}
+
+impl<'a> From<&'a Path> for Input<'a> {
+    fn from(path: &'a Path) -> Self {
+        Self { path, encoding: Encoding::default() }
+    }
+}
+
 /// The raw cells of a row.
 pub struct Cells<'a> {
     record: &'a ByteRecord,
@@ -53,6 +67,12 @@ pub struct Cells<'a> {
 }
 
 impl Cells<'_> {
+    /// Fails if the row has a byte that is not valid in the table's encoding. Its cells then have U+FFFD for it.
+    #[inline]
+    pub(crate) fn check_text(&self) -> Result<(), InvalidText> {
+        self.layout.decoding.check_row(self.record)
+    }
+
     /// The text of a cell, empty if the row is shorter.
     pub fn text(&self, column: usize) -> Cow<'_, str> {
         text(self.record.get(column).unwrap_or_default())
@@ -66,7 +86,7 @@ impl Cells<'_> {
 
     /// The text of a cell with the blanks around it.
     pub(crate) fn verbatim(&self, column: usize) -> Cow<'_, str> {
-        decode(self.record.get(column).unwrap_or_default())
+        String::from_utf8_lossy(self.record.get(column).unwrap_or_default())
     }
 
     /// The texts of all cells.
@@ -148,6 +168,14 @@ pub struct Row<'a, const N: usize> {
 }
 
 impl<const N: usize> Row<'_, N> {
+    /// Checks that the row is valid in the table's encoding.
+    ///
+    /// # Errors
+    /// If it has a stray byte.
+    pub fn check_text(&self) -> Result<(), InvalidText> {
+        self.cells.check_text()
+    }
+
     /// The requested cells, in the requested order.
     pub fn cells(&self) -> [Cow<'_, str>; N] {
         self.columns.map(|column| self.cells.text(column))
@@ -179,6 +207,7 @@ struct Layout {
     trailing_separators: usize,
     /// How lines end.
     end: LineEnd,
+    decoding: Decoding,
 }
 
 /// A table's line ending, needed to compute a row's line number.
@@ -213,8 +242,8 @@ impl LineEnd {
 ///
 /// # Errors
 /// If the file cannot be read or has no header with these columns.
-pub fn read<const N: usize>(
-    path: &Path,
+pub fn read<'a, const N: usize>(
+    input: impl Into<Input<'a>>,
     columns: [&str; N],
     mut take: impl FnMut(u64, Row<'_, N>) -> bool,
 ) -> Result<(), String> {
@@ -223,7 +252,7 @@ pub fn read<const N: usize>(
         if found.contains(&None) { None } else { Some(found.map(Option::unwrap_or_default)) }
     };
     let missing = format!("no row names the columns {}", columns.join(","));
-    read_known(path, find, &missing, |columns, line, cells| take(line, Row { cells, columns }))
+    read_known(input.into(), find, &missing, |columns, line, cells| take(line, Row { cells, columns }))
 }
 
 /// Reads the rows below a header that `find` recognizes, along with its result. `missing` is the error if there is
@@ -232,7 +261,7 @@ pub fn read<const N: usize>(
 /// # Errors
 /// If the file cannot be read or has no such header.
 pub(crate) fn read_known<T>(
-    path: &Path,
+    input: Input<'_>,
     find: impl Fn(&[Cow<'_, str>]) -> Option<T>,
     missing: &str,
     mut take: impl FnMut(&T, u64, Cells<'_>) -> bool,
@@ -243,7 +272,10 @@ pub(crate) fn read_known<T>(
             Some(Located { rows: i + 1, width: row.len(), is_named: true, header: find(&fields)? })
         })
     };
-    let (table, found) = Table::of_text(path, false, locate, missing).map_err(|error| error.to_string())?;
+    let (table, found) = Table::of_text(input, false, locate, missing).map_err(|error| match error {
+        TableError::InvalidHeader { line, why } => format!("line {line}: {}", why.for_source()),
+        other => other.to_string(),
+    })?;
     table.rows(|line, cells| take(&found, line, cells)).map_err(|error| error.to_string())
 }
 
@@ -270,14 +302,15 @@ pub struct Table {
 
 impl Table {
     /// Finds the table in a text file or a workbook. `locate` gets the first rows; `missing` is the error if it finds
-    /// nothing. With `is_legacy`, cells are read as 0.1.7 read them: in Latin-1, and percentages as fractions.
-    pub fn open<T>(
-        path: &Path,
+    /// nothing. With `is_legacy`, cells are read as 0.1.7 read them, with percentages as fractions.
+    pub fn open<'a, T>(
+        input: impl Into<Input<'a>>,
         sheet: Option<&str>,
         is_legacy: bool,
         locate: impl Fn(&[Vec<String>]) -> Option<Located<T>>,
         missing: &str,
     ) -> Result<(Self, T), TableError> {
+        let input @ Input { path, .. } = input.into();
         if !path.metadata()?.is_file() {
             return Err(TableError::NotRegularFile);
         }
@@ -286,7 +319,7 @@ impl Table {
         match sheet {
             _ if magic == ZIP => Self::of_workbook(path, sheet, is_legacy, locate, missing),
             Some(_) => Err(TableError::NotWorkbook),
-            None => Self::of_text(path, is_legacy, locate, missing),
+            None => Self::of_text(input, is_legacy, locate, missing),
         }
     }
 
@@ -322,7 +355,7 @@ impl Table {
             });
         }
 
-        let input = open(&self.path)?;
+        let (input, _) = open(&self.path, layout.decoding.encoding)?;
         // The last line may be unterminated.
         let end: &[u8] = if layout.end == LineEnd::Lf { b"\n" } else { b"" };
         let mut csv = reader(layout.delimiter, QuoteWatch::new(input.chain(end)).take(ROW_BYTES_MAX));
@@ -350,9 +383,6 @@ impl Table {
 
             let has_line_breaks = csv.get_ref().get_ref().has_quotes && has_line_breaks(&record);
             let line = layout.end.line(&csv, if has_line_breaks { line_feeds(&record) } else { 0 }, rows);
-            if self.is_legacy {
-                legacy::read_as_latin_1(&mut record);
-            }
             let is_data = flux.as_mut().is_none_or(|flux| flux.align(&mut record));
             if is_data && !take(line, Cells { record: &record, layout, has_line_breaks, percent: &percent }) {
                 return Ok(());
@@ -362,17 +392,15 @@ impl Table {
 
     /// If several delimiters yield a header, picks the one that gives the next row the same number of fields.
     fn of_text<T>(
-        path: &Path,
+        Input { path, encoding }: Input<'_>,
         is_legacy: bool,
         locate: impl Fn(&[Vec<String>]) -> Option<Located<T>>,
         missing: &str,
     ) -> Result<(Self, T), TableError> {
+        let (input, decoding) = open(path, encoding)?;
         let mut head = Vec::new();
         // An error below the header is reported with its line, when the rows are read.
-        let read = open(path)?.take(HEAD_BYTES as u64).read_to_end(&mut head);
-        if let Some((_, what)) = FORMATS.iter().find(|(magic, _)| head.starts_with(magic)) {
-            return Err(TableError::UnsupportedFormat { what });
-        }
+        let read = input.take(HEAD_BYTES as u64).read_to_end(&mut head);
         if read.is_err() || head.len() == HEAD_BYTES {
             head.truncate(head.iter().rposition(is_line_end).map_or(0, |last| last + 1));
         }
@@ -380,11 +408,7 @@ impl Table {
         let end = LineEnd::of(&head);
         let candidates = DELIMITERS.iter().rev().filter_map(|delimiter| {
             let rows = reader(*delimiter, &*head).into_byte_records().take(HEAD_ROWS).map_while(Result::ok);
-            let mut rows: Vec<ByteRecord> = rows.collect();
-            if is_legacy {
-                rows.iter_mut().for_each(legacy::read_as_latin_1);
-            }
-            let rows: Vec<Vec<String>> = rows.iter().map(texts).collect();
+            let rows: Vec<Vec<String>> = rows.map(|row| texts(&row)).collect();
             let located = locate(&rows)?;
             let fits = rows.get(located.rows).is_some_and(|next| next.len() == located.width);
             Some((*delimiter, fits, located))
@@ -393,11 +417,14 @@ impl Table {
 
         let Some((delimiter, _, Located { rows, width, header, .. })) = best else {
             read?;
+            decoding.check_without_header(&head, end)?;
             let first = head.split(is_line_end).find(|line| !line.trim_ascii().is_empty());
             let first: String = text(first.unwrap_or_default()).chars().take(80).collect();
             return Err(TableError::NoHeader { missing: missing.to_owned(), first });
         };
-        let layout = Layout { delimiter, rows, width, trailing_separators: 0, end };
+        decoding.check_header(first_rows(&head, delimiter, rows), end)?;
+
+        let layout = Layout { delimiter, rows, width, trailing_separators: 0, end, decoding };
         Ok((Self { path: path.to_owned(), sheet: None, is_legacy, layout }, header))
     }
 
@@ -432,7 +459,14 @@ impl Table {
         let (name, Located { rows, header, .. }) =
             tables.pop().ok_or_else(|| TableError::NoSheetWithHeader { missing: missing.to_owned() })?;
         // No delimiter can cut a cell of a workbook in two, so no row is too wide.
-        let layout = Layout { delimiter: b',', rows, width: usize::MAX, trailing_separators: 0, end: LineEnd::Lf };
+        let layout = Layout {
+            delimiter: b',',
+            rows,
+            width: usize::MAX,
+            trailing_separators: 0,
+            end: LineEnd::Lf,
+            decoding: Decoding::default(),
+        };
         Ok((Self { path: path.to_owned(), sheet: Some(name), is_legacy, layout }, header))
     }
 }
@@ -469,21 +503,32 @@ impl<R: BufRead> Read for Gzip<R> {
     }
 }
 
-/// Opens a file as text, decompressing it and transcoding UTF-16.
-fn open(path: &Path) -> io::Result<impl Read> {
+/// Opens a file as text, decompressing it and transcoding it to UTF-8.
+fn open(path: &Path, encoding: Encoding) -> Result<(impl Read, Decoding), TableError> {
     let mut file = BufReader::with_capacity(64 * 1024, File::open(path)?);
     let mut bytes: Box<dyn BufRead> = if file.fill_buf()?.starts_with(&[0x1F, 0x8B]) {
         Box::new(BufReader::new(Gzip(MultiGzDecoder::new(file))))
     } else {
         Box::new(file)
     };
-    let head = bytes.fill_buf()?.to_vec();
-    let text: Box<dyn Read> = if fridge_tag::is_report(&head) {
-        Box::new(io::Cursor::new(fridge_tag::to_csv(bytes)?))
-    } else {
-        Box::new(transcode(&head, bytes))
-    };
-    Ok(LimitLines::new(text))
+    let head = bytes.fill_buf()?;
+    if let Some((_, what)) = FORMATS.iter().find(|(magic, _)| head.starts_with(magic)) {
+        return Err(TableError::UnsupportedFormat { what });
+    }
+    let is_report = fridge_tag::is_report(head);
+    let decoding = Decoding::of(head, encoding);
+
+    let text = decoding.encoding.transcode(bytes);
+    let text: Box<dyn Read> =
+        if is_report { Box::new(io::Cursor::new(fridge_tag::to_csv(text)?)) } else { Box::new(text) };
+    Ok((LimitLines::new(text), decoding))
+}
+
+/// The bytes of the first rows of a table.
+fn first_rows(head: &[u8], delimiter: u8, count: usize) -> &[u8] {
+    let mut csv = reader(delimiter, head);
+    csv.byte_records().take(count).for_each(drop);
+    head.get(..csv.position().byte() as usize).unwrap_or(head)
 }
 
 fn reader<R: Read>(delimiter: u8, input: R) -> csv::Reader<R> {
@@ -507,7 +552,7 @@ fn text(field: &[u8]) -> Cow<'_, str> {
     let is_text = |byte: &u8| *byte != b' ' && !byte.is_ascii_control();
     let start = field.iter().position(is_text).unwrap_or(0);
     let end = field.iter().rposition(is_text).map_or(0, |last| last + 1);
-    match decode(&field[start..end]) {
+    match String::from_utf8_lossy(&field[start..end]) {
         Cow::Borrowed(text) => composed(text.trim()),
         Cow::Owned(text) => text.trim().to_owned().into(),
     }

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
+use crate::payload;
 use crate::payload::BrokenJson;
-use crate::{payload, text};
 
 pub use crate::payload::Pick;
 
@@ -37,9 +37,9 @@ pub enum PayloadError {
     Json { topic: String, error: BrokenJson },
 }
 
-/// Parses the payload as JSON.
-pub fn parse(topic: &str, payload: &[u8]) -> Result<Value, PayloadError> {
-    payload::parse(&text::decode(payload)).map_err(|error| PayloadError::Json { topic: topic.to_owned(), error })
+/// Parses the text of a payload as JSON.
+pub fn parse(topic: &str, text: &str) -> Result<Value, PayloadError> {
+    payload::parse(text).map_err(|error| PayloadError::Json { topic: topic.to_owned(), error })
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ pub fn fields(form: &str) -> Vec<(String, String)> {
 #[error("an upload has no station id: expected PASSKEY, ID, id or wsid")]
 pub struct UnnamedStation;
 
-/// Reads the fields of an upload into channels below `prefix`.
+/// Reads the fields of an upload into channels below `prefix`. `has_stray_bytes` is that of its decoded body.
 ///
 /// # Errors
 /// If it names no station.
@@ -29,6 +29,7 @@ pub fn read(
     profiles: &Profiles,
     prefix: &str,
     fields: &[(String, String)],
+    has_stray_bytes: bool,
     now: Wall,
 ) -> Result<Decoded, UnnamedStation> {
     let message: Value = fields.iter().filter(|(_, text)| !text.is_empty()).cloned().collect();
@@ -36,6 +37,7 @@ pub fn read(
         (_, Content::Data(origin)) if !origin.device.is_empty() => origin,
         _ => return Err(UnnamedStation),
     };
+    origin.has_stray_bytes = has_stray_bytes;
     origin.prefix = format!("{prefix}/{}", origin.device);
     origin.topic.clone_from(&origin.device);
     origin.identity = Identity::worldwide("weather").below(&origin.device);
@@ -60,7 +62,7 @@ mod tests {
     const NOW: Wall = Wall::from_millis(1_800_000_000_000);
 
     fn upload(form: &str) -> Result<Decoded, UnnamedStation> {
-        read(&Profiles::default(), "w", &fields(form), NOW)
+        read(&Profiles::default(), "w", &fields(form), false, NOW)
     }
 
     #[test]

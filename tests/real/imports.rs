@@ -66,6 +66,24 @@ fn only_the_period_of_each_channel_is_compared() {
 }
 
 #[test]
+fn a_table_that_is_not_utf_8_needs_its_encoding_for_import_and_undo() {
+    let c = Cluster::of(1).started();
+    let file = write(&c, b"time,sensor,value\n1700000000,a,1\n1700000000,K\xFChl,2\n");
+    assert!(c.fails(1, &["import", &file]).contains("line 3: it is not UTF-8"));
+    assert_eq!(values(&c, "**"), [0.0; 0]);
+
+    c.fails(1, &["import", "--skip-unreadable", "--prefix", "rest/", &file]);
+    assert_eq!(values(&c, "**"), [1.0]);
+    c.ok(&["import", "--undo", "--prefix", "rest/", &file]);
+
+    c.ok(&["import", "--encoding", "windows-1252", &file]);
+    assert!(c.fails(2, &["import", "--undo", &file]).contains("--encoding windows-1252"));
+    assert_eq!((values(&c, "a"), values(&c, "Kühl")), (vec![1.0], vec![2.0]));
+    c.ok(&["import", "--undo", "--encoding", "cp1252", &file]);
+    assert_eq!(values(&c, "**"), [0.0; 0]);
+}
+
+#[test]
 fn undo_takes_back_what_0_1_7_stored_of_tables_that_it_misread() {
     let c = Cluster::of(1).started();
     let undoes = |stored: &str, table: &[u8]| {
@@ -81,7 +99,6 @@ fn undo_takes_back_what_0_1_7_stored_of_tables_that_it_misread() {
         assert_eq!(values(&c, "**"), [0.0; 0]);
     };
 
-    undoes("time,koda,a (\u{80}/kWh)\n1700000000,1,2\n", b"time,\x8Akoda,a (\x80/kWh)\n1700000000,1,2\n");
     undoes("time,b (K),c (K)\n1700000000,4,5\n", b"time,b (K),c (K)\n1700000000,4,5,\n");
     undoes("time,d,e\n2024-06-03T16:00Z,1,2\n", b"time,d,e\n2024-06-03 08:00 PST,1,2\n");
 }

@@ -18,7 +18,8 @@ use std::path::Path;
 use jiff::tz::TimeZone;
 
 use crate::names::Names;
-use crate::table::{Table, TableError};
+use crate::table::{Input, InvalidText, Table, TableError};
+use crate::text::Encoding;
 use crate::times::{Dates, Order};
 use crate::{columns, times};
 use sensorctl_values::id::Channel;
@@ -93,6 +94,8 @@ pub struct Options {
     pub sensor_columns: Vec<String>,
     /// Columns that are left out, and tell no sensors apart.
     pub ignored_columns: Vec<String>,
+    /// The encoding of a text file without a byte order mark.
+    pub encoding: Encoding,
     /// The sheet of a workbook.
     pub sheet: Option<String>,
     /// Whether commas at the end of a row are separators, and no sign of decimal commas.
@@ -174,6 +177,8 @@ pub struct Logger {
     has_day_numbers: bool,
     /// Whether many times end in an unknown abbreviation. Behind a few, it is a remark such as `START`.
     has_unknown_zones: bool,
+    /// See [`Logger::invalid_text`].
+    invalid_text: Option<(u64, InvalidText)>,
     /// Whether a time named no zone.
     is_local: bool,
     /// The decimal separators of each column.
@@ -267,6 +272,11 @@ impl Logger {
         values.map(|value| value.header.as_str()).collect()
     }
 
+    /// The first row that is not valid in the table's encoding.
+    pub fn invalid_text(&self) -> Option<UnreadableRow> {
+        self.invalid_text.map(|(line, why)| UnreadableRow { line, cause: UnreadableCause::InvalidText(why) })
+    }
+
     /// The column or sensor whose values a channel has.
     pub fn origin(&self, channel: &Channel) -> Option<&str> {
         self.origins.get(channel).map(String::as_str)
@@ -351,7 +361,7 @@ impl Logger {
 
         let sheet = options.sheet.as_deref();
         let (table, header) = Table::open(
-            path,
+            Input { path, encoding: options.encoding },
             sheet,
             options.is_legacy,
             |rows| header::locate(rows, &options, detects_own_formats),
@@ -388,6 +398,7 @@ impl Logger {
             newest_first: false,
             has_day_numbers: false,
             has_unknown_zones: false,
+            invalid_text: None,
             is_local: false,
             marks: Vec::new(),
             unnamed: BTreeSet::new(),
@@ -473,7 +484,11 @@ impl Logger {
         let names_date = time_names.any(|name| ["date", "datum"].iter().any(|word| name.to_lowercase().contains(word)));
         self.has_day_numbers = !self.settings.times.is_empty() || names_date;
 
-        self.table.rows(|_, cells| {
+        self.table.rows(|line, cells| {
+            if let Err(why) = cells.check_text() {
+                self.invalid_text.get_or_insert((line, why));
+                return true;
+            }
             self.percentages.extend(&cells.percent.multiplied);
 
             // The first column often counts the rows.

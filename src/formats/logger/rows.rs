@@ -10,7 +10,7 @@ use super::{Logger, LoggerError, Row, export, row_ends};
 use crate::columns::{self, Columns, Value};
 use crate::logger::export::ExportError;
 use crate::names::part;
-use crate::table::Cells;
+use crate::table::{Cells, InvalidText};
 use crate::times::{self, Moment, Passes};
 use sensorctl_values::id::{Channel, NameError};
 
@@ -115,6 +115,8 @@ pub struct UnreadableRow {
 /// Why a row or a cell yields no reading.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum UnreadableCause {
+    #[error(transparent)]
+    InvalidText(InvalidText),
     #[error("{}", no_time(text))]
     NoTime { text: String },
     #[error("{text} is before 1970, the earliest time that can be stored")]
@@ -202,6 +204,9 @@ impl Logger {
         let broken = |cause| Field::Broken(UnreadableRow { line, cause });
         if cells.has_open_quote() {
             return Err(RowError::UnclosedQuote);
+        }
+        if let Err(why) = cells.check_text() {
+            return Ok(each(broken(UnreadableCause::InvalidText(why))));
         }
 
         let Some(moment) = self.moment(cells, cursor)? else {

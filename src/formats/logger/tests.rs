@@ -554,11 +554,22 @@ fn an_abbreviation_that_means_another_offset_on_this_machine_needs_a_zone() {
 }
 
 #[test]
-fn a_windows_table_keeps_its_units_and_can_be_read_as_it_was_imported_before() {
+fn a_windows_table_needs_its_encoding_and_then_keeps_its_names_and_units() {
     let table = b"time,\x8Akoda (\x80/kWh),Salinity (\x89),EC (\xB5S/cm)\n2024-03-04T12:00Z,1,2,3\n";
-    let read = |is_legacy| render(&parse_with(table, Options { is_legacy, ..Options::default() }).unwrap());
-    assert_eq!(read(false), ["Škoda 04 12:00 1€/kWh", "Salinity 04 12:00 2‰", "EC 04 12:00 3µS/cm"]);
-    assert_eq!(read(true), ["koda 04 12:00 1\u{80}/kWh", "Salinity 04 12:00 2", "EC 04 12:00 3µS/cm"]);
+    let why = parse_with(table, Options::default()).err().unwrap();
+    assert!(why.starts_with("line 1: ") && why.contains("--encoding windows-1252 for what Excel"), "{why}");
+
+    let options = Options { encoding: "windows-1252".parse().unwrap(), ..Options::default() };
+    let parsed = parse_with(table, options).unwrap();
+    assert_eq!(render(&parsed), ["Škoda 04 12:00 1€/kWh", "Salinity 04 12:00 2‰", "EC 04 12:00 3µS/cm"]);
+}
+
+#[test]
+fn a_row_with_a_stray_byte_is_unreadable_and_makes_no_channel() {
+    let table = b"time,sensor,value\n2024-03-04T12:00Z,K\xC3\xBChl,1\n2024-03-04T12:01Z,K\xFChl,2\n";
+    let parsed = parse_with(table, Options::default()).unwrap();
+    assert_eq!(render(&parsed), ["Kühl 04 12:00 1"]);
+    assert!(matches!(&parsed.refused[..], [why] if why.starts_with("line 3: ") && why.contains("--encoding")));
 }
 
 #[test]

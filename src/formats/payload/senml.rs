@@ -35,6 +35,9 @@ pub(super) fn numbers(origin: &Origin<'_>, pack: &Value, now: Wall) -> Decoded {
         decoded.values.extend(single.values);
         decoded.empty.extend(single.empty);
         decoded.skipped.extend(single.skipped);
+        if decoded.refused.is_empty() {
+            decoded.refused = single.refused;
+        }
     }
     decoded
 }

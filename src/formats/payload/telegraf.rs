@@ -18,6 +18,7 @@ use crate::names::whole_part;
 use crate::opcua_status::{OPCUA_STATUS, apply_opcua_status};
 use crate::profile::{Format, Origin};
 use crate::telegraf::{json_metrics, parts};
+use crate::text::StrayByte;
 use crate::{columns, path, value};
 use sensorctl_values::id::Hash;
 use sensorctl_values::time::Wall;
@@ -126,6 +127,9 @@ pub(super) fn numbers(origin: &Origin<'_>, message: &Value, now: Wall) -> Decode
             break;
         }
         match metric {
+            Ok(metric) if metric.names().any(|name| origin.is_damaged(name)) => {
+                decoded.refused.push(StrayByte(format!("the name of a metric of {}", origin.prefix)).to_string());
+            }
             Ok(metric) => metric.read(origin, message.get("metrics").is_some(), now, &mut decoded),
             Err(why) => decoded.refused.push(format!("{} has an invalid metric: {why}", origin.prefix)),
         }
@@ -171,6 +175,11 @@ impl<'a> Metric<'a> {
             json: Some(metric),
             time: stated_time(metric).filter(|time| (CLOCKS_SET..=now).contains(time)),
         })
+    }
+
+    /// Its measurement, and the keys and values of its tags.
+    fn names(&self) -> impl Iterator<Item = &String> {
+        self.tags.iter().flat_map(|(key, value)| [key, value]).chain([&self.name])
     }
 
     /// Identifies its series. It is short, so that it stays whole in the keys of sensors.

@@ -5,12 +5,15 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Decoded, Known, Measured, Number, Pick, SkipReason, entries, number, own_time, time_at};
+use super::{
+    Decoded, Known, Measured, Number, Pick, SkipReason, entries, number, number_with_damaged_unit, own_time, time_at,
+};
 use crate::conventions::{is_identifier, name_and_unit};
 use crate::description::Identity;
 use crate::names::channel_of;
 use crate::path;
 use crate::profile::{InvalidRule, Origin};
+use crate::text::StrayByte;
 use sensorctl_values::id::Channel;
 use sensorctl_values::time::Wall;
 
@@ -76,6 +79,9 @@ impl<'a> Walk<'a> {
     pub(super) fn all(mut self, known: &'a dyn Known) -> Decoded {
         self.known = known;
         self.visit(&self.top(), self.message, None);
+        if self.origin.has_stray_bytes {
+            self.decoded.fail_damaged_units();
+        }
         self.decoded
     }
 
@@ -203,6 +209,11 @@ impl<'a> Walk<'a> {
         }
 
         match self.measure(at, found, self.channel(at), None) {
+            Ok(_) if self.has_damaged_name(at) => {
+                if self.decoded.refused.is_empty() {
+                    self.decoded.refused.push(StrayByte(format!("the name of {}", self.channel(at))).to_string());
+                }
+            }
             Ok(_) if is_full => self.refuse(&format!("sends more than {FIELDS_MAX} numbers at once")),
             Ok(value) => self.decoded.values.push(value),
             Err(why) if self.decoded.empty.len() < FIELDS_MAX => {
@@ -211,6 +222,13 @@ impl<'a> Walk<'a> {
             }
             Err(_) => {}
         }
+    }
+
+    /// Whether a name that leads to a field has a stray byte. Its channel would be that of no sensor, or of another.
+    fn has_damaged_name(&self, at: &Cursor<'a>) -> bool {
+        let Origin { prefix, device, has_stray_bytes, .. } = self.origin;
+        let mut names = [prefix, device].into_iter().chain(&at.names).chain(&at.keys);
+        *has_stray_bytes && names.any(|name| self.origin.is_damaged(name))
     }
 
     /// The reading of a field, or why it is no measurement.
@@ -231,13 +249,20 @@ impl<'a> Walk<'a> {
         }
 
         let of_word = found.as_str().and_then(|word| profile.field(&at.path, None, self.message)?.number_for(word));
-        let mut number = match of_word {
-            Some(value) => Number { value: Ok(value), unit: None, is_switch: false },
-            None => number(found, pick.is_some() || at.names.is_empty())?,
+        let damaged = found.as_str().filter(|text| self.origin.is_damaged(text));
+        let mut number = match (of_word, damaged.and_then(number_with_damaged_unit)) {
+            (Some(value), _) => Number { value: Ok(value), unit: None, is_switch: false },
+            (None, Some(number)) => number,
+            (None, None) => number(found, pick.is_some() || at.names.is_empty())?,
         };
 
         let rule = profile.field(&at.path, number.value.clone().ok(), self.message);
-        let mut sensor = profile.describe(rule, &[at.parent.unwrap_or(self.message), self.message]);
+        let around = [at.parent.unwrap_or(self.message), self.message];
+        let mut sensor = profile.describe(rule, &around);
+        if let Some(unit) = rule.and_then(|rule| rule.stated_unit(&around)).filter(|unit| self.origin.is_damaged(unit))
+        {
+            sensor.unit = Some(unit.to_owned());
+        }
         if let Some(pick) = pick {
             sensor.quantity = None;
             if !pick.unit.is_empty() {

@@ -11,7 +11,7 @@ use super::schema::{MessageRule, Scope};
 use super::{Format, Profile, Profiles, Transport};
 use crate::description::Identity;
 use crate::names::digest;
-use crate::{path, telegraf};
+use crate::{path, telegraf, text};
 
 static UNKNOWN: LazyLock<Profile> = LazyLock::new(Profile::default);
 
@@ -93,6 +93,8 @@ pub struct Origin<'a> {
     pub is_copy: bool,
     /// If its series of Telegraf has channels without tags: the id of the series that those were made for.
     pub untagged_as: Option<String>,
+    /// Whether the message had bytes that are not valid in its encoding. Only then does U+FFFD stand for one.
+    pub has_stray_bytes: bool,
 }
 
 impl Origin<'_> {
@@ -121,7 +123,13 @@ impl Origin<'_> {
             is_relayed: false,
             is_copy: false,
             untagged_as: None,
+            has_stray_bytes: false,
         }
+    }
+
+    /// Whether this part of the message has a stray byte.
+    pub(crate) fn is_damaged(&self, text: &str) -> bool {
+        self.has_stray_bytes && text::has_replacement(text)
     }
 }
 
@@ -228,6 +236,7 @@ impl<'a> Match<'a, '_> {
             is_relayed: rule.bridge.is_some() || rule.scope == Scope::Worldwide,
             is_copy: rule.same_as.is_some(),
             untagged_as: None,
+            has_stray_bytes: false,
         };
 
         if let Some(id) = self.device_id().map(Value::to_string) {

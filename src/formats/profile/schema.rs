@@ -226,7 +226,7 @@ impl Profile {
     /// Describes a field by its rule. `around` are the objects that may state its unit, the nearest first.
     pub fn describe<'a>(&'a self, rule: Option<&'a FieldRule>, around: &[&Value]) -> Description<'a> {
         let Some(rule) = rule else { return Description { errors: &self.errors, ..Description::default() } };
-        let stated = around.iter().find_map(|object| rule.unit_from.iter().find_map(|key| object.get(key)?.as_str()));
+        let stated = rule.stated_unit(around);
         let unit = match stated {
             Some(text) => self.unit_names.get(text).cloned().or_else(|| columns::unit(text)),
             None => rule.unit.clone(),
@@ -301,6 +301,11 @@ impl MessageRule {
 }
 
 impl FieldRule {
+    /// The unit as one of the objects `around` a field writes it.
+    pub(crate) fn stated_unit<'a>(&self, around: &[&'a Value]) -> Option<&'a str> {
+        around.iter().find_map(|object| self.unit_from.iter().find_map(|key| object.get(key)?.as_str()))
+    }
+
     /// The number that a word of the device stands for.
     pub(crate) fn number_for(&self, word: &str) -> Option<f64> {
         self.words.iter().find(|(known, _)| known.eq_ignore_ascii_case(word.trim())).map(|(_, number)| *number)

@@ -22,7 +22,7 @@ pub(crate) enum Message {
 /// # Errors
 /// What is wrong with the message, if nothing of it can be read.
 pub(crate) fn read(topic: &str, payload: &[u8], now: Wall) -> Result<Message, String> {
-    let parsed = parse(topic, payload).map_err(|error| error.to_string());
+    let parsed = parse(topic, &crate::text::decode(payload)).map_err(|error| error.to_string());
     match Profiles::default().classify(&Envelope::new(Transport::Mqtt, topic), parsed.as_ref().unwrap_or(&Value::Null))
     {
         (Some(Availability { name, is_bridge: false, is_online: false }), _) => Ok(Message::Gone(name)),
@@ -40,7 +40,14 @@ fn message(decoded: Decoded) -> Result<Message, String> {
 }
 
 fn pick(picks: &[Pick], open: &[&str], topic: &str, payload: &[u8], now: Wall) -> Result<Message, String> {
-    message(payload::pick(picks, open, &Origin::named(topic), topic, &parse(topic, payload).unwrap(), now))
+    message(payload::pick(
+        picks,
+        open,
+        &Origin::named(topic),
+        topic,
+        &parse(topic, &crate::text::decode(payload)).unwrap(),
+        now,
+    ))
 }
 
 fn render(message: Result<Message, String>) -> Vec<String> {

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::mqtt::Broker;
 use crate::config::path_settings::PathSetting;
+use crate::formats::text::Encoding;
 use modbus::ModbusSource;
 use opcua::OpcuaSource;
 use scrape::ScrapeSource;
@@ -183,6 +184,19 @@ impl SourceConfig {
             | Self::Scrape(ScrapeSource { timestamps, .. })
             | Self::Exec(ExecSource { timestamps, .. }) => Some(*timestamps),
             _ => None,
+        }
+    }
+
+    /// The encoding of its input. A kind without that setting reads UTF-8.
+    pub(crate) fn encoding(&self) -> Encoding {
+        match self {
+            Self::Mqtt(MqttSource { encoding, .. })
+            | Self::MqttListener(MqttListenerSource { encoding, .. })
+            | Self::Weather(WeatherSource { encoding, .. })
+            | Self::Http(HttpSource { encoding, .. })
+            | Self::Scrape(ScrapeSource { encoding, .. })
+            | Self::Replay(ReplaySource { encoding, .. }) => *encoding,
+            _ => Encoding::default(),
         }
     }
 

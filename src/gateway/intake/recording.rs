@@ -52,7 +52,7 @@ pub fn read_rows(
     let mut names = Names::default();
     let mut is_played = false;
     let mut others = BTreeSet::new();
-    table::read(path, COLUMNS, |line, row| {
+    table::read(table::Input { path, encoding: config.encoding }, COLUMNS, |line, row| {
         let parsed = parse(&row, config, &mut names).map_err(|why| format!("line {line}: {why}")).transpose();
         is_played |= parsed.is_some();
         if !is_played && !row.is_empty() && others.len() < LISTED_MAX {
@@ -89,6 +89,8 @@ fn lookup<'a>(setting: &'a BTreeMap<String, String>, name: &str) -> Option<&'a S
 /// Why a row of a recording is skipped.
 #[derive(Debug, thiserror::Error)]
 enum RowError {
+    #[error("{}", .0.for_source())]
+    InvalidText(table::InvalidText),
     #[error("its {column} is empty")]
     EmptyColumn { column: &'static str },
     #[error("timestamp {text:?} is not a date and time: write 2026-01-09 06:05:00")]
@@ -106,6 +108,7 @@ enum RowError {
 
 /// The row, or `None` if another node plays it.
 fn parse(row: &table::Row<'_, 4>, config: &ReplaySource, names: &mut Names) -> Result<Option<Row>, RowError> {
+    row.check_text().map_err(RowError::InvalidText)?;
     let [time, node, sensor, _] = row.cells();
     if row.is_empty() {
         return Ok(None);

@@ -19,6 +19,8 @@ pub(super) struct Delivery<'a> {
     pub is_relayed: bool,
     /// Whether it has QoS 0.
     pub is_at_most_once: bool,
+    /// Whether it had bytes that are not valid in the source's encoding, or its batch had.
+    pub has_stray_bytes: bool,
     /// The newest time in the batch that it is a part of.
     pub batch_time: Option<Wall>,
 }

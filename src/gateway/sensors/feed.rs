@@ -18,6 +18,7 @@ use crate::formats::description::{bad, clip, stated_interval};
 use crate::formats::json::read_line;
 use crate::formats::lines::Line;
 use crate::formats::payload::{Decoded, Known};
+use crate::formats::text::{Encoding, Text};
 use crate::intake::{Sensed, SourceQuery};
 use crate::sensors::timestamps::AHEAD_MAX_MS;
 use crate::sensors::tracker::{CHANNELS_MAX, Health, TimesOf, TrackedSensor, Tracker};
@@ -43,6 +44,7 @@ pub struct Feed {
     defaults: ReadingDefaults,
     /// Absent for a kind of source that takes all times as they come, such as a file.
     timestamps: Option<TimeSource>,
+    encoding: Encoding,
     /// The time between two readings, if the settings say it.
     interval: Option<Duration>,
     /// The time until a failed poll is repeated, in seconds.
@@ -96,6 +98,7 @@ impl Feed {
             out,
             defaults: ReadingDefaults::default(),
             timestamps: None,
+            encoding: Encoding::default(),
             interval: None,
             retry_s: None,
             state: Mutex::default(),
@@ -119,6 +122,11 @@ impl Feed {
         Self { timestamps, ..self }
     }
 
+    /// The same feed, with its source's setting `encoding`.
+    pub(super) fn with_encoding(self, encoding: Encoding) -> Self {
+        Self { encoding, ..self }
+    }
+
     /// The same feed, whose readings state this interval.
     pub(super) fn with_interval(self, interval: Option<Duration>, is_polled: bool) -> Self {
         let retry_s = if is_polled { interval.and_then(|it| it.as_secs().try_into().ok()) } else { None };
@@ -128,6 +136,11 @@ impl Feed {
     /// The same feed, whose panics this guard counts.
     pub(super) fn with_guard(self, guard: Guard) -> Self {
         Self { guard, ..self }
+    }
+
+    /// The text of a message.
+    pub(super) fn text<'a>(&self, message: &'a [u8]) -> Text<'a> {
+        self.encoding.decode(message)
     }
 
     /// Decodes one message, so that a panic fails only that message.

@@ -8,9 +8,9 @@ use tokio::time::MissedTickBehavior;
 use crate::config::sources::HttpSource;
 use crate::connect::device_page::{FetchError, Page};
 use crate::formats::description::{Description, Identity};
+use crate::formats::payload;
 use crate::formats::payload::{BrokenJson, Decoded};
 use crate::formats::profile::{Content, Envelope, Origin, Transport};
-use crate::formats::{payload, text};
 use crate::sensors::feed::{Feed, InternalError};
 use sensorctl_core::time::Wall;
 
@@ -76,7 +76,7 @@ fn read(config: &HttpSource, identity: &Identity, page: &[u8], now: Wall, feed: 
     if page.len() > JSON_BYTES_MAX {
         return Err(PageError::TooLarge);
     }
-    let text = text::decode(page);
+    let text = feed.text(page);
     if text.trim_start().starts_with('<') {
         return Err(PageError::Markup);
     }
@@ -92,8 +92,16 @@ fn read(config: &HttpSource, identity: &Identity, page: &[u8], now: Wall, feed: 
 
     let prefix = if config.prefix.is_empty() { &config.name } else { &config.prefix };
     // A page is the whole state of its device: what is missing there has gone, and a pick that is missing is a mistake.
-    let origin =
-        Origin { profile, path, is_lowercase, identity: identity.clone(), is_complete: true, ..Origin::named(prefix) };
+    let has_stray_bytes = text.has_stray_bytes;
+    let origin = Origin {
+        profile,
+        path,
+        is_lowercase,
+        identity: identity.clone(),
+        is_complete: true,
+        has_stray_bytes,
+        ..Origin::named(prefix)
+    };
     let mut decoded = if config.pick.is_empty() {
         payload::measurements(&origin, &message, now, feed)
     } else {

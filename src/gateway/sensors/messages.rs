@@ -144,7 +144,7 @@ impl Messages {
         self.read_routed(feed).await;
 
         let batch = self.series.take_batch();
-        let delivery = Delivery { batch_time: batch.newest_time, ..delivery };
+        let delivery = Delivery { batch_time: batch.newest_time, has_stray_bytes: batch.has_stray_bytes, ..delivery };
         for part in batch.parts {
             self.read(&part, delivery, Naming::Open { arrived }, feed).await;
             self.read_routed(feed).await;
@@ -194,14 +194,16 @@ impl Messages {
         };
         self.learn_base(topic, feed);
 
-        if self.reads_units() && self.record_announcement(message, feed).await {
+        let text = feed.text(&message.payload);
+        let delivery = Delivery { has_stray_bytes: delivery.has_stray_bytes || text.has_stray_bytes, ..delivery };
+        if self.reads_units() && self.record_announcement(topic, &text, feed).await {
             return;
         }
         if topic.starts_with("sensorctl/") {
             return feed.skip("sensorctl/#", "no device publishes there");
         }
 
-        let parsed = parse(message);
+        let parsed = parse(message, &text);
         let json = parsed.as_ref().unwrap_or(&Value::Null);
         let is_availability = feed.announced().record_availability(topic, json);
         let is_state = feed.announced().is_state_topic(topic);
@@ -243,6 +245,7 @@ impl Messages {
             Content::Ignored(why, _) if self.picks.is_empty() => return feed.skip(topic, why),
             Content::Data(origin) | Content::Ignored(_, origin) => origin,
         };
+        origin.has_stray_bytes = delivery.has_stray_bytes;
         if let Some(device) = self.cache.copied_topic(topic, json, arrived) {
             return feed.skip(&format!("{device}/+"), "it is a copy of a value in the device's JSON");
         }
@@ -370,12 +373,12 @@ impl Messages {
     }
 
     /// Records a message if it is an announcement, and returns whether it was.
-    async fn record_announcement(&self, message: &IncomingMessage, feed: &Feed) -> bool {
+    async fn record_announcement(&self, topic: &str, text: &str, feed: &Feed) -> bool {
         let abandoned = {
             let mut announced = feed.announced();
             announced.profiles.clone_from(&self.profiles);
             announced.filters.clone_from(&self.filters);
-            let is_announcement = announced.hear(&message.topic, &message.payload);
+            let is_announcement = announced.hear(topic, text.as_bytes());
             if announced.is_changed() {
                 feed.state_changed.notify_one();
             }
@@ -418,6 +421,7 @@ impl Messages {
                 }
             }
         }
+        decoded.fail_damaged_units();
     }
 
     fn on_availability(
@@ -458,11 +462,11 @@ impl Messages {
     }
 }
 
-fn parse(message: &IncomingMessage) -> Result<Value, topics::PayloadError> {
+fn parse(message: &IncomingMessage, text: &str) -> Result<Value, topics::PayloadError> {
     if message.payload.len() > MESSAGE_BYTES_MAX {
         return Err(topics::PayloadError::TooLarge { topic: message.topic.clone(), bytes_max: MESSAGE_BYTES_MAX });
     }
-    topics::parse(&message.topic, &message.payload)
+    topics::parse(&message.topic, text)
 }
 
 /// Whether a message states a time before the newest reading of one of its channels.

@@ -98,6 +98,7 @@ pub(crate) fn start_guarded(
                 .with_guard(positions.node().map(|node| node.guard().clone()).unwrap_or_default())
                 .with_defaults(config.defaults())
                 .with_timestamps(config.timestamps())
+                .with_encoding(config.encoding())
                 .with_interval(config.interval(), !config.listens()),
         );
         let span = tracing::info_span!("source", name = config.name());

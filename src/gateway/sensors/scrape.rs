@@ -10,10 +10,11 @@ use tokio::time::MissedTickBehavior;
 
 use crate::config::sources::scrape::ScrapeSource;
 use crate::connect::device_page::Page;
-use crate::formats::description::Identity;
+use crate::formats::description::{Identity, bad};
 use crate::formats::exposition::Sample;
 use crate::formats::names::{NAME_BYTES_MAX, beside, channel_of, short};
-use crate::formats::{Readings, columns, exposition, text};
+use crate::formats::text::{StrayByte, Text, has_replacement};
+use crate::formats::{Readings, columns, exposition};
 use crate::sensors::feed::Feed;
 use crate::sensors::tracker::CHANNELS_MAX;
 use sensorctl_core::id::Channel;
@@ -34,10 +35,7 @@ pub(crate) async fn run(config: ScrapeSource, feed: &Feed) {
 
     loop {
         ticks.tick().await;
-        let mut read = |body: &[u8]| {
-            let lines: String = body.split_inclusive(|byte| *byte == b'\n').map(text::decode).collect();
-            selection.read(&lines, feed.now(), |what, why| feed.skip(what, why))
-        };
+        let mut read = |body: &[u8]| selection.read(&feed.text(body), feed.now(), |what, why| feed.skip(what, why));
         let body = page.fetch().await.map_err(|error| error.to_string());
         match body.and_then(|body| feed.decode(|| read(&body)).map_err(|error| error.to_string())) {
             Ok((readings, refused)) => {
@@ -76,6 +74,8 @@ struct NamedSeries {
 struct ParsedPage {
     /// The samples of the selected metrics, by [`series_id`].
     samples: BTreeMap<String, Sample>,
+    /// Those that have a stray byte in a label.
+    damaged: Vec<Sample>,
     /// Why the first bad line of a selected metric cannot be read.
     first_refused: Option<String>,
     /// The same for the first of all other bad lines.
@@ -99,8 +99,8 @@ impl Selection {
     }
 
     /// Turns a page into readings and errors. Bad lines that cause no error go to `skip`.
-    fn read(&mut self, text: &str, now: Wall, skip: impl Fn(&str, &str)) -> (Readings, Vec<String>) {
-        let ParsedPage { samples, first_refused, first_skipped } = self.parse(text, skip);
+    fn read(&mut self, text: &Text<'_>, now: Wall, skip: impl Fn(&str, &str)) -> (Readings, Vec<String>) {
+        let ParsedPage { samples, damaged, first_refused, first_skipped } = self.parse(text, skip);
         self.name_new_series(&samples);
 
         let readings = samples.iter().filter_map(|(id, sample)| {
@@ -108,12 +108,16 @@ impl Selection {
             let device = Some(self.address.item(id).id());
             Some((channel, Reading { unit, device, ..reading(sample, now) }))
         });
-        let readings: Readings = readings.collect();
+        let mut readings: Readings = readings.collect();
 
         let mut refused = Vec::new();
         refused.extend(first_refused.as_deref().map(unreadable));
         if readings.len() < samples.len() {
             refused.push(format!("feeds {CHANNELS_MAX} channels, and takes no more; name fewer metrics"));
+        }
+        if let Some(sample) = damaged.first() {
+            refused.push(StrayByte(format!("a label of {}", sample.metric)).to_string());
+            readings.extend(self.fail_damaged_units(&damaged, now));
         }
         if readings.is_empty() && refused.is_empty() {
             refused.push(match first_skipped {
@@ -124,12 +128,27 @@ impl Selection {
         (readings, refused)
     }
 
-    fn parse(&self, text: &str, skip: impl Fn(&str, &str)) -> ParsedPage {
+    /// The bad readings for the samples in which only the unit has a stray byte. A channel that a series has is left to
+    /// that series: if the page lacks it, it fails as any other.
+    fn fail_damaged_units(&self, damaged: &[Sample], now: Wall) -> Readings {
+        let has_valid_name = |sample: &&Sample| {
+            sample.unit_label().is_some()
+                && sample.labels.iter().all(|(name, value)| name == "unit" || !has_replacement(value))
+        };
+        let channels = damaged.iter().filter(has_valid_name).map(|sample| self.channel(sample, UnitLabel::Omitted));
+        let free = channels.filter(|channel| !self.channels.contains(channel)).take(CHANNELS_MAX - self.series.len());
+        free.map(|channel| (channel, bad("its unit has a byte that is not valid text", now))).collect()
+    }
+
+    fn parse(&self, text: &Text<'_>, skip: impl Fn(&str, &str)) -> ParsedPage {
         let mut page = ParsedPage::default();
         for line in text.lines() {
             let metric = exposition::metric_of(line);
             let is_selected = !metric.is_empty() && self.metrics.iter().any(|pattern| pattern.matches(metric));
             match exposition::read(line) {
+                Ok(Some(sample)) if is_selected && text.has_stray_bytes && has_replacement(line) => {
+                    page.damaged.push(sample)
+                }
                 Ok(Some(sample)) if is_selected => {
                     page.samples.insert(series_id(metric, &sample), sample);
                 }
@@ -235,6 +254,7 @@ fn reading(sample: &Sample, now: Wall) -> Reading {
 mod tests {
     use super::*;
     use crate::config::sources::Source as _;
+    use crate::formats::text::decode;
 
     const TEXT: &str = "# TYPE node_hwmon_temp_celsius gauge\n\
         node_hwmon_temp_celsius{sensor=\"temp1\",chip=\"cpu 0\"} 45\n\
@@ -248,7 +268,8 @@ mod tests {
 
     #[test]
     fn labels_are_part_of_the_channel() {
-        let (readings, refused) = selection(&["node_hwmon_*"]).read(TEXT, Wall::from_millis(1), |_, _| ());
+        let (readings, refused) =
+            selection(&["node_hwmon_*"]).read(&decode(TEXT.as_bytes()), Wall::from_millis(1), |_, _| ());
         assert_eq!(refused, Vec::<String>::new());
         let rendered = |(channel, reading): &(Channel, Reading)| {
             format!("{channel} {:?} {}", reading.value, reading.note.clone().or(reading.unit.clone()).unwrap())
@@ -260,7 +281,8 @@ mod tests {
 
     #[test]
     fn a_page_in_another_format_is_reported_once() {
-        let refused = |metric, text| selection(&[metric]).read(text, Wall::from_millis(1), |_, _| ()).1;
+        let refused =
+            |metric, text: &str| selection(&[metric]).read(&decode(text.as_bytes()), Wall::from_millis(1), |_, _| ()).1;
         assert_eq!(refused("other", TEXT), ["the exporter has none of these metrics"]);
         let page = refused("*", "<html>\n<body>\n");
         assert!(page.len() == 1 && page[0].contains("cannot be read"), "{page:?}");
@@ -279,7 +301,8 @@ mod tests {
             r#"x{a="p_q"} 5"#,
         ];
         let read = |lines: &[&str]| {
-            selection(&["x"]).read(&lines.join("\n"), Wall::from_millis(1), |what, _| assert_eq!(what, "started"))
+            selection(&["x"])
+                .read(&decode(lines.join("\n").as_bytes()), Wall::from_millis(1), |what, _| assert_eq!(what, "started"))
         };
         let (readings, refused) = read(&lines);
         assert_eq!((readings.iter().map(|(channel, _)| channel).collect::<BTreeSet<_>>().len(), refused.len()), (5, 0));
@@ -287,6 +310,17 @@ mod tests {
         assert!(readings.iter().any(|(channel, _)| channel.as_str() == "hall/x/pump"), "{readings:?}");
         lines.reverse();
         assert_eq!(read(&lines).0, readings);
+    }
+
+    #[test]
+    fn a_stray_byte_costs_only_its_series_and_names_the_setting() {
+        let page = b"# HELP x \xB0C\nx{a=\"s\xC3\xBCd\"} 1\nx{a=\"s\xFCd\"} 2\nx{a=\"b\",unit=\"\xB0C\"} 3\ny 4\n";
+        let (readings, refused) = selection(&["x"]).read(&decode(page), Wall::from_millis(1), |_, _| ());
+        let values = Vec::from_iter(readings.iter().map(|(channel, reading)| (channel.to_string(), reading.value)));
+        assert_eq!(values, [("hall/x/süd".to_owned(), Some(1.0)), ("hall/x/b".to_owned(), None)]);
+        assert!(matches!(&refused[..], [why] if why.contains("encoding = ")), "{refused:?}");
+
+        assert_eq!(selection(&["y"]).read(&decode(page), Wall::from_millis(1), |_, _| ()).1, [""; 0]);
     }
 
     #[test]

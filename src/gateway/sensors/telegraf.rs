@@ -40,6 +40,7 @@ pub(super) struct SeriesMessage {
     client: Option<String>,
     is_relayed: bool,
     is_at_most_once: bool,
+    has_stray_bytes: bool,
     batch_time: Option<Wall>,
 }
 
@@ -62,6 +63,7 @@ pub(super) struct SeriesRouter {
 pub(super) struct Batch {
     pub parts: Vec<IncomingMessage>,
     pub newest_time: Option<Wall>,
+    pub has_stray_bytes: bool,
 }
 
 /// The other series that a topic has had since the last message of the one with its channels.
@@ -79,18 +81,30 @@ impl SeriesMessage {
     fn new(message: IncomingMessage, mut series: Series, delivery: Delivery<'_>, arrived: Mono) -> Self {
         // Only the steps between times count, so the monotonic clock can stand in for the sender's.
         series.time.get_or_insert(Wall::from_millis(0) + arrived.since(Mono::ZERO));
-        let Delivery { waited, client, is_relayed, is_at_most_once, batch_time, .. } = delivery;
+        let Delivery { waited, client, is_relayed, is_at_most_once, has_stray_bytes, batch_time, .. } = delivery;
         let client = client.map(str::to_owned);
-        Self { message, series, arrived, untagged_as: None, waited, client, is_relayed, is_at_most_once, batch_time }
+        Self {
+            message,
+            series,
+            arrived,
+            untagged_as: None,
+            waited,
+            client,
+            is_relayed,
+            is_at_most_once,
+            has_stray_bytes,
+            batch_time,
+        }
     }
 
     pub(super) fn delivery(&self) -> Delivery<'_> {
-        let Self { waited, is_relayed, is_at_most_once, batch_time, .. } = *self;
+        let Self { waited, is_relayed, is_at_most_once, has_stray_bytes, batch_time, .. } = *self;
         Delivery {
             waited,
             client: self.client.as_deref(),
             is_relayed,
             is_at_most_once,
+            has_stray_bytes,
             batch_time,
             ..Delivery::default()
         }
@@ -131,11 +145,13 @@ impl SeriesRouter {
         if all.len() > 1 && (has_one_series || first.is_some()) {
             let part = |batch: Value| IncomingMessage {
                 topic: message.topic.clone(),
-                payload: batch.to_string().into_bytes(),
+                // The mark says that it is UTF-8 by now, whatever the encoding of the source is.
+                payload: format!("\u{FEFF}{batch}").into_bytes(),
                 is_retained: false,
             };
             let newest_time = all.iter().filter_map(|series| series.time).max();
-            self.batch = Batch { parts: telegraf::split_batch(json).map(part).collect(), newest_time };
+            let parts = telegraf::split_batch(json).map(part).collect();
+            self.batch = Batch { parts, newest_time, has_stray_bytes: delivery.has_stray_bytes };
         } else if let Some(earlier) = self.first_messages.remove(&origin.topic) {
             self.waiting_bytes -= earlier.bytes();
             let untagged_as = (has_one_series && earlier.series.id == series.id).then_some(&*series.id);

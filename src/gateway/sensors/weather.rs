@@ -15,7 +15,6 @@ use tokio::time::timeout;
 
 use crate::config::sources::WeatherSource;
 use crate::formats::profile::Profiles;
-use crate::formats::text::decode;
 use crate::formats::weather;
 use crate::sensors::feed::Feed;
 use crate::sensors::listener::{self, Admission, Connection, Peer, PendingAdmission, Stream};
@@ -99,7 +98,8 @@ impl Stations {
         let path = head.uri.path();
         let appended = ["PASSKEY=", "ID=", "wsid=", "id="].iter().find_map(|first| path.get(path.find(first)?..));
         let in_address = head.uri.query().or(appended).unwrap_or_default();
-        let fields = weather::fields(&format!("{in_address}&{}", decode(&body).trim()));
+        let body = self.feed.text(&body);
+        let fields = weather::fields(&format!("{in_address}&{}", body.trim()));
 
         if let Some((_, password)) = fields.iter().find(|(key, _)| key == "PASSWORD" || key == "wspw") {
             listener::add_password(&mut head.headers, password.as_bytes());
@@ -107,7 +107,7 @@ impl Stations {
         admission.check(peer, &head.headers).await.map_err(|why| (StatusCode::UNAUTHORIZED, why))?;
 
         let now = self.feed.now();
-        let decoded = weather::read(&self.profiles, &self.prefix, &fields, now)
+        let decoded = weather::read(&self.profiles, &self.prefix, &fields, body.has_stray_bytes, now)
             .map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
         self.feed.send_message(decoded, now).await;
 

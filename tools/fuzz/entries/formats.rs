@@ -96,7 +96,7 @@ pub fn mqtt(input: &[u8]) -> bool {
     let (first_line, body) = split_first_line(input);
     let (topic, path) = first_line.split_once(' ').unwrap_or((&first_line, ""));
     assert!(topics::matched(topic, topic).is_some(), "{topic:?} does not match itself");
-    let Ok(message) = topics::parse(topic, body) else { return false };
+    let Ok(message) = topics::parse(topic, &String::from_utf8_lossy(body)) else { return false };
 
     let levels = topics::matched("+/#", topic).expect("this filter matches every topic");
     let picks = [Pick { path: path.to_owned(), channel: "picked/{1}/{2}".to_owned(), unit: String::new() }];
@@ -126,7 +126,7 @@ pub fn announcements(input: &[u8]) -> bool {
         if announced.hear(topic, body.as_bytes()) {
             continue;
         }
-        let Ok(message) = topics::parse(topic, body.as_bytes()) else { continue };
+        let Ok(message) = topics::parse(topic, body) else { continue };
         announced.record_availability(topic, &message);
         let (_, Content::Data(origin)) = profiles.classify(&Envelope::new(Transport::Mqtt, topic), &message) else {
             continue;
@@ -155,7 +155,7 @@ pub fn weather(input: &[u8]) -> bool {
     let encoded: Vec<_> = fields.iter().map(|(key, value)| format!("{}={}", encode(key), encode(value))).collect();
     assert_eq!(weather::fields(&encoded.join("&")), fields);
 
-    let Ok(decoded) = weather::read(&Profiles::default(), "weather", &fields, NOW) else { return false };
+    let Ok(decoded) = weather::read(&Profiles::default(), "weather", &fields, true, NOW) else { return false };
     assert_decoded(&decoded);
     for value in &decoded.values {
         assert!(value.reading.time <= NOW, "{value:?}");

@@ -32,6 +32,7 @@ use sensorctl_core::time::Wall;
 use sensorctl_gateway::api::import::ImportBatch;
 use sensorctl_gateway::api::model::StreamReply;
 use sensorctl_gateway::formats::logger::{LoggerError, Options, Settings};
+use sensorctl_gateway::formats::text::Encoding;
 use sensorctl_gateway::formats::times::{Order, zone_named};
 use sensorctl_runtime::task;
 
@@ -89,6 +90,9 @@ pub struct ImportArgs {
     /// The rows end in a comma that is no sign of decimal commas, so `4,5,` is two values
     #[arg(long)]
     trailing_comma: bool,
+    /// Encoding of a table without a byte order mark, such as windows-1252, shift_jis or utf-16le
+    #[arg(long, value_name = "LABEL", default_value = "utf-8")]
+    encoding: Encoding,
     /// Sheet of an .xlsx file, if several have tables
     #[arg(long, value_name = "NAME")]
     sheet: Option<String>,
@@ -121,6 +125,7 @@ impl ImportArgs {
             settings,
             sensor_columns: self.sensor_column.clone(),
             ignored_columns: self.ignore_column.clone(),
+            encoding: self.encoding,
             sheet: self.sheet.clone(),
             has_trailing_commas: self.trailing_comma,
             ..Options::default()

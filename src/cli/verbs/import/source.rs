@@ -99,6 +99,11 @@ impl Source {
         self.logger.mixed_labels()
     }
 
+    /// The first row that is not valid in the table's encoding.
+    pub(super) fn invalid_text(&self) -> Option<UnreadableRow> {
+        self.logger.invalid_text()
+    }
+
     /// The input that maps to no channel.
     pub(super) fn left_out(&self) -> Vec<LeftOut> {
         self.logger.left_out()

@@ -18,17 +18,24 @@ use crate::verbs::import::{DISK_TIMEOUT, read_in_background, skip_conflicts, unu
 use crate::verbs::put::lines;
 use sensorctl_core::series::Declared;
 use sensorctl_gateway::api::model::HistoryRow;
-use sensorctl_gateway::formats::logger::Options;
+use sensorctl_gateway::formats::logger::{Options, UnreadableRow};
+
+/// A table, as one version reads it.
+struct Table {
+    imported: Imported,
+    plan: Plan,
+    invalid_text: Option<UnreadableRow>,
+}
 
 /// Strikes the readings out on the gateway that an import would write to.
 pub(super) async fn run(cx: &Context, file: &Path, options: Options, dry_run: bool) -> Result<(), CliError> {
     let path = file.to_owned();
     let read_both = move || [false, true].map(|is_legacy| read(&path, Options { is_legacy, ..options.clone() }));
-    let tables: Vec<(Imported, Plan)> = match read_in_background(read_both).await? {
+    let tables: Vec<Table> = match read_in_background(read_both).await? {
         [Err(error), Err(_)] => return Err(unusable(file, error)),
         both => both.into_iter().flatten().collect(),
     };
-    let spans = tables.iter().filter_map(|(imported, _)| imported.span());
+    let spans = tables.iter().filter_map(|table| table.imported.span());
     let Some((since, until)) = spans.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1))) else {
         return Err(unusable(file, "no column has readings; nothing was changed"));
     };
@@ -38,12 +45,16 @@ pub(super) async fn run(cx: &Context, file: &Path, options: Options, dry_run: bo
     let pattern = format!("{}:**", writer.node);
 
     let record = |plan| Overlap::load(&Overlap::path(cx, &writer.node, plan));
-    let mut imports = Vec::from_iter(tables.iter().filter_map(|(imported, plan)| Some((imported, record(plan)?))));
+    let mut imports = Vec::from_iter(tables.iter().filter_map(|table| Some((&table.imported, record(&table.plan)?))));
     if imports.is_empty() {
+        // The import may have read these rows, in another encoding.
+        if let Some(row) = &tables[0].invalid_text {
+            return Err(unusable(file, format!("{row}; nothing was changed")));
+        }
         print_note(
             "this import is not on record here: all readings that match the file are affected, whoever wrote them",
         );
-        imports.extend(tables.iter().map(|(imported, _)| (imported, Overlap::default())));
+        imports.extend(tables.iter().map(|table| (&table.imported, Overlap::default())));
     }
     if let Some(count @ 1..) = imports.iter().map(|(_, overlap)| overlap.count()).min() {
         print_note(&format!("{count} readings stay, since they were stored before this file was imported"));
@@ -56,11 +67,12 @@ pub(super) async fn run(cx: &Context, file: &Path, options: Options, dry_run: bo
 }
 
 /// Reads a table as leniently as any import may have: with mixed labels, and without the rows that cannot be read.
-fn read(path: &Path, options: Options) -> Result<(Imported, Plan), CheckError> {
+fn read(path: &Path, options: Options) -> Result<Table, CheckError> {
     let mut source = Source::open(path, options)?;
     skip_conflicts(&mut source)?;
     let plan = Plan::of(&mut source, drop)?;
-    Ok((Imported::of(&mut source, |_| Some(Declared::default()))?, plan))
+    let imported = Imported::of(&mut source, |_| Some(Declared::default()))?;
+    Ok(Table { imported, plan, invalid_text: source.invalid_text() })
 }
 
 fn is_added(imported: &Imported, overlap: &Overlap, row: &HistoryRow) -> bool {

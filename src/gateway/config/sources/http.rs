@@ -37,6 +37,7 @@ source_settings! {
         shared sigma,
         shared profiles,
         shared timestamps,
+        shared encoding,
     }
 }
 

@@ -137,6 +137,7 @@ source_settings! {
         pub units: BTreeMap<String, String> = BTreeMap::new(),
         /// Begin anew at the end.
         pub repeat: bool = false,
+        shared encoding,
         shared unit,
         shared sigma,
     }

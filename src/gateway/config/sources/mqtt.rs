@@ -30,6 +30,7 @@ source_settings! {
         shared sigma,
         shared profiles,
         shared timestamps,
+        shared encoding,
         /// The longest time between two reports of its devices; as their profiles say if absent.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub interval: Option<Span> = None,
@@ -84,6 +85,7 @@ source_settings! {
         shared sigma,
         shared profiles,
         shared timestamps,
+        shared encoding,
         /// The longest time between two reports of its devices; as their profiles say if absent.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub interval: Option<Span> = None,

@@ -30,6 +30,7 @@ source_settings! {
         shared unit,
         shared sigma,
         shared timestamps,
+        shared encoding,
     }
 }
 

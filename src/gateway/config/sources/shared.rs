@@ -6,7 +6,8 @@
 /// Declares the settings of a kind of source, with their defaults.
 ///
 /// Every source has a `name`, whose default follows the name of the struct. `shared unit,` inserts that shared setting;
-/// likewise `sigma`, `profiles`, `timestamps` and `anyone`. Settings are serialized in the order of their declaration.
+/// likewise `sigma`, `profiles`, `timestamps`, `encoding` and `anyone`.
+/// Settings are serialized in the order of their declaration.
 macro_rules! source_settings {
     ($(#[$doc:meta])* pub struct $settings:ident(name = $name:literal) { $($fields:tt)* }) => {
         source_settings!(@fields [$(#[$doc])* pub struct $settings] []
@@ -44,6 +45,14 @@ macro_rules! source_settings {
             /// Whose clock dates its readings.
             #[serde(skip_serializing_if = "TimeSource::is_default")]
             pub timestamps: TimeSource = TimeSource::Device,
+            $($rest)*
+        );
+    };
+    (@fields $head:tt $done:tt shared encoding, $($rest:tt)*) => {
+        source_settings!(@fields $head $done
+            /// The encoding of its input, unless that has a byte order mark.
+            #[serde(skip_serializing_if = "crate::formats::text::Encoding::is_utf8")]
+            pub encoding: $crate::formats::text::Encoding = $crate::formats::text::Encoding::default(),
             $($rest)*
         );
     };

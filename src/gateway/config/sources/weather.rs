@@ -16,6 +16,7 @@ source_settings! {
         shared sigma,
         shared profiles,
         shared timestamps,
+        shared encoding,
         shared anyone,
     }
 }

@@ -85,10 +85,11 @@ async fn write_lines(
 ) -> Result<StatusCode, Failure> {
     let database = query.db.or(query.bucket).filter(|name| !name.is_empty());
     let database = database.ok_or_else(|| Failure::bad_request("database is required: name it by db= or bucket="))?;
-    let body = as_utf_8(&api.budget, unpacked(&api.budget, headers, body)?)?;
+    let (body, has_stray_bytes) = as_utf_8(&api.budget, unpacked(&api.budget, headers, body)?)?;
     let text = decode(&body);
 
     let mut lines = Lines::new(&text, &database, precision);
+    lines.has_stray_bytes = has_stray_bytes;
     let mut is_any_accepted = false;
     let mut backlog = BacklogDetector::default();
     let mut too_many: Option<TooManyChannels> = None;
@@ -133,16 +134,15 @@ async fn write_lines(
     }
 }
 
-/// Decodes line by line, so that one line in Windows-1252 leaves the names in the others as they are.
-fn as_utf_8(budget: &Budget, body: Bytes) -> Result<Bytes, Failure> {
+/// A body as valid UTF-8, and whether it had stray bytes. Replacing those makes it longer, so the copy counts in the budget.
+fn as_utf_8(budget: &Budget, body: Bytes) -> Result<(Bytes, bool), Failure> {
     if std::str::from_utf8(&body).is_ok() {
-        return Ok(body);
+        return Ok((body, false));
     }
-    let mut text = budget.buffer();
-    for line in body.split_inclusive(|byte| *byte == b'\n') {
-        text.push(decode(line).as_bytes())?;
-    }
-    Ok(text.into())
+    let text = decode(&body);
+    let mut copy = budget.buffer();
+    copy.push(text.as_bytes())?;
+    Ok((copy.into(), text.has_stray_bytes))
 }
 
 /// The text of a body, which may be packed.

@@ -1,5 +1,6 @@
 mod cache;
 mod descriptions;
+mod encodings;
 mod renewal;
 mod telegraf;
 mod times;
@@ -65,6 +66,10 @@ impl Reader {
     }
 
     async fn readings(&mut self, topic: &str, payload: &str) -> Readings {
+        self.readings_of_bytes(topic, payload.as_bytes()).await
+    }
+
+    async fn readings_of_bytes(&mut self, topic: &str, payload: &[u8]) -> Readings {
         let message = IncomingMessage { topic: topic.into(), payload: payload.into(), is_retained: self.is_retained };
         self.messages.take_at(&message, self.delivery, self.now(self.ahead).mono, &self.feed).await;
         for message in self.messages.presence.take_retained(self.now(self.waited).mono) {

@@ -69,11 +69,12 @@ async fn version_3_takes_a_bearer_token_and_reports_errors_in_its_own_form() {
 }
 
 #[tokio::test]
-async fn a_latin_1_byte_does_not_refuse_the_body() {
+async fn a_stray_byte_refuses_a_line_only_if_it_is_in_a_name_or_a_tag() {
     let closed = closed("").await;
     let request = client().post(format!("http://{}/write?db=home", closed.addr));
-    let answer = request.body(&b"k\xFCche v=1,note=\"20\xB0\""[..]).send().await.unwrap();
-    assert_eq!(status_and_error(answer, "error").await, (204, String::new()));
+    let body = b"k\xC3\xBCche v=1,note=\"20\xB0\"\nk\xFCche v=2\na,unit=\xB0C v=3\na v=4,\xFC=5";
+    let (status, why) = status_and_error(request.body(&body[..]).send().await.unwrap(), "error").await;
+    assert!(status == 400 && why.contains("not valid UTF-8") && why.ends_with("dropped=3"), "{status} {why}");
     assert_eq!(stored_values(&closed).await, [("home/küche/v".to_owned(), 1.0)]);
 }
 
