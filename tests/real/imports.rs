@@ -58,6 +58,52 @@ fn a_table_that_lacks_or_contradicts_stored_readings_needs_an_option() {
 }
 
 #[test]
+fn undo_puts_back_what_its_import_has_replaced_also_after_a_repeat() {
+    let c = Cluster::of(1).started();
+    let freezer = [(0, "-18"), (10, "5"), (20, "-19"), (30, "-20")];
+    let import = |flags: &[&str]| c.ok(&[&["import", &table(&c, "Kühlung (°F)", &freezer)], flags].concat());
+    c.ok(&["import", &table(&c, "Kühlung (°C)", &[(0, "0.30000000000000004"), (10, "5"), (20, "6")])]);
+
+    for _ in 0..2 {
+        for flags in [&["--replace"][..], &[], &["--replace", "--kind", "Kühlung=amount"], &["--undo", "--dry-run"]] {
+            import(flags);
+        }
+        assert_eq!(values(&c, "Kühlung"), [-18.0, 5.0, -19.0, -20.0]);
+
+        import(&["--undo"]);
+        assert_eq!(values(&c, "Kühlung"), [0.1 + 0.2, 5.0, 6.0]);
+        let page = c.json(&["get", "Kühlung", "--since", "2024-01-01T00:00Z", "--until", "2024-01-01T00:21Z"]);
+        assert!(page["rows"].as_array().unwrap().iter().all(|row| row["unit"] == "°C" && row["quality"] == "good"));
+    }
+}
+
+#[test]
+fn undo_is_refused_while_a_later_import_overlaps_it() {
+    let c = Cluster::of(1).started();
+    let file = |name: &str, header: &str, rows: &[(u32, &str)]| {
+        let path = c.home.path().join(name);
+        fs::rename(table(&c, header, rows), &path).unwrap();
+        path.display().to_string()
+    };
+    let first = file("first.csv", "a", &[(0, "1"), (10, "2")]);
+    let part = file("Teil-ü.csv", "a", &[(10, "2")]);
+    let corrected = file("corrected.csv", "a", &[(10, "3"), (20, "4")]);
+    let apart = file("apart.csv", "a,b", &[(0, ",9"), (30, "5,")]);
+    for table in [&first, &part, &first, &corrected, &apart] {
+        c.ok(&["import", "--replace", table]);
+    }
+
+    for later in [&corrected, &part] {
+        let why = c.fails(1, &["import", "--undo", &first]);
+        assert!(why.contains(later) && why.contains("history strike"), "{why}");
+        c.ok(&["import", "--undo", later]);
+        assert_eq!(values(&c, "a"), [1.0, 2.0, 5.0]);
+    }
+    c.ok(&["import", "--undo", &first]);
+    assert_eq!((values(&c, "a"), values(&c, "b")), (vec![5.0], vec![9.0]));
+}
+
+#[test]
 fn only_the_period_of_each_channel_is_compared() {
     let c = Cluster::of(1).started();
     c.ok(&["import", &table(&c, "b", &[(1, "1"), (9, "9")])]);

@@ -101,6 +101,15 @@ pub(crate) struct Selection<'a> {
     pub is_selected: &'a dyn Fn(&HistoryRow) -> bool,
 }
 
+/// The readings of an import that is taken back.
+pub(crate) struct Undo<'a> {
+    pub selection: Selection<'a>,
+    /// The reading that a selected one has replaced, if any.
+    pub original: &'a dyn Fn(&HistoryRow) -> Option<HistoryRow>,
+    /// Whether it is no error if a complete history has none of the readings.
+    pub may_be_empty: bool,
+}
+
 impl Selection<'_> {
     /// Gives the readings to `take`, page by page. Returns the permanent gaps of the period in words, if it has any.
     async fn each(
@@ -138,6 +147,11 @@ impl Selection<'_> {
     }
 
     async fn count(&self, client: &Client) -> Result<Vec<Affected>, CliError> {
+        let (affected, gaps) = self.count_with_gaps(client).await?;
+        if affected.is_empty() { Err(self.nothing_matches(client, gaps).await) } else { Ok(affected) }
+    }
+
+    async fn count_with_gaps(&self, client: &Client) -> Result<(Vec<Affected>, Option<String>), CliError> {
         let mut all = BTreeMap::<(String, String), Affected>::new();
         let count = async |rows: Vec<HistoryRow>| {
             for HistoryRow { node, channel, time, .. } in rows {
@@ -155,16 +169,16 @@ impl Selection<'_> {
             Ok(())
         };
         let gaps = self.each(client, count).await?;
-        if !all.is_empty() {
-            return Ok(all.into_values().collect());
-        }
+        Ok((all.into_values().collect(), gaps))
+    }
 
+    async fn nothing_matches(&self, client: &Client, gaps: Option<String>) -> CliError {
         let message = format!("the history has no matching readings of {}; nothing was changed", self.pattern);
-        Err(match gaps {
+        match gaps {
             Some(gaps) => CliError::failed(format!("{message}; it lacks the readings of {gaps}"))
                 .hint("if a gateway with a copy of them is offline, start it and run the command again"),
             None => CliError::failed(message + &suggestions(client, self.pattern).await),
-        })
+        }
     }
 }
 
@@ -261,10 +275,6 @@ pub(crate) async fn strike(cx: &Context, args: StrikeArgs) -> Result<(), CliErro
 }
 
 impl CorrectionArgs {
-    pub(crate) fn new(dry_run: bool) -> Self {
-        Self { reason: None, dry_run }
-    }
-
     fn description(&self, what: &str) -> String {
         self.reason.as_ref().map_or_else(|| what.to_owned(), |reason| format!("{what}: {reason}"))
     }
@@ -274,7 +284,7 @@ impl CorrectionArgs {
 ///
 /// # Errors
 /// If there are none, or a gateway does not answer.
-pub(crate) async fn strike_out(
+async fn strike_out(
     cx: &Context,
     selection: &Selection<'_>,
     what: &str,
@@ -288,6 +298,48 @@ pub(crate) async fn strike_out(
         selection.each(&client, async |rows| corrector.strike(rows).await).await.map_err(unfinished)?;
     }
     report(cx, &what, &affected, args.dry_run)
+}
+
+/// Puts back the originals of the selected readings, and strikes out those that have none.
+///
+/// # Errors
+/// If a gateway does not answer, or there are no such readings although there must be.
+pub(crate) async fn undo(cx: &Context, undo: &Undo<'_>, what: &str, is_dry: bool) -> Result<(), CliError> {
+    let Undo { selection, original, may_be_empty } = undo;
+    let client = cx.client()?;
+    let (affected, gaps) = selection.count_with_gaps(&client).await?;
+    if affected.is_empty() && (gaps.is_some() || !may_be_empty) {
+        return Err(selection.nothing_matches(&client, gaps).await);
+    }
+
+    let mut corrector = Corrector { client: &client, what, ids: BTreeMap::new() };
+    let mut restored = 0;
+    let take_back = async |rows: Vec<HistoryRow>| {
+        let mut originals = Vec::new();
+        let mut added = Vec::new();
+        for row in rows {
+            match original(&row) {
+                Some(original) => originals.push(original),
+                None => added.push(row),
+            }
+        }
+        restored += originals.len();
+        if is_dry {
+            return Ok(());
+        }
+
+        originals.sort_by(|a, b| a.channel.cmp(&b.channel));
+        for rows in originals.chunk_by(|a, b| a.channel == b.channel) {
+            corrector.write(&rows[0].node, &rows[0].channel, rows).await?;
+        }
+        corrector.strike(added).await
+    };
+    selection.each(&client, take_back).await.map_err(unfinished)?;
+
+    if restored > 0 {
+        print_note(&format!("{restored} readings get the values back that the import has replaced"));
+    }
+    report(cx, what, &affected, is_dry)
 }
 
 pub(crate) async fn rename(cx: &Context, args: RenameArgs) -> Result<(), CliError> {

@@ -8,12 +8,15 @@ mod conflicts;
 mod imported;
 mod stored;
 mod overlap;
+mod replaced;
+mod record;
 mod receipt;
 mod upload;
 mod undo;
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -42,6 +45,8 @@ use kinds::KindArg;
 use overlap::Overlap;
 use plan::Plan;
 use receipt::Receipt;
+use record::{Destination, Record};
+use replaced::Replaced;
 use source::Source;
 use stored::Permission;
 
@@ -66,7 +71,7 @@ pub struct ImportArgs {
     /// Only show which columns become which channels, and the period that they cover
     #[arg(long)]
     dry_run: bool,
-    /// Strike out the readings that an import of this file has added
+    /// Strike out the readings that an import of this file has added, and put back those that it has replaced
     #[arg(long)]
     undo: bool,
     /// Write between stored readings that the table lacks, without asking
@@ -181,10 +186,12 @@ pub(crate) async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> 
     let may_skip = by_rule.unit.is_empty();
 
     let writer = client.command(&lines::empty_stream(), DISK_TIMEOUT).await?;
-    let record = Overlap::path(cx, &writer.node, &plan);
+    let destination = Destination::of(&client, &writer.node).await;
+    let overlap = Overlap::path(cx, &writer.node, &plan);
+    let receipt = Receipt::beside(&overlap);
+    let records = Records { overlap, import: Record::of(cx, &destination, &args.file, &plan) };
     let (source, is_stored) =
-        check_stored(&client, &writer.node, &record, source, &plan, &by_rule.unit, args.permission()).await?;
-    let receipt = Receipt::beside(&record);
+        check_stored(&client, &writer.node, records, source, &plan, &by_rule.unit, args.permission()).await?;
     if receipt.take() && is_stored && may_skip {
         receipt.give();
         print_note("all readings are stored already, so nothing was written");
@@ -248,12 +255,30 @@ async fn write(cx: &Context, client: &Client, mut source: Source, plan: &Plan, f
     sent.map(|()| skipped)
 }
 
-/// Compares the table with what the gateway has stored for the same channels and times, and saves the overlap in
-/// `record`. Also returns whether every reading is stored as the table has it.
+/// What is saved about an import for `--undo`.
+struct Records {
+    /// The file of its [`Overlap`].
+    overlap: PathBuf,
+    import: Record,
+}
+
+impl Records {
+    /// An import needs no writable home folder, so a failure is only reported if it matters.
+    fn save_as_latest(&mut self, replaced: &Replaced) {
+        if let Err(error) = self.import.save_as_latest(replaced)
+            && !replaced.is_empty()
+        {
+            print_note(&format!("--undo would not put back the readings that are replaced: {}", error.message));
+        }
+    }
+}
+
+/// Compares the table with what the gateway has stored for the same channels and times, and saves the result in
+/// `records`. Also returns whether every reading is stored as the table has it.
 async fn check_stored(
     client: &Client,
     node: &str,
-    record: &Path,
+    mut records: Records,
     mut source: Source,
     plan: &Plan,
     with_unit_rules: &BTreeSet<String>,
@@ -273,7 +298,8 @@ async fn check_stored(
             }
         };
     if !plan.channels().any(|channel| known.contains(channel)) {
-        Overlap::default().save(record);
+        Overlap::default().save(&records.overlap);
+        records.save_as_latest(&Replaced::default());
         return Ok((source, false));
     }
 
@@ -286,10 +312,24 @@ async fn check_stored(
     let mut imported = imported.map_err(|error| CliError::usage(error.to_string()))?;
     imported.ignore_units(with_unit_rules);
 
-    let stored = stored::compare(client, node, &imported, Overlap::load(record)).await?;
+    let earlier = if records.import.is_undone { None } else { Overlap::load(&records.overlap) };
+    let stored = stored::compare(client, node, &imported, earlier).await?;
     stored::confirm(&stored, permission)?;
-    stored.overlap.save(record);
-    Ok((source, are_all_known && stored.identical == imported.count()))
+    stored.overlap.save(&records.overlap);
+
+    let is_identical = stored.identical == imported.count();
+    let may_replace = permission == Permission::Replace || std::io::stdin().is_terminal();
+    let is_repeated = records.import.is_in_effect();
+    let replaced = if !is_identical && (may_replace || is_repeated) {
+        let earlier = is_repeated.then(|| records.import.replaced()).transpose()?;
+        Replaced::find(client, node, &imported, earlier.as_ref()).await?
+    } else {
+        (!is_repeated).then(Replaced::default)
+    };
+    if let Some(replaced) = replaced {
+        records.save_as_latest(&replaced);
+    }
+    Ok((source, are_all_known && is_identical))
 }
 
 /// Rows that cannot be read.

@@ -1,6 +1,7 @@
 //! Validates a whole table before anything is written, and prints the result for `import --dry-run`.
 
-use std::ops::Range;
+use std::collections::BTreeMap;
+use std::ops::{Range, RangeInclusive};
 
 use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
@@ -63,6 +64,9 @@ pub(super) struct Planned {
     pub declared: Declared,
     #[serde(skip)]
     pub steps: Steps,
+    /// The times of its earliest and its latest reading.
+    #[serde(skip)]
+    period_ms: Option<(i64, i64)>,
 }
 
 impl Planned {
@@ -89,6 +93,8 @@ impl Planned {
         }
         self.readings += 1;
         self.steps.add(row);
+        let (first, last) = self.period_ms.unwrap_or((row.time_ms, row.time_ms));
+        self.period_ms = Some((first.min(row.time_ms), last.max(row.time_ms)));
 
         self.declared.interval_s = self.declared.interval_s.max(row.reading.interval_s);
         self.declared.kind = row.reading.kind.or(self.declared.kind);
@@ -123,7 +129,6 @@ impl Plan {
     pub(super) fn of(source: &mut Source, mut refuse: impl FnMut(String)) -> Result<Self, CheckError> {
         let mut channels: Vec<(Channel, Planned)> = Vec::new();
         let mut checksum = 0u64;
-        let mut span: Option<(i64, i64)> = None;
         let mut conflicts = Conflicts::default();
 
         source.read(|row| {
@@ -137,8 +142,6 @@ impl Plan {
 
                     let bits = row.reading.value.map_or(0, f64::to_bits) ^ row.time_ms.cast_unsigned();
                     checksum = checksum.rotate_left(7).wrapping_add(bits);
-                    let (first, last) = span.unwrap_or((row.time_ms, row.time_ms));
-                    span = Some((first.min(row.time_ms), last.max(row.time_ms)));
                 }
                 Err(why) => refuse(why.to_string()),
             }
@@ -158,6 +161,8 @@ impl Plan {
             Planned { column, channel: channel.to_string(), declared, ..planned }
         });
         let channels: Vec<Planned> = channels.collect();
+        let periods = channels.iter().filter_map(|planned| planned.period_ms);
+        let span = periods.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1)));
 
         let left_out = source.left_out().into_iter().map(|left| SkippedColumn { column: left.name, why: left.why });
         Ok(Self {
@@ -180,6 +185,13 @@ impl Plan {
     pub(super) fn period(&self) -> Option<Range<Timestamp>> {
         let last: Timestamp = self.last.as_ref()?.parse().ok()?;
         Some(self.first.as_ref()?.parse().ok()?..last + SignedDuration::from_millis(1))
+    }
+
+    /// The period of each channel, in milliseconds since 1970.
+    pub(super) fn periods(&self) -> BTreeMap<String, RangeInclusive<i64>> {
+        let of_channel =
+            |planned: &Planned| planned.period_ms.map(|(first, last)| (planned.channel.clone(), first..=last));
+        self.channels.iter().filter_map(of_channel).collect()
     }
 
     pub(super) fn channels(&self) -> impl Iterator<Item = &String> {

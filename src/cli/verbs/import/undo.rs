@@ -1,4 +1,4 @@
-//! `sensorctl import --undo`: strikes out the readings that a table has added.
+//! `sensorctl import --undo`: strikes out the readings that a table has added, and puts back those that it has replaced.
 //!
 //! Versions up to 0.1.7 read some tables differently, so the table is read in both ways. The records of imports show
 //! which of them was used.
@@ -8,11 +8,13 @@ use std::path::Path;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::print_note;
-use crate::verbs::history::correct::{self, CorrectionArgs, Selection};
+use crate::verbs::history::correct::{self, Selection, Undo};
 use crate::verbs::import::conflicts::CheckError;
 use crate::verbs::import::imported::{Comparison, Imported};
 use crate::verbs::import::overlap::Overlap;
 use crate::verbs::import::plan::Plan;
+use crate::verbs::import::record::{Destination, Record};
+use crate::verbs::import::replaced::Replaced;
 use crate::verbs::import::source::Source;
 use crate::verbs::import::{DISK_TIMEOUT, read_in_background, skip_conflicts, unusable};
 use crate::verbs::put::lines;
@@ -27,7 +29,7 @@ struct Table {
     invalid_text: Option<UnreadableRow>,
 }
 
-/// Strikes the readings out on the gateway that an import would write to.
+/// Takes the import back on the gateway that an import would write to.
 pub(super) async fn run(cx: &Context, file: &Path, options: Options, dry_run: bool) -> Result<(), CliError> {
     let path = file.to_owned();
     let read_both = move || [false, true].map(|is_legacy| read(&path, Options { is_legacy, ..options.clone() }));
@@ -44,15 +46,26 @@ pub(super) async fn run(cx: &Context, file: &Path, options: Options, dry_run: bo
     let writer = client.command(&lines::empty_stream(), DISK_TIMEOUT).await?;
     let pattern = format!("{}:**", writer.node);
 
-    let record = |plan| Overlap::load(&Overlap::path(cx, &writer.node, plan));
-    let mut imports = Vec::from_iter(tables.iter().filter_map(|table| Some((&table.imported, record(&table.plan)?))));
+    let destination = Destination::of(&client, &writer.node).await;
+    let mut imports = Vec::new();
+    let mut first_record = None;
+    for table in &tables {
+        if let Some(overlap) = Overlap::load(&Overlap::path(cx, &writer.node, &table.plan)) {
+            imports.push((&table.imported, overlap));
+            first_record.get_or_insert_with(|| Record::of(cx, &destination, file, &table.plan));
+        }
+    }
+    if let Some(record) = &first_record {
+        refuse_later_imports(record)?;
+    }
     if imports.is_empty() {
         // The import may have read these rows, in another encoding.
         if let Some(row) = &tables[0].invalid_text {
             return Err(unusable(file, format!("{row}; nothing was changed")));
         }
         print_note(
-            "this import is not on record here: all readings that match the file are affected, whoever wrote them",
+            "this import is not on record here: all readings that match the file are affected, whoever wrote them, \
+             and none that it has replaced is put back",
         );
         imports.extend(tables.iter().map(|table| (&table.imported, Overlap::default())));
     }
@@ -63,7 +76,31 @@ pub(super) async fn run(cx: &Context, file: &Path, options: Options, dry_run: bo
     let is_selected = |row: &HistoryRow| imports.iter().any(|(imported, overlap)| is_added(imported, overlap, row));
     let selection = Selection { pattern: &pattern, since, until: Some(until), is_selected: &is_selected };
     let what = format!("undid the import of {}", file.file_name().unwrap_or_default().display());
-    correct::strike_out(cx, &selection, &what, &CorrectionArgs::new(dry_run)).await
+    let mut record = first_record.filter(Record::is_in_effect);
+    let replaced = record.as_ref().map_or_else(|| Ok(Replaced::default()), Record::replaced)?;
+    let original = |row: &HistoryRow| {
+        let (value, template) = replaced.get(&row.channel, correct::millis(row)?)?;
+        Some(HistoryRow { time: row.time.clone(), value, ..template.clone() })
+    };
+
+    // An import that has added nothing still keeps an earlier one from being undone, so it has to leave the record.
+    let undo = Undo { selection, original: &original, may_be_empty: record.is_some() };
+    correct::undo(cx, &undo, &what, dry_run).await?;
+    match &mut record {
+        Some(record) if !dry_run => record.save_as_undone(),
+        _ => Ok(()),
+    }
+}
+
+/// Fails if a later import may have readings that this one would strike out or write over.
+fn refuse_later_imports(record: &Record) -> Result<(), CliError> {
+    let Some((later, channel)) = record.later_overlap() else { return Ok(()) };
+    let why = format!(
+        "{} was imported later, and has readings of {channel} in the same period; nothing was changed",
+        later.file
+    );
+    Err(CliError::failed(why)
+        .hint("undo that import first, or choose the readings to strike out with `sensorctl history strike`"))
 }
 
 /// Reads a table as leniently as any import may have: with mixed labels, and without the rows that cannot be read.
