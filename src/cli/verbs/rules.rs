@@ -1,5 +1,7 @@
 //! `sensorctl rules`: the fusion groups, sensor settings and alarms that the cluster has agreed on.
 
+mod other_file;
+
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -61,9 +63,23 @@ struct FileArgs {
     /// A file with groups, sensor settings and alarms
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Also remove the rules that were never in a file: calibration records, and rules from the page
+    /// Remove the rules that this file lacks, although they came from a file of another name
+    #[arg(long)]
+    replace: bool,
+    /// Like --replace, and also remove the rules that were never in a file: calibration records, and rules from the page
     #[arg(long)]
     prune: bool,
+}
+
+impl FileArgs {
+    /// The file's name without its folder, which differs from machine to machine.
+    fn name(&self) -> String {
+        self.file.file_name().unwrap_or_default().to_string_lossy().into_owned()
+    }
+
+    fn may_replace(&self) -> bool {
+        self.replace || self.prune
+    }
 }
 
 pub(crate) async fn run(cx: &Context, args: RulesArgs) -> Result<(), CliError> {
@@ -116,14 +132,20 @@ pub(super) async fn set_group_keys(client: &Client, keys: Map<String, Value>, cr
 
 /// Sends an idempotent change, retrying through an election.
 async fn change(client: &Client, call: &Call<RulesApplied>) -> Result<RulesApplied, CliError> {
-    let no_leader = RefusedCommand::NoLeader.to_string();
     let end = Instant::now() + ELECTION_TIMEOUT;
     loop {
         match client.command(call, TIMEOUT).await {
-            Err(error) if error.message == no_leader && Instant::now() < end => sleep(POLL_INTERVAL).await,
+            Err(error) if is_refused_as(&error, &RefusedCommand::NoLeader) && Instant::now() < end => {
+                sleep(POLL_INTERVAL).await;
+            }
             outcome => return outcome,
         }
     }
+}
+
+/// The API gives several refusals one kind, so only their messages differ.
+fn is_refused_as(error: &CliError, why: &RefusedCommand) -> bool {
+    error.message == why.to_string()
 }
 
 /// The agreed rules as a gateway knows them.
@@ -150,7 +172,8 @@ async fn show(cx: &Context) -> Result<(), CliError> {
     match agreed.history.first() {
         None => print_note("the cluster has no agreed rules: `sensorctl rules apply FILE` gives it some"),
         Some(last) => {
-            print_note(&format!("rules {}, since {}, by {}", agreed.number, time::date_time(&last.time), last.by))
+            let file = agreed.file.as_ref().map(|file| format!(", from {file}")).unwrap_or_default();
+            print_note(&format!("rules {}{file}, since {}, by {}", agreed.number, time::date_time(&last.time), last.by))
         }
     }
     if !agreed.behind.is_empty() {
@@ -198,14 +221,17 @@ async fn replace(cx: &Context, args: &FileArgs, dry_run: bool) -> Result<(), Cli
     let client = cx.client()?;
     let text = saved::render_file(&read.tables, read.complete_at);
     let mode = (!args.prune).then_some(ReplaceMode::Keep);
-    let applied =
-        change(&client, &endpoints::REPLACE_RULES.body(&ReplaceRules { text, base: None, dry_run, mode })).await?;
+    let request = ReplaceRules { text, mode, ..ReplaceRules::default() };
+    let applied = if dry_run { compare(&client, &request).await? } else { apply(&client, args, &request).await? };
 
     print_differences(cx, &applied, if dry_run { usize::MAX } else { LISTED_MAX })?;
     print_kept(&applied.kept);
     // Skip the warnings that were printed above with their line numbers.
     print_notes(applied.warnings.iter().skip(read.doubts.len()));
     if dry_run {
+        if let Some(refusal) = other_file::refusal(&client, args, &request, &agreed_briefly(&client).await?).await? {
+            print_note(&format!("warning: `rules apply` refuses this without --replace: {}", refusal.message));
+        }
         return Ok(());
     }
 
@@ -214,6 +240,33 @@ async fn replace(cx: &Context, args: &FileArgs, dry_run: bool) -> Result<(), Cli
         print_watched(&client, &applied).await;
     }
     Ok(())
+}
+
+/// What a request would change.
+async fn compare(client: &Client, request: &ReplaceRules) -> Result<RulesApplied, CliError> {
+    change(client, &endpoints::REPLACE_RULES.body(&ReplaceRules { dry_run: true, ..request.clone() })).await
+}
+
+/// Applies a file under its name, unless it would remove the rules of another.
+async fn apply(client: &Client, args: &FileArgs, request: &ReplaceRules) -> Result<RulesApplied, CliError> {
+    let end = Instant::now() + ELECTION_TIMEOUT;
+    loop {
+        let agreed = agreed_briefly(client).await?;
+        if let Some(refusal) = other_file::refusal(client, args, request, &agreed).await? {
+            return Err(refusal);
+        }
+
+        // The check holds only for the rules that it has seen.
+        let base = (!args.may_replace()).then_some(agreed.number);
+        let file = agreed.takes_file.then(|| args.name());
+        let call = endpoints::REPLACE_RULES.body(&ReplaceRules { base, file, ..request.clone() });
+        match change(client, &call).await {
+            Err(error) if is_refused_as(&error, &RefusedCommand::RulesChanged) && Instant::now() < end => {
+                sleep(POLL_INTERVAL).await;
+            }
+            outcome => return outcome,
+        }
+    }
 }
 
 /// Prints what the changed alarms watch, and every alarm that watches nothing. The change is made even if that fails.
@@ -314,5 +367,46 @@ async fn wait_until_in_use(client: &Client, applied: &RulesApplied) -> Result<()
             );
         }
         sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::StatusCode;
+    use axum::routing::get;
+    use axum::{Json, Router};
+    use serde_json::json;
+
+    use super::*;
+
+    /// A gateway of 0.2.0 with the alarms `thaw` and `leak`. It removes those that a text does not mention.
+    async fn released_gateway() -> Client {
+        let agreed = json!({
+            "schema": "", "answered_by": "gw-1", "number": 1, "text": "", "history": [], "behind": [], "offline": [],
+        });
+        let replace = async |Json(request): Json<Map<String, Value>>| {
+            if request.keys().any(|key| !["text", "base", "dry_run", "mode"].contains(&key.as_str())) {
+                return Err(StatusCode::BAD_REQUEST);
+            }
+            let removed = ["thaw", "leak"].into_iter().filter(|name| !request["text"].to_string().contains(name));
+            let removed =
+                removed.map(|name| json!({ "change": "removed", "table": "alarm", "name": name, "before": name }));
+            let removed = Vec::from_iter(removed);
+            Ok(Json(json!({ "schema": "", "number": 2, "changed": true, "differences": removed, "warnings": [] })))
+        };
+        Client::of_mock(Router::new().route("/v1/rules", get(async move || Json(agreed)).put(replace))).await
+    }
+
+    #[tokio::test]
+    async fn a_gateway_of_the_last_release_takes_an_edited_file_and_an_unrelated_one_only_with_replace() {
+        let client = released_gateway().await;
+        let cases =
+            [("thaw leak door", false, true), ("thaw", false, true), ("door", false, false), ("door", true, true)];
+
+        for (text, replace, is_applied) in cases {
+            let args = FileArgs { file: "rules.toml".into(), replace, prune: false };
+            let applied = apply(&client, &args, &ReplaceRules { text: text.into(), ..ReplaceRules::default() }).await;
+            assert_eq!(applied.is_ok(), is_applied, "{text}: {applied:?}");
+        }
     }
 }

@@ -15,6 +15,9 @@ pub struct AgreedRules {
     pub number: u64,
     /// The rules as a TOML file.
     pub text: String,
+    /// The name of the file that was applied last, without its folder. Absent if it is not known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
     /// The last changes, newest first.
     pub history: Vec<RuleChange>,
     /// The running gateways that do not use these rules yet.
@@ -24,6 +27,9 @@ pub struct AgreedRules {
     /// Always true: the gateway takes `mode` in `PUT /v1/rules`.
     #[serde(default)]
     pub has_modes: bool,
+    /// True if the gateway takes `file` in `PUT /v1/rules`, which 0.2.0 refuses.
+    #[serde(default)]
+    pub takes_file: bool,
     /// The units that alarms without `unit` have adopted in this gateway's region. With `units=true`, in all regions
     /// that answer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -66,6 +72,10 @@ pub struct ReplaceRules {
     /// If absent, the text is treated as a file that replaces all rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<ReplaceMode>,
+    /// The name of the text's file, without its folder. The rules keep it. If it is absent, a change leaves them
+    /// without a name. The mode `edit` ignores it, and keeps the name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
 }
 
 /// How a replacement treats saved rules, which were created by a command or the web page.

@@ -54,6 +54,9 @@ pub enum RuleSetError {
 pub struct RuleSet {
     pub number: u64,
     pub tables: Vec<Table>,
+    /// The name of the file that was applied last, without its folder. `None` if it is not known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub silences: Vec<Silence>,
     /// The last changes, oldest first. The last one has made this set.
@@ -87,10 +90,13 @@ pub struct Change {
     pub by: String,
     /// What was changed, for people.
     pub what: String,
-    /// The previous tables, as a delta against the new ones. Absent if no table changed, or the change was undone or is
-    /// an undo.
+    /// The previous tables, as a delta against the new ones. Absent if neither a table nor the file's name changed,
+    /// or the change was undone or is an undo.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub before: Option<Vec<Part>>,
+    /// The [`RuleSet::file`] of the previous tables.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file_before: Option<String>,
 }
 
 /// A part of an earlier list of tables.
@@ -155,10 +161,20 @@ impl RuleSet {
     /// The set after this one, with these tables. Silences that are over are left out.
     #[must_use]
     pub fn next(&self, tables: Vec<Table>, at: Wall, by: String, what: String) -> Self {
+        self.next_from(self.file.clone(), tables, at, by, what)
+    }
+
+    /// Like [`RuleSet::next`], for tables that come from this file.
+    #[must_use]
+    pub fn next_from(&self, file: Option<String>, tables: Vec<Table>, at: Wall, by: String, what: String) -> Self {
         let number = self.number + 1;
-        let before = (tables != self.tables).then(|| parts(&self.tables, &tables));
+        let mut change = Change { number, at, by, what, before: None, file_before: None };
+        if tables != self.tables || file != self.file {
+            change.before = Some(parts(&self.tables, &tables));
+            change.file_before.clone_from(&self.file);
+        }
         let mut history = self.history.clone();
-        history.push(Change { number, at, by, what, before });
+        history.push(change);
 
         let bytes = |history: &[Change]| serde_json::to_string(history).map_or(0, |text| text.len());
         while history.len() > CHANGES_MAX || (history.len() > 1 && bytes(&history) > HISTORY_BYTES_MAX) {
@@ -166,10 +182,10 @@ impl RuleSet {
         }
 
         let silences = self.silences.iter().filter(|silence| at < silence.until).cloned().collect();
-        Self { number, tables, silences, history, body: None }
+        Self { number, tables, file, silences, history, body: None }
     }
 
-    /// The set that reverts the newest table change not yet undone. `None` if the history has none.
+    /// The set that reverts the newest change of tables or file that is not undone yet. `None` if the history has none.
     pub fn undo(&self, at: Wall, by: String) -> Option<Self> {
         let mut base = self.clone();
         let change = base.history.iter_mut().rev().find(|change| change.before.is_some())?;
@@ -181,8 +197,15 @@ impl RuleSet {
                 Part::Table(table) => tables.push(table),
             }
         }
+        base.file = change.file_before.take();
         base.tables.clone_from(&tables);
         Some(base.next(tables, at, by, what))
+    }
+
+    /// The set without the names of files, which a leader of 0.2.0 leaves out of its documents.
+    pub(crate) fn without_file_names(&self) -> Self {
+        let history = self.history.iter().map(|change| Change { file_before: None, ..change.clone() }).collect();
+        Self { file: None, history, ..self.clone() }
     }
 
     /// Whether it has a table of this kind and name.
@@ -341,6 +364,23 @@ mod tests {
             assert_eq!((&set.tables, set.number), (tables, number));
         }
         assert_eq!(set.undo(Wall::default(), String::new()), None);
+    }
+
+    #[test]
+    fn other_changes_keep_the_name_of_the_file_and_an_undo_brings_back_the_one_before() {
+        let [a, b] = ["a", "b"].map(|name| table(ALARM, &[], json!({ "name": name })));
+        let apply = |set: &RuleSet, file: &str, tables: Vec<Table>| {
+            set.next_from(Some(file.into()), tables, Wall::default(), String::new(), String::new())
+        };
+        let mut set = apply(&RuleSet::default(), "kühl.toml", vec![a.clone()]);
+        set = next(&set, &[a.clone(), b.clone()]);
+        set = apply(&set, "renamed.toml", vec![a, b.clone()]);
+        set = apply(&set, "cellar.toml", vec![b]);
+
+        for (file, count) in [(Some("renamed.toml"), 2), (Some("kühl.toml"), 2), (Some("kühl.toml"), 1), (None, 0)] {
+            set = set.undo(Wall::default(), String::new()).unwrap();
+            assert_eq!((set.file.as_deref(), set.tables.len()), (file, count));
+        }
     }
 
     #[test]

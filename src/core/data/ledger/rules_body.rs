@@ -73,17 +73,19 @@ impl RuleSet {
         let Some(body) = &self.body else { return self.clone() };
         let keys = Map::from_iter([(KEY.to_owned(), body.hash().to_string().into())]);
         let table = Table { kind: KIND.to_owned(), regions: Default::default(), keys, saved: None };
-        let history = self.history.iter().map(|Change { number, at, by, what, .. }| Change {
+        let history = self.history.iter().map(|Change { number, at, by, what, file_before, .. }| Change {
             number: *number,
             at: *at,
             by: by.clone(),
             what: what.clone(),
             before: None,
+            file_before: file_before.clone(),
         });
 
         Arc::new(Self {
             number: self.number,
             tables: vec![table],
+            file: self.file.clone(),
             silences: self.silences.clone(),
             history: history.collect(),
             body: None,
@@ -200,15 +202,16 @@ mod tests {
 
     #[test]
     fn a_reference_resolves_to_its_set_which_can_be_undone() {
-        let first = next(&RuleSet::default(), &["a"]);
-        let second = Arc::new(next(&first, &["b"]));
+        let first = RuleSet { file: Some("a.toml".into()), ..next(&RuleSet::default(), &["a"]) };
+        let second = Arc::new(RuleSet { file: Some("b.toml".into()), ..next(&first, &["b"]) });
         let text = serde_json::to_string(&second.in_document()).unwrap();
         assert!(!text.contains("sensors"), "{text}");
         let reference: RuleSet = serde_json::from_str(&text).unwrap();
         assert_eq!(reference.resolve(first.body.as_ref().unwrap()), None);
         let resolved = reference.resolve(second.body.as_ref().unwrap()).unwrap();
         assert_eq!(resolved, second);
-        assert_eq!(resolved.undo(Wall::default(), String::new()).unwrap().tables, first.tables);
+        let undone = resolved.undo(Wall::default(), String::new()).unwrap();
+        assert_eq!((undone.tables, undone.file), (first.tables, first.file));
         assert!(reference.fusion(&Rules::default(), &[]).is_err(), "a reference must not count as no rules");
     }
 

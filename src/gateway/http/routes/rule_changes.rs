@@ -7,6 +7,7 @@ use axum::body::to_bytes;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::api::endpoints;
 use crate::api::request::Call;
 use crate::api::rules::{RuleDifference, RulesApplied};
 use crate::config::rules;
@@ -16,6 +17,7 @@ use crate::http::remote::{self, SendError};
 use crate::http::routes::rule_trial;
 use crate::http::state::Api;
 use sensorctl_core::event::{Command, RefusedCommand, Reply};
+use sensorctl_core::id::NodeId;
 use sensorctl_core::ledger::rules::{RuleSet, Table};
 use sensorctl_core::time::Wall;
 
@@ -115,10 +117,7 @@ impl<'a> Change<'a> {
     /// Forwards the request to the deciding gateway, with the caller's name.
     pub(super) async fn forward(&self, call: Call<RulesApplied>) -> Result<RulesApplied, Failure> {
         let api = self.api;
-        let me = &self.api.node.params().node;
-        let view = api.node.view().await?;
-        let leader = view.top.unwrap_or(view.group).leader.filter(|leader| leader != me);
-        let leader = leader.ok_or(RefusedCommand::NoLeader)?;
+        let leader = self.other_leader().await?;
 
         // Forward only once: two gateways may each take the other for the leader.
         let call = call.with("by", self.actor.as_deref().ok_or(RefusedCommand::NoLeader)?);
@@ -138,6 +137,22 @@ impl<'a> Change<'a> {
         serde_json::from_slice(&body).map_err(|_| {
             Failure::busy(format!("no answer came from {leader}; `sensorctl rules history` shows what was done"))
         })
+    }
+
+    /// Whether the deciding gateway would refuse a forwarded request with the name of a file. If it does not answer,
+    /// forwarding reports that.
+    pub(super) async fn leader_refuses_file(&self) -> bool {
+        let Ok(leader) = self.other_leader().await else { return false };
+        let theirs = remote::json(self.api, &leader, &endpoints::RULES.with("brief", true), TIMEOUT).await;
+        theirs.is_ok_and(|theirs| !theirs.takes_file)
+    }
+
+    /// The deciding gateway. Fails if there is none, or if it is this one.
+    async fn other_leader(&self) -> Result<NodeId, Failure> {
+        let me = &self.api.node.params().node;
+        let view = self.api.node.view().await?;
+        let leader = view.top.unwrap_or(view.group).leader.filter(|leader| leader != me);
+        Ok(leader.ok_or(RefusedCommand::NoLeader)?)
     }
 
     /// Waits until the new rules are in effect, so that the client's next request sees its change.

@@ -33,6 +33,8 @@ use sensorctl_runtime::task;
 
 /// Maximum further rules per `PATCH`. Each is compared with all agreed rules.
 const EDITS_MAX: usize = 1000;
+/// The longest name of a file in common file systems.
+const FILE_CHARS_MAX: usize = 255;
 /// The rules are shown without the units of a region that has not answered after this time.
 const UNITS_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -61,7 +63,9 @@ pub(super) async fn show(State(api): State<Api>, Query(query): Query<ShowQuery>)
         answered_by: api.node.params().node.to_string(),
         number: set.number,
         text: if query.brief { String::new() } else { saved::render_file(&set.tables, saved::newest(&set.tables)) },
+        file: set.file.clone(),
         has_modes: true,
+        takes_file: true,
         history: history.collect(),
         offline: offline.map(|member| member.node.to_string()).collect(),
         behind: Reports::of(&view).behind().into_iter().map(ToString::to_string).collect(),
@@ -71,7 +75,15 @@ pub(super) async fn show(State(api): State<Api>, Query(query): Query<ShowQuery>)
 
 /// Each region adopts units by its own sensors, and keeps them with its alarms.
 async fn adopted_units(api: &Api, of_all_regions: bool) -> Result<Vec<AdoptedUnits>, Failure> {
-    let own = api.node.inspect(|node, _| node.alarms().map(|alarms| alarms.units.clone()).unwrap_or_default()).await?;
+    let own = api.node.inspect(|node: &Node, _| {
+        // The units of a rule that was removed stay until the next checkpoint.
+        let rules = node.alarm_rules();
+        let in_use: VecSet<&String> = rules.iter().map(|rule| &rule.rule().name).collect();
+        let mut units = node.alarms().map(|alarms| alarms.units.clone()).unwrap_or_default();
+        units.retain(|alarm, _| in_use.contains(alarm));
+        units
+    });
+    let own = own.await?;
     let region = api.node.params().region.to_string();
     let mut all: Vec<_> =
         own.into_iter().map(|(alarm, units)| AdoptedUnits { alarm, region: region.clone(), units }).collect();
@@ -91,6 +103,9 @@ pub(super) async fn replace(
     Query(query): Query<ActorQuery>,
     JsonBody(wanted): JsonBody<ReplaceRules>,
 ) -> Result<Json<RulesApplied>, Failure> {
+    if wanted.file.as_ref().is_some_and(|file| file.chars().count() > FILE_CHARS_MAX) {
+        return Err(Failure::bad_request(format!("`file` has more than {FILE_CHARS_MAX} characters")));
+    }
     apply(&api, &Change::begin(&api, &caller, query).await?, wanted).await.map(Json)
 }
 
@@ -116,7 +131,7 @@ async fn apply(api: &Api, change: &Change<'_>, mut wanted: ReplaceRules) -> Resu
     warnings.extend(saved::superseded(&file.tables, &retained));
     check_regions(api, &file.tables).await?;
 
-    let applied = agree(change, &tables, &same).await?;
+    let applied = agree(change, &tables, same).await?;
     Ok(RulesApplied { warnings, kept: saved::names(&retained), ..applied })
 }
 
@@ -147,14 +162,27 @@ pub(super) async fn resolve_names(api: &Api, base: &[Table], tables: &mut [Table
 }
 
 /// Commits these tables as the agreed rules, or forwards `request` to the deciding gateway.
-async fn agree(change: &Change<'_>, tables: &[Table], request: &ReplaceRules) -> Result<RulesApplied, Failure> {
-    let forward = endpoints::REPLACE_RULES.body(request);
-    let is_stale = request.base.is_some_and(|base| base != change.base.number);
+async fn agree(change: &Change<'_>, tables: &[Table], mut request: ReplaceRules) -> Result<RulesApplied, Failure> {
     if request.dry_run {
-        Ok(change.compare(tables))
-    } else if !is_stale && tables != change.base.tables {
-        let what = rules::summary(&change.base.tables, tables);
-        change.commit(change.base.next(tables.to_vec(), change.at, change.by.clone(), what), forward).await
+        return Ok(change.compare(tables));
+    }
+    if request.file.is_some() && change.leader_refuses_file().await {
+        request.file = None;
+    }
+    let forward = endpoints::REPLACE_RULES.body(&request);
+
+    let base = &change.base;
+    let is_stale = request.base.is_some_and(|number| number != base.number);
+    let file = if request.mode == Some(ReplaceMode::Edit) { base.file.clone() } else { request.file };
+    let has_other_tables = tables != base.tables;
+    let is_renamed = file.is_some() && file != base.file;
+
+    if !is_stale && (has_other_tables || is_renamed) {
+        let what = match &file {
+            Some(file) if !has_other_tables => format!("applied the same rules from {file:?}"),
+            _ => rules::summary(&base.tables, tables),
+        };
+        change.commit(base.next_from(file, tables.to_vec(), change.at, change.by.clone(), what), forward).await
     } else if !change.decides().await? {
         // This gateway's rules may be stale.
         change.forward(forward).await
@@ -268,7 +296,8 @@ pub(super) async fn edit(
     }
 
     let text = all.iter().map(|(kind, keys)| rules::render_keys(kind, keys)).collect();
-    let wanted = ReplaceRules { text, base: Some(change.base.number), dry_run: false, mode: Some(ReplaceMode::Edit) };
+    let base = Some(change.base.number);
+    let wanted = ReplaceRules { text, base, mode: Some(ReplaceMode::Edit), ..ReplaceRules::default() };
     let muted_by = silences::muting(&api, &change, alarms).await?;
     Ok(Json(RulesApplied { muted_by, ..apply(&api, &change, wanted).await? }))
 }
