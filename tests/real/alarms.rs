@@ -7,7 +7,7 @@ use std::thread;
 
 use serde_json::{Value, json};
 
-use crate::harness::Cluster;
+use crate::harness::{Cluster, free};
 use crate::regions::three_regions;
 use crate::single_gateway::{SingleGateway, ask};
 
@@ -291,12 +291,13 @@ fn an_edit_keeps_the_other_keys_of_its_rule_and_a_stale_change_is_refused() {
 
 #[test]
 fn a_single_sender_is_named_until_a_second_gateway_has_the_receiver() {
-    let (url, _) = webhook();
+    let (url, tests) = webhook();
     let c = watched(&url);
     let add = |node| c.run(&["alarms", "add-receiver", "webhook", &url, "--name", "boss", "--node", node]).stderr;
     let printed = String::from_utf8(add("gw-1")).unwrap();
     assert!(printed.contains("only gw-1 sends to \"boss\""), "{printed}");
     add("gw-2");
+    assert_eq!(tests.lock().unwrap().len(), 2, "each command sends one test");
     c.until("the note is gone", || (!c.json(&["status"])["notes"].to_string().contains("sends to")).then_some(()));
 }
 
@@ -318,4 +319,96 @@ fn a_missing_secret_stops_only_its_source_and_output() {
     Cluster::prepare().fails(78, &["config", "check", gateway.home.path().join("node.toml").to_str().unwrap()]);
     std::fs::write(gateway.home.path().join("lost.token"), "secret").unwrap();
     gateway.until("the output runs", || requests.lock().unwrap().pop());
+}
+
+/// Writes a file of rules with an alarm for each of these rooms.
+fn rules_file(c: &Cluster, path: &str, rooms: &[&str]) -> String {
+    let path = c.home.path().join(path);
+    let alarms = rooms.iter().map(|room| format!("[[alarm]]\nname = '{room}'\nsensor = '{room}/temp'\nabove = 5\n"));
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    std::fs::write(&path, String::from_iter(alarms)).unwrap();
+    path.display().to_string()
+}
+
+#[test]
+fn a_file_removes_its_own_rules_and_those_of_another_only_with_replace() {
+    let c = Cluster::start();
+    let leader = c.leader();
+    let follower = usize::from(leader == "gw-1");
+    let node = format!("gw-{}", follower + 1);
+    let apply = |code, path: &str, rooms: &[&str], flags: &[&str]| {
+        c.fails(code, &[&["--node", &node, "rules", "apply", &rules_file(&c, path, rooms)], flags].concat())
+    };
+    let agreed = || c.json(&["--node", &node, "rules", "show"]);
+    let change = |method, body: Value| {
+        let headers = [("Content-Type", "application/json")];
+        let (status, answer) = ask(&c.apis[follower], method, "/v1/rules", &headers, &body.to_string()).unwrap();
+        assert_eq!(status, 200, "{answer}");
+    };
+    c.ok(&["secure", "admin", "--undo"]);
+
+    apply(0, "kühlung.toml", &["freezer", "fridge", "attic"], &[]);
+    let refusal = apply(1, "cellar.toml", &["cellar", "attic"], &[]);
+    for named in ["kühlung.toml", "cellar.toml", "alarm \"freezer\", alarm \"fridge\"", "merge", "--replace"] {
+        assert!(refusal.contains(named), "{named}: {refusal}");
+    }
+    assert!(!refusal.contains("attic") && !refusal.contains("--prune"), "{refusal}");
+    assert!(c.fails(0, &["rules", "diff", &rules_file(&c, "cellar.toml", &[])]).contains("--replace"));
+    assert_eq!(agreed()["number"], 1);
+
+    // The page keeps the name, and the folder does not count.
+    change("PATCH", json!({ "table": "alarm", "keys": { "name": "door", "sensor": "door", "above": 0 } }));
+    apply(0, "elsewhere/kühlung.toml", &["freezer", "fridge"], &[]);
+
+    // A file that removes no rule of a file sets the name, also if it removes one from the page.
+    apply(0, "renamed.toml", &["freezer", "fridge"], &[]);
+    assert_eq!(agreed()["file"], "renamed.toml");
+    let shown = c.home.path().join("shown.toml");
+    let text = agreed()["text"].as_str().unwrap().to_owned();
+    std::fs::write(&shown, &text[..text.find("[[alarm]]\nname = \"door\"").unwrap()]).unwrap();
+    assert!(c.ok(&["--node", &node, "rules", "apply", shown.to_str().unwrap()]).contains("- name = \"door\""));
+
+    apply(0, "cellar.toml", &["cellar"], &["--replace"]);
+    c.ok(&["--node", &node, "rules", "undo"]);
+    assert_eq!(agreed()["file"], "shown.toml");
+    apply(1, "cellar.toml", &["cellar"], &[]);
+
+    // Another client is not refused, and leaves a name that is unknown.
+    change("PUT", json!({ "text": "[[alarm]]\nname = 'hall'\nsensor = 'hall'\nabove = 5\n", "mode": "keep" }));
+    assert!(apply(1, "shown.toml", &["freezer"], &[]).contains("not known"));
+    apply(0, "shown.toml", &["freezer"], &["--prune"]);
+}
+
+#[test]
+fn a_receiver_is_added_once_to_two_gateways_of_which_one_sends_each_message() {
+    let (url, received) = webhook();
+    let c = Cluster::start();
+    let file = |node: &str| std::fs::read_to_string(c.dir(node).join("node.toml")).unwrap();
+    let files = || ["gw-1", "gw-2", "gw-3"].map(file);
+    let add = |code, url: &str| c.fails(code, &["alarms", "add-receiver", "webhook", url, "--name", "Büro"]);
+    let before = files();
+
+    add(1, &format!("http://{}/closed", free(1)[0]));
+    assert_eq!(files(), before);
+
+    let printed = add(0, &url);
+    let added = files();
+    assert_eq!(added.each_ref().map(|text| text.contains("Büro")), [true, true, false]);
+    assert!(printed.contains("gw-1/node.toml") && printed.contains("gw-2/node.toml"), "{printed}");
+    assert_eq!(received.lock().unwrap().drain(..).count(), 1, "one test");
+
+    c.ok(&["rules", "apply", &rules_file(&c, "rules.toml", &["cold"])]);
+    let states = || Vec::from_iter(received.lock().unwrap().iter().map(|message| message["state"].clone()));
+    c.ok(&["put", "cold/temp", "9", "--node", "gw-3"]);
+    c.until("the alarm's delivery is agreed", || {
+        c.json(&["alarms", "--node", "gw-3"])["alarms"][0]["told"][0]["at"].as_str().map(drop)
+    });
+    c.ok(&["cluster", "kill", "gw-1"]);
+    c.ok(&["put", "cold/temp", "2", "--node", "gw-3"]);
+    c.until("the other gateway sends the end", || (states().len() > 1).then_some(()));
+
+    // The stopped gateway still counts.
+    add(0, &url);
+    assert!(add(1, &format!("{url}/other")).contains("choose another --name"));
+    assert_eq!((files(), states()), (added, vec![json!("ringing"), json!("over")]));
 }

@@ -42,20 +42,22 @@ pub(super) async fn find_gateway(
     let mut failure = CliError::failed("the gateway's file is not on this machine")
         .hint("run this on the gateway's machine, or name the file with --config");
     for client in clients {
-        match client.get(&endpoints::CONFIG, API_TIMEOUT).await {
-            Ok(RunningConfig { file: Some(file), .. }) => {
-                let path = PathBuf::from(&file.path);
-                let is_named =
-                    requested.is_none_or(|requested| requested.canonicalize().ok() == path.canonicalize().ok());
-                if is_named && ConfigFile::here(&path) == Some(file) {
-                    return Ok((path, Some(client)));
-                }
+        match file_here(&client).await {
+            Ok(Some(path)) if requested.is_none_or(|named| named.canonicalize().ok() == path.canonicalize().ok()) => {
+                return Ok((path, Some(client)));
             }
             Ok(_) => {}
             Err(error) => failure = error,
         }
     }
     requested.map(|path| (path.to_owned(), None)).ok_or(failure)
+}
+
+/// The file with which a gateway runs, if that is on this machine.
+pub(super) async fn file_here(client: &Client) -> Result<Option<PathBuf>, CliError> {
+    let RunningConfig { file, .. } = client.get(&endpoints::CONFIG, API_TIMEOUT).await?;
+    let here = file.filter(|file| ConfigFile::here(Path::new(&file.path)).as_ref() == Some(file));
+    Ok(here.map(|file| file.path.into()))
 }
 
 /// Where this machine reaches the API of the gateway that has this file.

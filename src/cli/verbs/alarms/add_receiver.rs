@@ -1,6 +1,10 @@
-//! `sensorctl alarms add-receiver`: appends a `[[send]]` to a gateway's file, reloads it, and sends a test.
+//! `sensorctl alarms add-receiver`: appends a `[[send]]` to the files of up to two gateways of this machine, reloads
+//! them, and sends one test.
 //!
-//! Invariant: if the gateway refuses the receiver or the test fails, the file is restored and the secrets are removed.
+//! Invariants: if a gateway refuses the receiver or the test fails, all files are restored and the secrets are removed.
+//! No secret leaves this machine.
+
+mod senders;
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read as _, Write as _};
@@ -8,20 +12,21 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
+use futures_util::future::join_all;
 use toml::Table;
 
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::print_note;
+use crate::print::output::{print_note, print_notes};
 use crate::values;
-use crate::verbs::alarms::receivers::send_test;
-use crate::verbs::gateway_file::{self, API_TIMEOUT, file_error, find_gateway, render, replace};
+use crate::verbs::alarms::receivers::TEST_TIMEOUT;
+use crate::verbs::gateway_file::{self, API_TIMEOUT, file_error, render, replace};
 use crate::verbs::reload;
+use senders::{LocalGateway, SENDERS_WANTED, Senders};
 use sensorctl_core::vec_map::VecMap;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::fleet::Reloaded;
-use sensorctl_gateway::api::warning::Warning;
 use sensorctl_gateway::config::{NodeConfig, Overrides};
 use sensorctl_gateway::formats::text::utf8;
 
@@ -65,7 +70,7 @@ pub(super) struct AddReceiverArgs {
     /// The sender of mail [default: the first recipient]
     #[arg(long, value_name = "ADDRESS", requires = "server")]
     from: Option<String>,
-    /// The gateway's file [default: that of the running gateway]
+    /// Change only this gateway's file [default: those of up to two running gateways of this machine]
     #[arg(long, value_name = "FILE", value_parser = values::path())]
     config: Option<PathBuf>,
     /// Keep the receiver even if the test fails
@@ -73,9 +78,44 @@ pub(super) struct AddReceiverArgs {
     force: bool,
 }
 
+/// The receiver that is to be added.
+struct Receiver {
+    /// Its settings without the secrets.
+    settings: Table,
+    /// The secrets by their settings. A webhook's URL is one.
+    secrets: VecMap<&'static str, String>,
+}
+
+impl Receiver {
+    fn name(&self) -> &str {
+        self.settings["name"].as_str().unwrap_or_default()
+    }
+
+    /// Whether a gateway's file has this receiver. Fails if it has another one of the same name.
+    fn is_in(&self, file: &Path) -> Result<bool, CliError> {
+        let (text, _) = gateway_file::read(file)?;
+        let all: Table = text.parse().unwrap_or_default();
+        let mut receivers = all.get("send").and_then(toml::Value::as_array).into_iter().flatten();
+        let named = receivers.find(|receiver| receiver.get("name") == self.settings.get("name"));
+        let Some(mut theirs) = named.and_then(toml::Value::as_table).cloned() else { return Ok(false) };
+
+        let mut ours = self.settings.clone();
+        for (key, secret) in &self.secrets {
+            ours.insert((*key).to_owned(), secret.as_str().into());
+            if let Some(toml::Value::String(path)) = theirs.remove(&format!("{key}_file")) {
+                theirs.insert((*key).to_owned(), read_secret(&file.with_file_name("").join(path))?.into());
+            }
+        }
+        if ours == theirs {
+            return Ok(true);
+        }
+        let why = format!("{} has a receiver called {:?} already, with other settings", file.display(), self.name());
+        Err(CliError::failed(why).hint("choose another --name"))
+    }
+}
+
 impl AddReceiverArgs {
-    /// The settings without secrets, and the secrets by the setting that names their file. A webhook's URL is a secret.
-    fn settings(&self) -> Result<(Table, VecMap<&'static str, String>), CliError> {
+    fn receiver(&self) -> Result<Receiver, CliError> {
         let kind = self.kind.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default();
         let mut table = Table::from_iter([("name".to_owned(), self.name.as_deref().unwrap_or(&kind).into())]);
         let mut set = |key: &str, value: toml::Value| table.insert(key.to_owned(), value);
@@ -90,7 +130,7 @@ impl AddReceiverArgs {
                 set("to", to.into());
             }
             _ if address.starts_with("http://") || address.starts_with("https://") => {
-                secrets.insert("webhook_file", address.to_owned());
+                secrets.insert("webhook", address.to_owned());
             }
             _ => return Err(CliError::usage("the ADDRESS must be a URL that begins with https:// or http://")),
         }
@@ -102,72 +142,107 @@ impl AddReceiverArgs {
             }
         }
         if let Some(file) = &self.secret_file {
-            secrets.insert(if self.user.is_some() { "password_file" } else { "token_file" }, read_secret(file)?);
+            secrets.insert(if self.user.is_some() { "password" } else { "token" }, read_secret(file)?);
         }
-        Ok((table, secrets))
+        Ok(Receiver { settings: table, secrets })
     }
 }
 
 pub(super) async fn run(cx: &Context, args: &AddReceiverArgs) -> Result<(), CliError> {
-    let (mut table, secrets) = args.settings()?;
-    let name = table["name"].as_str().unwrap_or_default().to_owned();
+    let receiver = args.receiver()?;
+    let name = receiver.name();
+    let Senders { present, new, client } = Senders::choose(cx, args.config.as_deref(), &receiver).await?;
 
-    let (path, client) = find_gateway(cx, args.config.as_deref()).await?;
-    let client = client
-        .ok_or_else(|| CliError::failed("the test needs a running gateway").hint("start it, and run this again"))?;
-    let (before, raw) = gateway_file::read(&path)?;
-    if raw.send.iter().any(|receiver| receiver.name == name) {
-        let why = format!("{} has a receiver called {name:?} already", path.display());
-        return Err(CliError::failed(why).hint("choose another --name"));
+    let mut edits = Vec::new();
+    if let Err(error) = add_and_test(&receiver, &new, args.force, &mut edits).await {
+        let taken_back = join_all(edits.into_iter().map(Edit::take_back)).await;
+        return Err(taken_back.into_iter().find_map(Result::err).unwrap_or(error));
     }
 
-    let mut files = SecretFiles(Vec::new());
-    for (key, secret) in secrets {
-        table.insert(key.to_owned(), files.write(&path, &name, &secret)?.display().to_string().into());
+    for Edit { gateway, mut secrets, .. } in edits {
+        secrets.0.clear();
+        print_note(&format!("{} sends alarms to {name:?}, which is in {}", gateway.name, gateway.file.display()));
     }
-    let after = before.clone() + &render("send", &table);
-    replace(&path, &before, &after)?;
-
-    match reload_and_test(&client, &name, args.force).await {
-        Ok(gateway) => {
-            files.0.clear();
-            print_note(&format!("{gateway} sends alarms to {name:?}, which is in {}", path.display()));
-            let notes =
-                client.get(&endpoints::STATUS, API_TIMEOUT).await.map(|status| status.notes).unwrap_or_default();
-            for note in notes.iter().filter(|note| Warning::parse(note) == Some(Warning::SingleSender)) {
-                print_note(note);
-            }
-            Ok(())
-        }
-        Err(error) => {
-            if let Err(error) = replace(&path, &after, &before) {
-                // The file still names the secrets.
-                files.0.clear();
-                return Err(error);
-            }
-
-            // The gateway may run with the receiver by now. If it does not answer, that is the error already.
-            let _ = reload_gateway(&client).await;
-            Err(error.hint("the receiver was not added; --force keeps one whose test fails"))
-        }
+    for file in &present {
+        print_note(&format!("{} has the receiver {name:?} already", file.display()));
     }
+    if present.len() + new.len() < SENDERS_WANTED
+        && let Some(advice) = senders::second_sender_advice(&client, name).await
+    {
+        print_note(&advice);
+    }
+    Ok(())
 }
 
-/// Returns the name of the gateway.
-async fn reload_and_test(client: &Client, name: &str, force: bool) -> Result<String, CliError> {
-    let Reloaded { node, warnings, .. } = reload_gateway(client).await?;
-    for warning in &warnings {
-        print_note(warning);
-    }
+/// Gives these gateways the receiver, and lets the first one test it. Each changed file is put into `edits`.
+async fn add_and_test<'a>(
+    receiver: &Receiver,
+    gateways: &'a [LocalGateway],
+    force: bool,
+    edits: &mut Vec<Edit<'a>>,
+) -> Result<(), CliError> {
+    let not_added = |error: CliError| error.hint("the receiver was not added; --force keeps one whose test fails");
+    let mut printed = Vec::new();
 
-    let tests = send_test(client, name).await?.tests;
-    match tests.into_iter().find(|test| test.gateway == node).map(|test| test.failed) {
+    for gateway in gateways {
+        edits.push(Edit::write(gateway, receiver)?);
+        let Reloaded { warnings, .. } = reload_gateway(&gateway.client).await.map_err(not_added)?;
+        print_notes(warnings.iter().filter(|warning| !printed.contains(*warning)));
+        printed.extend(warnings);
+
+        if edits.len() == 1 {
+            test(gateway, receiver.name(), force).await.map_err(not_added)?;
+        }
+    }
+    Ok(())
+}
+
+async fn test(gateway: &LocalGateway, receiver: &str, force: bool) -> Result<(), CliError> {
+    let call = endpoints::TEST_RECEIVER.at(receiver).with("alone", true);
+    let tests = gateway.client.command(&call, TEST_TIMEOUT).await?.tests;
+    match tests.into_iter().find(|test| test.gateway == gateway.name).map(|test| test.failed) {
         Some(None) => print_note("a test message was sent"),
         Some(Some(why)) if force => print_note(&format!("warning: the test failed: {why}")),
         Some(Some(why)) => return Err(CliError::failed(format!("the test failed: {why}"))),
-        None => return Err(CliError::failed(format!("{node} has sent no test"))),
+        None => return Err(CliError::failed(format!("{} has sent no test", gateway.name))),
     }
-    Ok(node)
+    Ok(())
+}
+
+/// A receiver that was written into a gateway's file.
+struct Edit<'a> {
+    gateway: &'a LocalGateway,
+    before: String,
+    after: String,
+    secrets: SecretFiles,
+}
+
+impl<'a> Edit<'a> {
+    fn write(gateway: &'a LocalGateway, receiver: &Receiver) -> Result<Self, CliError> {
+        let (before, _) = gateway_file::read(&gateway.file)?;
+        let mut table = receiver.settings.clone();
+        let mut secrets = SecretFiles(Vec::new());
+        for (key, secret) in &receiver.secrets {
+            let path = secrets.write(&gateway.file, receiver.name(), secret)?;
+            table.insert(format!("{key}_file"), path.display().to_string().into());
+        }
+
+        let after = before.clone() + &render("send", &table);
+        replace(&gateway.file, &before, &after)?;
+        Ok(Self { gateway, before, after, secrets })
+    }
+
+    async fn take_back(mut self) -> Result<(), CliError> {
+        if let Err(error) = replace(&self.gateway.file, &self.after, &self.before) {
+            // The file still names the secrets.
+            self.secrets.0.clear();
+            return Err(error);
+        }
+
+        // The gateway may run with the receiver by now. If it does not answer, that is the error already.
+        let _ = reload_gateway(&self.gateway.client).await;
+        Ok(())
+    }
 }
 
 async fn reload_gateway(client: &Client) -> Result<Reloaded, CliError> {

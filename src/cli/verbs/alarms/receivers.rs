@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::{self, Column, text};
 use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::rules::{ReceiverTest, ReceiverTests};
+use sensorctl_gateway::api::rules::ReceiverTest;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
 pub(super) struct TestArgs {
@@ -21,13 +20,9 @@ pub(super) struct TestArgs {
 }
 
 pub(super) async fn test(cx: &Context, args: TestArgs) -> Result<(), CliError> {
-    let all = send_test(&cx.client()?, &args.name).await?;
+    let all = cx.client()?.command(&endpoints::TEST_RECEIVER.at(&args.name), TEST_TIMEOUT).await?;
     output::print(cx.format, &all, &all.tests, COLUMNS)?;
     if all.tests.iter().any(|test| test.failed.is_some()) { Err(CliError::silent(Kind::Failed)) } else { Ok(()) }
-}
-
-pub(super) async fn send_test(client: &Client, name: &str) -> Result<ReceiverTests, CliError> {
-    client.command(&endpoints::TEST_RECEIVER.at(name), TIMEOUT).await
 }
 
 const COLUMNS: &[Column<ReceiverTest>] = &[

@@ -6,12 +6,15 @@ use axum::body::to_bytes;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use futures_util::future::join_all;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use crate::api::endpoints;
 use crate::api::rules::{ReceiverTest, ReceiverTests};
 use crate::config::did_you_mean;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::remote;
 use crate::http::routes::effective_rules::alarm_configs;
 use crate::http::state::Api;
@@ -23,17 +26,25 @@ const ANSWER_BYTES_MAX: usize = 64 * 1024;
 /// Maximum other gateways to test, so that a large cluster does not flood the receiver.
 const OTHERS_MAX: usize = 4;
 
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct TestQuery {
+    /// Only the gateway that is asked sends a test.
+    #[serde(default)]
+    alone: bool,
+}
+
 pub(super) async fn test(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
+    Query(query): Query<TestQuery>,
 ) -> Result<Json<ReceiverTests>, Failure> {
     let announced = api.node.inspect(|node, _| alarm_configs(node)).await?;
     let me = &api.node.params().node;
 
     // Other gateways let an outpost only read.
     let is_outpost = api.keyring.roster().is_outpost(&api.keyring.key());
-    let asks_others = caller.requester.is_none() && !is_outpost;
+    let asks_others = caller.requester.is_none() && !is_outpost && !query.alone;
     let others =
         announced.iter().filter(|(node, announced)| asks_others && node != me && announced.sends.contains(&name));
     let others = join_all(others.take(OTHERS_MAX).map(|(node, _)| test_on(&api, node, &name)));
