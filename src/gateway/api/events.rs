@@ -34,6 +34,10 @@ pub struct Event {
     /// The alarm, as commands name it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alarm: Option<String>,
+    /// For an alarm: when its excursion began, when it was acknowledged, or when it ended. It is the same at all
+    /// gateways, and distinguishes the events of one kind about one alarm.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state_since: Option<String>,
     /// The term of an election.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,

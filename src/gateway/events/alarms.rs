@@ -1,9 +1,12 @@
-//! Alarm events: when an alarm fires, changes its cause, is acknowledged, or ends.
+//! Alarm events: when an alarm fires, changes its cause, is sent for a further excursion, is acknowledged, or ends.
+//!
+//! A repetition is no event: an alarm that nobody acknowledges would push all others out of the log.
 
 use std::collections::BTreeMap;
 
 use crate::alarms::{Names, sentence};
 use crate::api::events::Event;
+use crate::api::rfc3339;
 use sensorctl_core::alarm::about::Cause;
 use sensorctl_core::alarm::state::{Alarm, Alarms, State};
 use sensorctl_core::spelling::written;
@@ -12,22 +15,42 @@ use sensorctl_core::vec_map::VecMap;
 const FIRING: &str = "alarm_rings";
 const SEEN: &str = "alarm_seen";
 const RESOLVED: &str = "alarm_over";
-const SEEN_PREFIX: &str = "Acknowledged: ";
 
+/// What the log has of each alarm, by its number.
 #[derive(Debug, Default)]
-pub(super) struct AlarmEvents {
-    /// The newest event of each alarm, and the cause for which it fires, by its number.
-    newest: BTreeMap<u64, Event>,
-    causes: BTreeMap<u64, Cause>,
-    /// The rule of each alarm that has been listed since the start.
-    rules: BTreeMap<u64, String>,
+pub(super) struct AlarmEvents(BTreeMap<u64, Logged>);
+
+/// What the log has of one alarm.
+#[derive(Debug)]
+struct Logged {
+    /// Its newest firing event.
+    firing: Event,
+    /// Its newest acknowledgement.
+    seen: Option<Event>,
+    end: Option<Event>,
+    /// The cause for which it fires, and its rule, once it has been listed since the start.
+    cause: Option<Cause>,
+    rule: Option<String>,
 }
 
 impl AlarmEvents {
     /// Restores the state from past events, oldest first.
     pub(super) fn after<'a>(events: impl Iterator<Item = &'a Event>) -> Self {
-        let numbered = events.filter_map(|event| Some((event.alarm.as_deref().and_then(number)?, event.clone())));
-        Self { newest: numbered.collect(), ..Self::default() }
+        let mut all = BTreeMap::new();
+        for event in events {
+            let Some(number) = event.alarm.as_deref().and_then(number) else { continue };
+            // The log may have dropped the firing event.
+            let logged = all.entry(number).or_insert_with(|| Logged::new(event.clone()));
+            match event.kind.as_str() {
+                SEEN => logged.seen = Some(event.clone()),
+                RESOLVED => logged.end = Some(event.clone()),
+                _ => {
+                    logged.firing = event.clone();
+                    logged.end = None;
+                }
+            }
+        }
+        Self(all)
     }
 
     /// Takes a region's agreed alarms, and returns the events to emit. `prefix` goes before each alarm number.
@@ -45,51 +68,99 @@ impl AlarmEvents {
             alarms.alarms.iter().filter_map(|alarm| Some((alarm.number?, alarm))).collect();
 
         for (number, alarm) in &fired {
-            let known = self.newest.entry(*number).or_insert_with(|| {
-                let firing_event = firing_event(&format!("{prefix}{number}"), region, alarm, names);
-                new_events.push(firing_event.clone());
-                firing_event
+            if self.0.get(number).is_some_and(|logged| logged.is_of_earlier_alarm(alarm)) {
+                self.0.remove(number);
+            }
+            let logged = self.0.entry(*number).or_insert_with(|| {
+                let firing = firing_event(&format!("{prefix}{number}"), region, alarm, names);
+                new_events.push(firing.clone());
+                Logged::new(firing)
             });
-            self.rules.entry(*number).or_insert_with(|| alarm.rule.clone());
-            let id = known.alarm.clone().unwrap_or_default();
-
-            let cause =
-                if alarm.state == State::Ringing && alarm.unsure.is_none() { alarm.observation.cause } else { None };
-            let before = cause.and_then(|cause| self.causes.insert(*number, cause));
-            if before.is_some_and(|before| Some(before) != cause) {
-                *known = firing_event(&id, region, alarm, names);
-                new_events.push(known.clone());
-            }
-
-            if alarm.seen.is_some() && known.kind == FIRING {
-                let mut event = next(known, SEEN);
-                event.text.extend(alarm.seen_by.iter().map(|by| format!("; acknowledged by {by}")));
-                new_events.push(event);
-            }
-
-            if alarm.state == State::Over && known.kind != RESOLVED {
-                next(known, RESOLVED);
-                known.text = sentence(&id, region, alarm, names);
-                known.level = if alarm.ended.is_some() { "warn" } else { "good" }.into();
-                new_events.push(known.clone());
-            }
+            new_events.extend(logged.update(region, alarm, names));
         }
 
-        self.newest.retain(|number, known| {
-            let is_present = fired.contains_key(number);
-            if !is_present && known.kind != RESOLVED {
-                let mut event = next(known, RESOLVED);
-                if !is_watched(self.rules.get(number).map(String::as_str), &event) {
-                    event.level = "warn".into();
-                    event.text += "; its rule or its subject was removed";
-                }
-                new_events.push(event);
+        let unlisted = self.0.extract_if(.., |number, _| !fired.contains_key(number));
+        for (number, logged) in unlisted.filter(|(_, logged)| logged.end.is_none()) {
+            // The alarm is no longer listed, so the reason why it ended is unknown.
+            let mut event = logged.next("good", RESOLVED, format!("No longer ringing: {}", logged.firing.text));
+            if !is_watched(logged.rule.as_deref(), &event) {
+                event.level = "warn".into();
+                event.text += "; its rule or its subject was removed";
+            } else if number > alarms.last {
+                // The region has never given this number, so its alarms have begun anew.
+                event.level = "warn".into();
+                event.text += "; its state was lost in a restore or recovery";
             }
-            is_present
-        });
-        self.rules.retain(|number, _| fired.contains_key(number));
-        self.causes.retain(|number, _| fired.contains_key(number));
+            new_events.push(event);
+        }
         new_events
+    }
+}
+
+impl Logged {
+    fn new(firing: Event) -> Self {
+        Self { firing, seen: None, end: None, cause: None, rule: None }
+    }
+
+    /// Whether another alarm has got its number: a restored cluster gives numbers a second time.
+    fn is_of_earlier_alarm(&self, alarm: &Alarm) -> bool {
+        let Some(end) = &self.end else { return false };
+        let has_rung_since = end.state_since.is_some() && alarm.rang.map(rfc3339) > end.state_since;
+        alarm.state == State::Ringing || has_rung_since
+    }
+
+    /// The events of what has happened to the alarm since it was last listed.
+    fn update(&mut self, region: &str, alarm: &Alarm, names: &Names) -> Vec<Event> {
+        let mut events = Vec::new();
+        if self.end.is_some() {
+            return events;
+        }
+        self.rule.get_or_insert_with(|| alarm.rule.clone());
+        let id = self.firing.alarm.clone().unwrap_or_default();
+
+        let cause =
+            if alarm.state == State::Ringing && alarm.unsure.is_none() { alarm.observation.cause } else { None };
+        let has_other_cause = cause.zip(self.cause).is_some_and(|(now, before)| now != before);
+        self.cause = cause.or(self.cause);
+
+        // A further excursion moves `since`, and a repetition does not. An event of 0.2.0 has only its own time.
+        let logged_since = self.firing.state_since.as_ref().unwrap_or(&self.firing.time);
+        if has_other_cause || rfc3339(alarm.since) > *logged_since {
+            self.firing = firing_event(&id, region, alarm, names);
+            events.push(self.firing.clone());
+        }
+
+        if let Some(time) = alarm.seen.map(rfc3339)
+            && !self.has_acknowledgement(&time)
+        {
+            let mut event = self.next("info", SEEN, format!("Acknowledged: {}", self.firing.text));
+            event.text.extend(alarm.seen_by.iter().map(|by| format!("; acknowledged by {by}")));
+            event.state_since = Some(time);
+            self.seen = Some(event.clone());
+            events.push(event);
+        }
+
+        if alarm.state == State::Over {
+            let level = if alarm.ended.is_some() { "warn" } else { "good" };
+            let mut event = self.next(level, RESOLVED, sentence(&id, region, alarm, names));
+            event.state_since = alarm.over.map(rfc3339);
+            self.end = Some(event.clone());
+            events.push(event);
+        }
+        events
+    }
+
+    /// Whether the acknowledgement of this time is logged.
+    fn has_acknowledgement(&self, time: &str) -> bool {
+        self.seen.as_ref().is_some_and(|seen| match &seen.state_since {
+            Some(logged) => logged == time,
+            None => *time <= *seen.time,
+        })
+    }
+
+    /// A further event with the alarm's subject.
+    fn next(&self, level: &str, kind: &str, text: String) -> Event {
+        Event { level: level.into(), kind: kind.into(), text, state_since: None, ..self.firing.clone() }
     }
 }
 
@@ -121,18 +192,10 @@ fn firing_event(id: &str, region: &str, alarm: &Alarm, names: &Names) -> Event {
         gateway: subject.gateway.clone().or(sensor.map(|(gateway, _)| gateway.to_owned())),
         channel: sensor.map(|(_, channel)| written(channel).into_owned()),
         alarm: Some(id.to_owned()),
+        state_since: Some(rfc3339(alarm.since)),
         text: sentence(id, region, &Alarm { state: State::Ringing, observation, ..alarm.clone() }, names),
         ..Event::default()
     }
-}
-
-/// Advances to an alarm's next event, which keeps the subject of the previous one.
-fn next(known: &mut Event, kind: &str) -> Event {
-    // The alarm is no longer listed, so the reason why it ended is unknown.
-    let (level, prefix) = if kind == SEEN { ("info", SEEN_PREFIX) } else { ("good", "No longer ringing: ") };
-    let text = format!("{prefix}{}", known.text.trim_start_matches(SEEN_PREFIX));
-    *known = Event { level: level.into(), kind: kind.into(), text, ..known.clone() };
-    known.clone()
 }
 
 #[cfg(test)]
@@ -162,6 +225,11 @@ mod tests {
             ..Alarm::default()
         };
         Alarms { last: 7, alarms: vec![alarm], ..Alarms::default() }
+    }
+
+    /// The alarms after that one has been dropped from the list.
+    fn unlisted() -> Alarms {
+        Alarms { last: 7, ..Alarms::default() }
     }
 
     #[test]
@@ -207,8 +275,82 @@ mod tests {
             let is_watched = |rule: Option<&str>, _: &Event| rule == Some(remaining_rule);
             let mut tracker = AlarmEvents::default();
             tracker.update("main", "", &alarm(State::Ringing, false), &Names::default(), is_watched);
-            tracker.update("main", "", &Alarms::default(), &Names::default(), is_watched).remove(0).level
+            tracker.update("main", "", &unlisted(), &Names::default(), is_watched).remove(0).level
         };
         assert_eq!(["too warm", "too cold"].map(level_of_end), ["good", "warn"]);
+    }
+
+    /// Alarm 7, whose excursion began at `since` and was acknowledged at `seen`, after this many messages.
+    fn ringing_alarm(since: u64, seen: Option<u64>, news: u64) -> Alarms {
+        let mut alarms = alarm(State::Ringing, false);
+        let alarm = &mut alarms.alarms[0];
+        alarm.since = Wall::from_millis(since);
+        alarm.seen = seen.map(Wall::from_millis);
+        alarm.seen_by = seen.map(|time| format!("Jürgen {time}"));
+        alarm.news = news;
+        alarms
+    }
+
+    fn update(tracker: &mut AlarmEvents, alarms: &Alarms) -> Vec<Event> {
+        tracker.update("main", "", alarms, &Names::default(), |_, _| true)
+    }
+
+    #[test]
+    fn each_further_excursion_and_acknowledgement_is_logged_once_and_no_repetition_is() {
+        let steps: [(_, &[&str]); 8] = [
+            (ringing_alarm(10, None, 1), &[FIRING]),
+            (ringing_alarm(10, None, 2), &[]),
+            (ringing_alarm(10, Some(20), 2), &[SEEN]),
+            (ringing_alarm(30, None, 3), &[FIRING]),
+            (ringing_alarm(40, Some(50), 4), &[FIRING, SEEN]),
+            // The acknowledgement expires.
+            (ringing_alarm(40, None, 5), &[]),
+            (ringing_alarm(40, Some(60), 5), &[SEEN]),
+            (ringing_alarm(40, Some(60), 5), &[]),
+        ];
+
+        for restarts in [false, true] {
+            let mut tracker = AlarmEvents::default();
+            let mut log = Vec::new();
+            for (alarms, expected) in &steps {
+                if restarts {
+                    tracker = AlarmEvents::after(log.iter());
+                }
+                let events = update(&mut tracker, alarms);
+                assert_eq!(Vec::from_iter(events.iter().map(|event| event.kind.as_str())), *expected);
+                log.extend(events);
+            }
+            assert_eq!(log[5].text, format!("Acknowledged: {}; acknowledged by Jürgen 60", log[0].text));
+        }
+    }
+
+    #[test]
+    fn the_events_of_the_last_release_are_not_repeated_and_hide_no_later_one() {
+        let mut log = update(&mut AlarmEvents::default(), &ringing_alarm(10, Some(20), 1));
+        for event in &mut log {
+            event.state_since = None;
+            event.time = rfc3339(Wall::from_millis(21));
+        }
+
+        let mut tracker = AlarmEvents::after(log.iter());
+        assert_eq!(update(&mut tracker, &ringing_alarm(10, Some(20), 1)), []);
+        assert_eq!(update(&mut tracker, &ringing_alarm(30, Some(40), 2)).len(), 2);
+    }
+
+    #[test]
+    fn an_alarm_with_the_number_of_one_from_before_a_restore_is_logged() {
+        let mut tracker = AlarmEvents::default();
+        let log =
+            [update(&mut tracker, &ringing_alarm(10, None, 1)), update(&mut tracker, &Alarms::default())].concat();
+
+        let events = update(&mut AlarmEvents::after(log.iter()), &ringing_alarm(30, None, 1));
+        assert_eq!(Vec::from_iter(events.iter().map(|event| event.kind.as_str())), [FIRING]);
+    }
+
+    #[test]
+    fn an_alarm_that_a_restore_has_dropped_is_no_good_news() {
+        let log = update(&mut AlarmEvents::default(), &ringing_alarm(10, None, 1));
+        let level_of_end = |alarms: Alarms| update(&mut AlarmEvents::after(log.iter()), &alarms).remove(0).level;
+        assert_eq!([unlisted(), Alarms::default()].map(level_of_end), ["good", "warn"]);
     }
 }

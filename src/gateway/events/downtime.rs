@@ -56,7 +56,7 @@ impl Events {
             let ended = last_write.max(last_event.unwrap_or_default()).min(now);
 
             let (level, text) = if last_run.is_unfinished {
-                ("bad", format!("{node} has crashed, was killed or lost power"))
+                ("bad", format!("{node} has crashed, was killed or lost power after this time, its last sign of life"))
             } else {
                 ("info", format!("{node} is not running, and records no events"))
             };
@@ -109,6 +109,16 @@ mod tests {
         assert_eq!(run(dir.path(), crash), ["bad gateway_off", "info gateway_started"]);
         assert_eq!(run(dir.path(), stop), ["bad gateway_off", "info gateway_started"]);
         assert_eq!(run(dir.path(), stop), ["info gateway_started"]);
+    }
+
+    #[test]
+    fn a_crash_is_said_to_have_come_after_its_time() {
+        let dir = tempfile::tempdir().unwrap();
+        run(dir.path(), crash);
+        run(dir.path(), stop);
+
+        let crashes = Events::open(Some(dir.path())).list(|event| event.kind == "gateway_off");
+        assert!(crashes[0].text.contains("after this time"), "{}", crashes[0].text);
     }
 
     #[test]

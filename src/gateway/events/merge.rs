@@ -116,6 +116,9 @@ impl Occurrences {
                 occurrence.records.push((gateway.to_owned(), time));
             }
             occurrence.event.term = occurrence.event.term.or(event.term);
+            if occurrence.event.state_since.is_none() {
+                occurrence.event.state_since.clone_from(&event.state_since);
+            }
             return occurrence.number;
         }
 
@@ -171,7 +174,11 @@ impl Record<'_> {
             let mut candidates = neighbours.chain(is_lagging.then(|| position - 2));
             candidates.find(|at| is_open(&known[*at]) && self.may_have_noticed(&known[*at]))
         } else {
-            known.iter().position(is_open)
+            // An alarm has several events of one kind. Where their times are unknown, their order decides.
+            let is_same = |it: &Occurrence| it.event.state_since == event.state_since;
+            let may_be_same = |it: &Occurrence| it.event.state_since.is_none() || event.state_since.is_none();
+            let same = known.iter().position(|it| is_open(it) && is_same(it));
+            same.or_else(|| known.iter().position(|it| is_open(it) && may_be_same(it)))
         }
     }
 
@@ -298,5 +305,20 @@ mod tests {
         let copies = [("a", "12 gateway_lost c"), ("a", "12 gateway_lost c"), ("b", "10 gateway_lost c")];
         assert_eq!(copies.map(|(gateway, words)| seen.insert(gateway, &event(words))), [true, false, false]);
         assert!(seen.insert("b", &event("20 gateway_back c")));
+    }
+
+    #[test]
+    fn gateways_that_have_each_missed_an_acknowledgement_list_all_of_them_once() {
+        let seen = |second: u64, since: Option<&str>| Event {
+            state_since: since.map(str::to_owned),
+            ..event(&format!("{second} alarm_seen 1"))
+        };
+        let lists = [
+            ("a".to_owned(), vec![seen(10, Some("first")), seen(21, Some("second"))]),
+            ("b".to_owned(), vec![seen(20, Some("second")), seen(30, Some("third"))]),
+            ("older version".to_owned(), vec![seen(9, None)]),
+        ];
+        let texts: Vec<String> = merge("a", &lists).into_iter().map(|event| event.text).collect();
+        assert_eq!(texts, ["9 alarm_seen 1", "20 alarm_seen 1", "30 alarm_seen 1"]);
     }
 }
