@@ -1,8 +1,9 @@
 //! The backup file: a checkpoint's document, its readings and the history, as JSON lines.
 //!
 //! The SHA-256 of the first line is the checkpoint's hash, and its `body` field is the SHA-256 of the readings. History
-//! lines begin with `{"history":`, and the last one has the hash of all the others. They include the roster, and a
-//! marker line before the history of each additional region. Rules that the checkpoint names by hash are such a line too.
+//! lines begin with `{"history":`, and the last one has the hash of all the others. They include the roster with the
+//! record of alarms, and a marker line before the history of each additional region. Rules that the checkpoint names by
+//! hash are such a line too.
 //!
 //! Earlier releases refuse a new kind of line and ignore a new field, so the format grows only by fields.
 
@@ -23,6 +24,7 @@ use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::roster::Roster;
 use sensorctl_core::series::Header;
 use sensorctl_core::time::Wall;
+use sensorctl_gateway::api::events::Event;
 use sensorctl_gateway::api::fleet::RosterBackup;
 
 /// Why a backup cannot be read or restored.
@@ -102,8 +104,13 @@ enum Line {
     },
     /// The rules that the checkpoint names by hash. Earlier releases could not use them.
     Rules { text: String },
-    /// Who belongs to the cluster.
-    Roster(RosterBackup),
+    /// Who belongs to the cluster, and the events of the alarms of the checkpoint's region.
+    Roster {
+        #[serde(flatten)]
+        roster: RosterBackup,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        events: Vec<Event>,
+    },
     /// The history that follows is that of this region.
     Region { name: RegionId },
     /// The last line, with the hash of all earlier history lines.
@@ -158,8 +165,8 @@ impl<W: Write> HistoryWriter<W> {
         self.write(&Line::Tail { chain, segments: Vec::new(), until: Some(time.until), former: time.is_former })
     }
 
-    pub(crate) fn roster(&mut self, roster: RosterBackup) -> io::Result<()> {
-        self.write(&Line::Roster(roster))
+    pub(crate) fn roster(&mut self, roster: RosterBackup, events: Vec<Event>) -> io::Result<()> {
+        self.write(&Line::Roster { roster, events })
     }
 
     pub(crate) fn rules(&mut self, body: &Body) -> io::Result<()> {
@@ -195,6 +202,8 @@ pub(crate) struct Contents {
     pub has_history: bool,
     rules: Option<Body>,
     pub roster: Option<RosterBackup>,
+    /// The record of the alarms of the checkpoint's region.
+    pub events: Vec<Event>,
     /// The regions whose history follows that of the checkpoint's region.
     pub regions: Vec<RegionId>,
     /// The blocks whose payload is missing although retention has not deleted it, with their additional region.
@@ -301,7 +310,10 @@ pub(crate) fn read_with_offsets(
             Line::Tail { chain, segments, .. } => {
                 keep(contents.regions.last(), Keep::Copy { chain, segments }, offset).map_err(BackupError::Restore)?
             }
-            Line::Roster(roster) => contents.roster = Some(roster),
+            Line::Roster { roster, events } => {
+                contents.roster = Some(roster);
+                contents.events = events;
+            }
             Line::Region { name } => contents.regions.push(name),
             Line::End { sum: written } if written == sum => is_complete = true,
             Line::End { .. } => return Err(BackupError::HistoryAltered),
@@ -363,5 +375,18 @@ mod tests {
         assert_eq!(read(&text), Ok(("{}\n".to_owned(), vec![Keep::Copy { chain, segments }])));
         assert!(read(&text.replace("AQID", "AQIE")).unwrap_err().contains("changed"));
         assert!(read(&text[..text.rfind(HISTORY).unwrap()]).unwrap_err().contains("cut short"));
+    }
+
+    #[test]
+    fn the_record_of_alarms_and_the_own_address_are_only_further_fields_of_the_roster() {
+        let released = r#"{"history":"roster","cluster":"c","node":"gw-1","addr":"10.0.0.1:7401","lines":{}}"#;
+        let Ok(Line::Roster { roster, events }) = serde_json::from_str(released) else { panic!("no roster") };
+        assert_eq!((roster.is_own_addr, events), (false, Vec::new()));
+
+        let events = vec![Event { text: "Kühlraum".into(), ..Event::default() }];
+        let line = Line::Roster { roster: RosterBackup { is_own_addr: true, ..roster }, events };
+        let written = serde_json::to_string(&line).unwrap();
+        let further = written.strip_prefix(released.strip_suffix('}').unwrap()).unwrap();
+        assert!(further.starts_with(r#","is_own_addr":true,"events":[{"#) && further.contains("Kühlraum"), "{written}");
     }
 }

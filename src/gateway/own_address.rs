@@ -3,10 +3,10 @@
 //! `advertise` may also be the address of a router, a container's host or a VPN, and those must stay. So it is replaced
 //! only if it was once the address of this machine's default route, and the machine no longer has it.
 
-use std::fs;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
 use tracing::warn;
 
@@ -50,16 +50,43 @@ impl OwnAddress {
 
     fn present(&self) -> Option<IpAddr> {
         let ip = self.configured.ip();
-        choose(ip, UdpSocket::bind((ip, 0)).is_ok(), default_route_address(), &self.file)
+        choose(ip, is_assigned(ip), default_route_address(), &self.file)
     }
+}
+
+/// Whether an advertised address is that of this machine's default route, or once was.
+pub(crate) fn is_own(addr: &str, data_dir: Option<&Path>) -> bool {
+    let Ok(ip) = addr.parse().map(|addr: SocketAddr| addr.ip()) else { return false };
+    default_route_address() == Some(ip) || data_dir.is_some_and(|dir| is_recorded(ip, &dir.join(FILE)))
+}
+
+/// Records that an address was that of the default route of the machine on which the gateway ran before a restore.
+///
+/// # Errors
+/// If the data directory cannot be written.
+pub fn record_restored(ip: IpAddr, data_dir: &Path) -> io::Result<()> {
+    record(ip, &data_dir.join(FILE))
+}
+
+/// Whether this machine has an address.
+pub fn is_assigned(ip: IpAddr) -> bool {
+    UdpSocket::bind((ip, 0)).is_ok()
+}
+
+fn record(ip: IpAddr, file: &Path) -> io::Result<()> {
+    sensorctl_runtime::file::replace(file, format!("{ip}\n").as_bytes())
+}
+
+fn is_recorded(ip: IpAddr, file: &Path) -> bool {
+    fs::read_to_string(file).is_ok_and(|text| text.trim().parse() == Ok(ip))
 }
 
 /// The address to advertise; `None` if there is no reason to change the one in use.
 fn choose(configured: IpAddr, is_assigned: bool, default_route: Option<IpAddr>, file: &Path) -> Option<IpAddr> {
-    let was_own = fs::read_to_string(file).is_ok_and(|text| text.trim().parse() == Ok(configured));
+    let was_own = is_recorded(configured, file);
     if !was_own && default_route == Some(configured) {
         // It is tried again at the next poll.
-        let _ = sensorctl_runtime::file::replace(file, format!("{configured}\n").as_bytes());
+        let _ = record(configured, file);
     }
     if is_assigned {
         Some(configured)
@@ -94,5 +121,16 @@ mod tests {
         assert_eq!(choose(old, false, None, &file), None, "a cable that is unplugged");
         assert_eq!(choose(old, false, Some(new), &file), Some(new));
         assert_eq!(choose(old, true, Some(new), &file), Some(old));
+    }
+
+    #[test]
+    fn a_restore_replaces_the_address_of_the_former_machine_and_keeps_a_name_or_a_router() {
+        let dir = tempfile::tempdir().unwrap();
+        let [former, spare]: [IpAddr; 2] = ["198.51.100.2", "198.51.100.9"].map(|ip| ip.parse().unwrap());
+        record_restored(former, dir.path()).unwrap();
+
+        assert_eq!(choose(former, false, Some(spare), &dir.path().join(FILE)), Some(spare));
+        let addrs = ["198.51.100.2:7401", "hub.example.org:7401", "203.0.113.77:7401"];
+        assert_eq!(addrs.map(|addr| is_own(addr, Some(dir.path()))), [true, false, false]);
     }
 }

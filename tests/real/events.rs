@@ -233,3 +233,40 @@ fn each_short_alarm_is_listed_once_at_each_gateway() {
         assert_eq!(["alarm_rings", "alarm_over"].map(|kind| of_kind(&list, kind).len()), [5, 5], "{list}");
     }
 }
+
+#[test]
+fn a_restore_brings_back_the_record_of_alarms_and_later_alarms_join_it() {
+    let c = Cluster::of(1).started();
+    let file = c.home.path().join("backup").display().to_string();
+    let record = || {
+        let list = c.json(&["events"]);
+        Vec::from_iter(list["events"].as_array().unwrap().iter().filter(|event| event["alarm"].is_string()).cloned())
+    };
+    let after = |count: usize| c.until("the event is listed", || Some(record()).filter(|events| events.len() == count));
+    let without_ids =
+        |events: &[Value]| Vec::from_iter(events.iter().map(|it| [it["time"].clone(), it["text"].clone()]));
+
+    watch_freezer(&c, "gw-1");
+    c.ok(&["put", "freezer", "-5"]);
+    after(1);
+    c.ok(&["alarms", "acknowledge", "thaw"]);
+    c.ok(&["put", "freezer", "-20", "--ack", "checkpoint"]);
+    let before = after(3);
+    let written = c.json(&["backup", &file]);
+    assert_eq!([&written["gateway"], &written["address"]], ["gw-1", &c.peers[0]]);
+    c.ok(&["checkpoint", "verify", &file]);
+
+    c.ok(&["cluster", "stop"]);
+    std::fs::remove_dir_all(c.dir("gw-1").join("data")).unwrap();
+    let printed = c.fails(0, &["restore", &file]);
+    assert!(printed.contains(&format!("gw-1 advertises {}\n", c.peers[0])), "{printed}");
+    c.ok(&["cluster", "start", "--detach"]);
+    assert_eq!(without_ids(&record()), without_ids(&before));
+
+    c.ok(&["put", "freezer", "-4"]);
+    assert_eq!(after(4)[3]["kind"], "alarm_rings");
+
+    // The next backup has each event once, although the former file has three of them too.
+    c.run(&["backup", &file]);
+    assert_eq!(std::fs::read_to_string(&file).unwrap().matches("\"kind\":\"alarm_").count(), 4);
+}

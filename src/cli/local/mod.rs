@@ -9,3 +9,4 @@ mod node_file;
 pub mod partition;
 pub mod process;
 pub(crate) mod restore;
+pub(crate) mod restored_address;

@@ -1,4 +1,4 @@
-//! Adds the history in a backup to that of a stopped gateway.
+//! Adds the history and the record of alarms in a backup to those of a stopped gateway.
 //!
 //! Invariant: the whole backup fits, or nothing is written. A history that is full would delete its oldest readings.
 
@@ -6,13 +6,14 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::backup_file::read_file;
+use crate::backup_file::{Contents, read_file};
 use crate::error::CliError;
 use crate::print::output::{print_note, size};
 use sensorctl_core::id::{ChainId, Hash, RegionId, StoreId};
 use sensorctl_core::keeping::Keep;
 use sensorctl_core::time::Wall;
 use sensorctl_gateway::config::NodeConfig;
+use sensorctl_gateway::events::alarm_record;
 use sensorctl_runtime::history::{self, History};
 use sensorctl_runtime::storage::Depth;
 
@@ -30,6 +31,12 @@ pub(crate) struct Restored {
     pub blocks: BTreeSet<Hash>,
     /// Since when the disk has kept this gateway's history.
     pub disk_since: Option<Wall>,
+}
+
+/// Adds the backup's events of alarms to the log in a data directory. Returns how many the log has lacked.
+pub(crate) fn alarm_record(dir: &Path, contents: &Contents) -> Result<usize, CliError> {
+    alarm_record::restore(dir, &contents.events)
+        .map_err(|error| CliError::because("the record of alarms is not restored", &error))
 }
 
 impl Part<'_> {

@@ -8,7 +8,7 @@ use crate::backup_file::{BackupError, Contents, read, read_file};
 use crate::context::Context;
 use crate::error::CliError;
 use crate::local::losses::Losses;
-use crate::local::restore::Part;
+use crate::local::restore::{self, Part};
 use crate::local::{keys, process};
 use crate::print::output::print_note;
 use crate::signals::wait_for;
@@ -81,7 +81,7 @@ async fn add_history(
     contents: &Contents,
     checkpoint: &Document,
 ) -> Result<(), CliError> {
-    let restore = |config: &NodeConfig| {
+    let add_to = |config: &NodeConfig| {
         let region = &config.params.region;
         if region != first && !contents.regions.contains(region) {
             return Err(CliError::failed(format!("{} has no history of region {region}", args.file.display())));
@@ -92,6 +92,9 @@ async fn add_history(
         let opened = Storage::open(dir)?;
         let part = Part { file: &args.file, region: (region != first).then_some(region) };
         let restored = part.restore(config, opened.identity.id)?;
+        if region == first {
+            restore::alarm_record(dir, contents)?;
+        }
         print_note(&format!("{} has the history of region {region} from the backup", config.params.node));
 
         let mut roster = opened.recovered.roster;
@@ -106,7 +109,7 @@ async fn add_history(
     };
 
     if let Some(path) = &args.config {
-        return restore(&recover::load_with_environment(path)?);
+        return add_to(&recover::load_with_environment(path)?);
     }
 
     let cluster = cx.local_cluster(args.named.name.as_deref())?;
@@ -119,7 +122,7 @@ async fn add_history(
 
     let was_running = !process::running(&cluster).is_empty();
     process::stop(&[node]).await;
-    let outcome = restore(&config);
+    let outcome = add_to(&config);
     if was_running {
         process::run_node(node, &[]).await?;
     }

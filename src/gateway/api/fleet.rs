@@ -35,6 +35,9 @@ pub struct RosterBackup {
     /// Hashes of keys and tokens, each with its line of the roster.
     #[schemars(with = "serde_json::Map<String, serde_json::Value>")]
     pub lines: BTreeMap<Hash, Line>,
+    /// True if `addr` is that of the machine's default route. A restore on another machine replaces such an address.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_own_addr: bool,
     /// With `?key=true`, from a gateway of a fleet's hub: its private key. Sites and clients trust a hub that is restored
     /// with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

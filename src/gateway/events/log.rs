@@ -68,6 +68,21 @@ impl Log {
         id
     }
 
+    /// Puts earlier events in their places by time, with new numbers, and syncs the file.
+    pub(super) fn insert(&mut self, dir: &Path, earlier: Vec<Event>) -> io::Result<()> {
+        for event in earlier {
+            let position = self.events.iter().rposition(|logged| logged.time <= event.time).map_or(0, |last| last + 1);
+            self.events.insert(position, Event { id: self.next, ..event });
+            self.next += 1;
+        }
+        self.forget_oldest();
+
+        let path = dir.join(FILE);
+        let file = self.rewrite(&path)?;
+        self.file = Some((path, file));
+        Ok(())
+    }
+
     fn forget_oldest(&mut self) {
         let excess = self.events.len().saturating_sub(EVENTS_MAX);
         self.events.drain(..excess);

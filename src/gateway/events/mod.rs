@@ -14,6 +14,7 @@ mod merge;
 mod outages;
 mod recovery;
 mod alarms;
+pub mod alarm_record;
 mod watch;
 
 use std::path::{Path, PathBuf};

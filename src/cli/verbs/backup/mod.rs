@@ -1,4 +1,5 @@
-//! `sensorctl backup`: a checkpoint with its readings, the roster and the history in one [file](crate::backup_file).
+//! `sensorctl backup`: a checkpoint with its readings, the roster, the record of alarms and the history in one
+//! [file](crate::backup_file).
 //!
 //! Invariant: no reading of the file that is replaced gets lost, unless retention has deleted it from the cluster.
 
@@ -36,20 +37,24 @@ use sensorctl_core::ledger::document::Document;
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::events::Event;
 use sensorctl_gateway::api::fleet::RosterBackup;
-use sensorctl_gateway::api::model::{CheckpointRow, Status};
+use sensorctl_gateway::api::model::{CheckpointRow, NodeStatus, Status};
+use sensorctl_gateway::events::alarm_record;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::file;
 
 const STAMP_LEAD_MAX: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// All events that a gateway keeps.
+const EVENTS_MAX: usize = 5000;
 
 #[derive(Args)]
 pub struct BackupArgs {
     /// File to write
     #[arg(value_parser = values::path())]
     file: PathBuf,
-    /// Leave out the history and the roster
+    /// Leave out the history, the record of alarms and the roster
     #[arg(long)]
     no_history: bool,
     /// Also back up the history of all other regions
@@ -67,6 +72,10 @@ struct BackupSummary {
     readings: u64,
     /// Blocks of the history.
     blocks: u64,
+    /// The gateway that has given the backup, and that `restore` sets up on an empty machine.
+    gateway: String,
+    /// Where other gateways reach it.
+    address: String,
 }
 
 const COLUMNS: &[Column<BackupSummary>] = &[
@@ -75,6 +84,8 @@ const COLUMNS: &[Column<BackupSummary>] = &[
     number("checkpoint", |written| written.index.to_string()),
     number("readings", |written| written.readings.to_string()),
     number("blocks", |written| written.blocks.to_string()),
+    text("gateway", |written| written.gateway.clone()),
+    text("address", |written| written.address.clone()),
 ];
 
 pub(crate) async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
@@ -82,8 +93,14 @@ pub(crate) async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliErro
     let latest = latest_checkpoint(&client).await?;
     let checkpoint = Checkpoint::fetch(&client, &latest.hash).await?;
 
+    let roster = if args.no_history { None } else { Some(roster(&client).await?) };
+    let (gateway, address) = match &roster {
+        Some(roster) => (roster.node.clone(), roster.addr.clone()),
+        None => client.get(&endpoints::NODE, TIMEOUT).await.map(|node| (node.id, node.addr))?,
+    };
+
     let part = with_suffix(&args.file, ".part");
-    let (blocks, missing) = write_backup(&client, &args, &checkpoint, &part).await.map_err(|error| {
+    let (blocks, missing) = write_backup(&client, &args, &checkpoint, roster, &part).await.map_err(|error| {
         let _ = std::fs::remove_file(&part);
         CliError { message: format!("cannot write {}: {}", args.file.display(), error.message), ..error }
     })?;
@@ -96,6 +113,8 @@ pub(crate) async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliErro
         hash: latest.hash,
         readings: latest.readings,
         blocks,
+        gateway,
+        address,
     };
     output::print(cx.format, &written, std::slice::from_ref(&written), COLUMNS)?;
     if missing.is_empty() {
@@ -160,9 +179,9 @@ async fn write_backup(
     client: &Client,
     args: &BackupArgs,
     Checkpoint { bytes, document, rules }: &Checkpoint,
+    roster: Option<RosterBackup>,
     part: &Path,
 ) -> Result<(u64, Vec<String>), CliError> {
-    let roster = if args.no_history { None } else { roster(client).await? };
     let has_key = roster.as_ref().is_some_and(|roster| roster.key.is_some());
     if let Some(roster) = &roster
         && !has_key
@@ -181,16 +200,16 @@ async fn write_backup(
         lines.rules(rules)?;
     }
 
-    let (mut previous, blocks, missing) = if args.no_history {
-        if rules.is_some() {
-            lines.finish()?;
-        }
-        (Previous::without_history(&args.file), 0, Vec::new())
-    } else {
+    let (mut previous, blocks, missing) = if let Some(roster) = roster {
         let mut writer = Writer::begin(client, &args.file, document, roster, lines).await?;
         writer.write_regions(client, document, args.all).await?;
         writer.file.finish()?;
         (writer.previous, writer.blocks, writer.missing)
+    } else {
+        if rules.is_some() {
+            lines.finish()?;
+        }
+        (Previous::without_history(&args.file), 0, Vec::new())
     };
     file.flush()?;
     file.get_ref().sync_all()?;
@@ -232,32 +251,48 @@ struct Writer<W> {
 }
 
 impl<W: Write> Writer<W> {
-    /// Writes the roster, and reads the files that exist at `path`.
+    /// Reads the files that exist at `path`, and writes the roster with the record of alarms.
     async fn begin(
         client: &Client,
         path: &Path,
         checkpoint: &Document,
-        roster: Option<RosterBackup>,
-        mut file: HistoryWriter<W>,
+        roster: RosterBackup,
+        file: HistoryWriter<W>,
     ) -> Result<Self, CliError> {
         let listed = client.get(&endpoints::CHAINS, TIMEOUT).await?;
         let stores = listed.chains.iter().map(|chain| chain.store);
-        let previous = Previous::open(path, &Identity::new(checkpoint, roster.as_ref(), stores));
-        if let Some(roster) = roster {
-            file.roster(roster)?;
-        }
+        let previous = Previous::open(path, &Identity::new(checkpoint, Some(&roster), stores));
 
         // For some seconds after a restart, a gateway's stamps are ahead of its clock.
         let taken_at = checkpoint.header().taken_at.time.wall();
         let now = Clock::default().now().wall.clamp(taken_at - STAMP_LEAD_MAX, taken_at);
-        Ok(Self { file, previous, now, blocks: 0, missing: Vec::new() })
+        let mut writer = Self { file, previous, now, blocks: 0, missing: Vec::new() };
+
+        let events = writer.fetch_alarm_record(client, home_of(checkpoint)?).await?;
+        writer.file.roster(roster, events)?;
+        Ok(writer)
+    }
+
+    /// The events of a region's alarms. One gateway lacks those from while it was off, and from before its disk.
+    async fn fetch_alarm_record(&mut self, client: &Client, region: &RegionId) -> Result<Vec<Event>, CliError> {
+        let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
+        let is_asked = |node: &NodeStatus| {
+            node.id == status.answered_by || (node.region == region.as_str() && node.voter && node.is_alive())
+        };
+        let call = endpoints::EVENTS.with("limit", EVENTS_MAX).with("part", "region");
+        let answers = client.ask_each(&status, is_asked, &call, TIMEOUT).await.answers;
+        if answers.is_empty() {
+            self.missing.push("the record of alarms".to_owned());
+        }
+
+        let mut lists: Vec<_> = answers.into_iter().map(|answer| (answer.gateway, answer.body.events)).collect();
+        lists.push(("the previous backup".to_owned(), self.previous.events(region)));
+        Ok(alarm_record::of(lists))
     }
 
     /// Writes the region of the checkpoint, and then the others. Only with `all` are those fetched.
     async fn write_regions(&mut self, client: &Client, checkpoint: &Document, all: bool) -> Result<(), CliError> {
-        let GroupId::Region(home) = &checkpoint.header().group else {
-            return Err(CliError::failed("the gateway's newest checkpoint is not that of a region"));
-        };
+        let home = home_of(checkpoint)?;
         let mut writer = RegionWriter::new(self, home)?;
         writer.fetch(client).await?;
         writer.finish()?;
@@ -326,6 +361,13 @@ impl<W: Write> Writer<W> {
     }
 }
 
+fn home_of(checkpoint: &Document) -> Result<&RegionId, CliError> {
+    match &checkpoint.header().group {
+        GroupId::Region(home) => Ok(home),
+        GroupId::Top => Err(CliError::failed("the gateway's newest checkpoint is not that of a region")),
+    }
+}
+
 /// Why a region's history is not fetched.
 enum Absence {
     Expected(&'static str),
@@ -334,20 +376,13 @@ enum Absence {
 }
 
 /// The roster, with the tokens' hashes if this client may have them.
-async fn roster(client: &Client) -> Result<Option<RosterBackup>, CliError> {
+async fn roster(client: &Client) -> Result<RosterBackup, CliError> {
     match client.try_command(&endpoints::ROSTER_BACKUP.with("key", true), TIMEOUT).await {
-        Ok(roster) => Ok(Some(roster)),
-        Err(error) if error.is("not_found") => {
-            print_note(
-                "this gateway is too old to back up the member list: a cluster restored from this file may \
-                 accept any gateway or client",
-            );
-            Ok(None)
-        }
+        Ok(roster) => Ok(roster),
         Err(RequestError::Refused(_)) => {
             let roster = client.get(&endpoints::ROSTER_GATEWAYS, TIMEOUT).await?;
             print_note("only the role admin can back up tokens: after a restore from this file, make new ones");
-            Ok(Some(roster))
+            Ok(roster)
         }
         Err(error) => Err(error.into()),
     }

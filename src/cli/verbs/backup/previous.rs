@@ -15,6 +15,7 @@ use sensorctl_core::id::{ChainId, GroupId, Hash, RegionId, StoreId};
 use sensorctl_core::keeping::{Block, Keep};
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::message::history::HistoryReturn;
+use sensorctl_gateway::api::events::Event;
 use sensorctl_gateway::api::fleet::RosterBackup;
 
 /// Whose history a backup has, also after the ledger was lost: the keys and stores of the gateways.
@@ -57,6 +58,7 @@ struct Backup {
     identity: Identity,
     checkpoint: Document,
     has_key: bool,
+    events: Vec<Event>,
     regions: BTreeMap<RegionId, Section>,
 }
 
@@ -134,6 +136,13 @@ impl Previous {
         fs::rename(path, &aside)?;
         print_note(&format!("the former {} is kept as {}: {why}", path.display(), aside.display()));
         Ok(())
+    }
+
+    /// The record of a region's alarms in the replaced file.
+    pub(super) fn events(&self, region: &RegionId) -> Vec<Event> {
+        let group = GroupId::Region(region.clone());
+        let replaced = self.files.iter().find(|backup| backup.is_replaced && backup.checkpoint.header().group == group);
+        replaced.map(|backup| backup.events.clone()).unwrap_or_default()
     }
 
     pub(super) fn regions(&self) -> BTreeSet<RegionId> {
@@ -265,7 +274,7 @@ impl Backup {
 
         let identity = Identity::new(&checkpoint, contents.roster.as_ref(), stores);
         let has_key = contents.roster.is_some_and(|roster| roster.key.is_some());
-        Ok(Self { file, is_replaced: true, identity, checkpoint, has_key, regions })
+        Ok(Self { file, is_replaced: true, identity, checkpoint, has_key, events: contents.events, regions })
     }
 
     fn stored(&self, region: &RegionId, chain: &ChainId, number: u64) -> Option<StoredBlock> {

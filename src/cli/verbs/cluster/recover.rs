@@ -9,8 +9,8 @@ use crate::client::home::{LocalCluster, LocalNode};
 use crate::context::Context;
 use crate::error::{CliError, Kind, chain};
 use crate::local::losses::Losses;
-use crate::local::restore::{Part, Restored};
-use crate::local::{keys, process};
+use crate::local::restore::{self, Part, Restored};
+use crate::local::{keys, process, restored_address};
 use crate::print::time;
 use crate::verbs::cluster::ClusterName;
 use crate::verbs::node;
@@ -26,6 +26,7 @@ use sensorctl_core::ledger::document::Document;
 
 use sensorctl_gateway::api::{hash_or_index, rfc3339};
 use sensorctl_gateway::config::{NodeConfig, Overrides};
+use sensorctl_gateway::text::counted;
 use sensorctl_runtime::storage::{Opened, Recovery, Storage, Succession, hash_prefix};
 
 const LATEST: &str = "latest";
@@ -252,6 +253,8 @@ fn recover(config: &NodeConfig, args: &RecoverArgs, contents: Option<&Contents>)
     }
     let part = Part { file: Path::new(from), region: None };
     let restored = if contents.is_some() { part.restore(config, NO_STORE)? } else { Restored::default() };
+    let events = contents.map_or(Ok(0), |contents| restore::alarm_record(dir, contents))?;
+    let address = restored_address::prepare(config, dir, contents.and_then(|contents| contents.roster.as_ref()))?;
 
     // An exported checkpoint has no rules with it. The store may have them.
     let rules = contents.and_then(|contents| contents.rules(&document).ok().flatten().cloned());
@@ -292,6 +295,9 @@ fn recover(config: &NodeConfig, args: &RecoverArgs, contents: Option<&Contents>)
     if !restored.blocks.is_empty() {
         eprintln!("  with {} blocks of history from the file", restored.blocks.len());
     }
+    if events > 0 {
+        eprintln!("  with {} of alarms from the file", counted(events as u64, "event"));
+    }
     if let Some(contents) = contents
         && !contents.regions.is_empty()
     {
@@ -303,6 +309,7 @@ fn recover(config: &NodeConfig, args: &RecoverArgs, contents: Option<&Contents>)
     if !args.empty {
         eprintln!("  POSSIBLY LOST: whatever the other nodes committed or wrote after it");
     }
+    eprintln!("  {address}");
     eprintln!("  {} is its only voter; the leader adds others as they join", params.node);
     eprintln!("  the old store is kept as {}", done.set_aside.display());
 

@@ -13,6 +13,7 @@ use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::state::Api;
+use crate::own_address;
 use sensorctl_core::roster::{Grant, Line};
 
 /// Lists only gateways; token hashes are not exposed.
@@ -84,6 +85,7 @@ fn backup_of(api: &Api, is_wanted: fn(&Line) -> bool) -> Json<RosterBackup> {
         node: params.node.to_string(),
         addr: params.addr.to_string(),
         lines,
+        is_own_addr: own_address::is_own(&params.addr, api.node.storage().dir()),
         key: None,
     })
 }
