@@ -160,3 +160,71 @@ fn an_open_cluster_is_closed_without_one_failed_write() {
     });
     assert!(machine.fails(&["token", "read"]).contains("this cluster is open"));
 }
+
+/// The files of a machine that only commands write, with their texts.
+fn settings_of(machine: &Machine, gateway: &str) -> Vec<String> {
+    let folder = machine.0.path().join("clusters/greenhouse");
+    let node = folder.join("nodes").join(gateway);
+    let mut staged = String::new();
+    texts_in(&machine.0.path().join("clusters/.joining"), &mut staged);
+
+    let files = [folder.join("cluster.json"), node.join("node.toml"), node.join("process.json")];
+    files.iter().map(|file| std::fs::read_to_string(file).unwrap_or_default()).chain([staged]).collect()
+}
+
+fn token(machine: &Machine, options: &[&str]) -> String {
+    line(&machine.ok(&[&["token", "gateway"], options].concat())).remove(1)
+}
+
+#[test]
+fn init_and_join_change_nothing_when_they_are_repeated() {
+    let (first, second) = (Machine::new(), Machine::new());
+    let [first_port, second_port] = [free_row(101), free_row(101)].map(|port| port.to_string());
+    let apis = free(2);
+    let init = ["init", "greenhouse", "--address", "127.0.0.1", "--port", &first_port, "--api", &apis[0]];
+    let used = line(&first.ok(&init)).remove(1);
+    let several = token(&first, &["--uses", "3"]);
+    let join = ["join", &used, "--port", &second_port, "--api", &apis[1]];
+    assert!(!String::from_utf8(second.run(&join).stderr).unwrap().contains("new disk"));
+    assert_eq!([0, 1].map(|index| second.json(&["status"])["nodes"][index]["api"].clone()), [&*apis[0], &*apis[1]]);
+
+    let state = || (settings_of(&first, "gw-1"), settings_of(&second, "gw-2"), first.json(&["token", "ls"]));
+    let before = state();
+    assert_eq!(first.ok(&init), "", "no token is made");
+    for repeated in [&join[..], &["join", &used], &["join", &several], &["join", &several, "--name", "gw-2"]] {
+        assert_eq!(second.ok(repeated), "");
+    }
+
+    let others =
+        [["--name", "gw-9"], ["--region", "hub"], ["--port", &second_port], ["--address", "::1"], ["--api", "::"]];
+    for other in others {
+        let refusal = first.fails(&[&["init", "greenhouse"], &other[..]].concat());
+        assert!(refusal.contains("already has a gateway of greenhouse"), "{refusal}");
+    }
+    assert!(second.fails(&["join", &several, "--api", "0.0.0.0"]).contains("edit `api`"));
+    assert_eq!(state(), before);
+
+    // Neither the issuer nor the gateway itself has to run, and neither is started.
+    for machine in [&second, &first] {
+        machine.ok(&["cluster", "stop"]);
+        second.ok(&join);
+    }
+    assert!(String::from_utf8(first.run(&init).stderr).unwrap().contains("it is stopped"));
+}
+
+#[test]
+fn a_join_is_no_repetition_after_a_removal_or_with_a_new_token_for_the_name() {
+    let (first, second, spare) = (Machine::new(), Machine::new(), Machine::new());
+    let used = line(&first.ok(&["init", "greenhouse", "--address", "127.0.0.1", "--port", &port()])).remove(1);
+    second.ok(&["join", &used, "--port", &port()]);
+    assert!(second.ok(&["join", &token(&first, &["--name", "gw-2"])]).contains("gw-2 has joined"));
+
+    second.ok(&["cluster", "stop"]);
+    let replaced = spare.run(&["join", &token(&first, &["--name", "gw-2"]), "--port", &port()]);
+    let notes = String::from_utf8(replaced.stderr).unwrap();
+    assert!(notes.contains("sources, receivers and outputs"), "{notes}");
+    assert!(second.fails(&["join", &used]).contains("used this token"));
+
+    first.ok(&["remove", "gw-2", "--force"]);
+    assert!(spare.ok(&["join", &token(&first, &[])]).contains("gw-2 has joined"));
+}

@@ -16,12 +16,22 @@ pub struct ClusterIdentity {
     pub name: String,
     /// The keys of its present and former gateways. A cluster that was never closed has none.
     pub keys: BTreeSet<Hash>,
+    /// Those of the keys that were removed. 0.2.0 does not say.
+    #[serde(default)]
+    removed: Option<BTreeSet<Hash>>,
 }
 
 impl ClusterIdentity {
     pub fn new(name: &str, roster: &Roster) -> Self {
-        let keys = roster.lines().filter(|(_, line)| line.assignment().is_some()).map(|(key, _)| *key).collect();
-        Self { name: name.to_owned(), keys }
+        let lines = || roster.lines().filter(|(_, line)| line.assignment().is_some());
+        let keys = lines().map(|(key, _)| *key).collect();
+        let removed = lines().filter(|(_, line)| !line.holds()).map(|(key, _)| *key).collect();
+        Self { name: name.to_owned(), keys, removed: Some(removed) }
+    }
+
+    /// Whether the gateway with this key belongs to the cluster now. `None` if that is not known.
+    pub fn has_member(&self, key: &Hash) -> Option<bool> {
+        Some(!self.removed.as_ref()?.contains(key) && self.keys.contains(key))
     }
 
     /// Whether `found` is this cluster, perhaps at a later time. Without a known key, the name decides.
@@ -39,6 +49,7 @@ mod tests {
         let cluster = |name: &str, keys: &[u8]| ClusterIdentity {
             name: name.to_owned(),
             keys: keys.iter().map(|key| Hash::of(&[*key])).collect(),
+            removed: None,
         };
         assert!(cluster("shop", &[1, 2]).matches(&cluster("shop", &[1, 3])), "restored from an older backup");
         assert!(cluster("shop", &[]).matches(&cluster("shop", &[1])), "closed since");

@@ -12,7 +12,9 @@ use crate::local::keys::founding_roster;
 use crate::local::process;
 use crate::print::output::print_note;
 use crate::values;
+use crate::verbs::membership::api_address::ApiAddress;
 use crate::verbs::membership::arrival::until;
+use crate::verbs::membership::existing::{Existing, Wanted};
 use crate::verbs::membership::host::{Host, own_address};
 use crate::verbs::membership::{Gateway, print_location, require_new, staging_dir};
 use crate::verbs::token;
@@ -41,10 +43,24 @@ pub struct InitArgs {
     /// Port for other gateways [default: the first free one from 7401]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1024..=60000))]
     port: Option<u16>,
+    /// Where to listen for clients; 0.0.0.0 lets other computers use the API, with a token [default: 127.0.0.1, 100 above --port]
+    #[arg(long, value_name = "IP[:PORT]")]
+    api: Option<ApiAddress>,
 }
 
 pub(crate) async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
+    let wanted = Wanted {
+        name: Some(&args.name),
+        port: args.port,
+        region: Some(&args.region),
+        address: args.address.as_ref(),
+        api: args.api,
+    };
+    if let Some(existing) = Existing::all(cx, &wanted).await.iter().find(|gateway| gateway.cluster == args.cluster) {
+        return existing.confirm(&wanted);
+    }
     require_new(cx, &args.cluster)?;
+
     let host = match args.address {
         Some(host) => host,
         None if let Some(ip) = own_address() => {
@@ -70,10 +86,11 @@ pub(crate) async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
         roster: founding_roster(&args.name, identity.key()),
     };
 
-    let node = Gateway { welcome, host, port: args.port, data, uplink: UplinkKind::Unmetered, direct_links: None }
+    let api = args.api.unwrap_or_default();
+    let node = Gateway { welcome, host, port: args.port, api, data, uplink: UplinkKind::Unmetered, direct_links: None }
         .install(cx)?;
     process::run_node(&node, &[]).await?;
-    let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(args.cluster.clone()) });
+    let client = Client::new(Target { addrs: vec![node.current_api()], cluster: Some(args.cluster.clone()) });
     until(&client, LEADER_TIMEOUT, |status| status.leader.is_some()).await?;
 
     print_note(&format!(

@@ -12,15 +12,16 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::local::process;
 use crate::poll;
-use crate::print::output::print_note;
+use crate::print::output::{print_note, print_notes};
 use crate::print::time;
 use crate::verbs::majority;
+use crate::verbs::membership::api_address::ApiAddress;
+use crate::verbs::membership::existing::{self, Existing, Wanted};
 use crate::verbs::membership::host::Host;
-use crate::verbs::membership::{Gateway, arrival, free_ports_for, print_location, rejoin, staging_dir};
+use crate::verbs::membership::{Gateway, arrival, free_ports_for, new_disk_note, print_location, rejoin, staging_dir};
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::roster::{NotAdmitted, Roster, Welcome};
 use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::Status;
 use sensorctl_runtime::access::{ClusterIdentity, Identity, Kind, Token};
 use sensorctl_runtime::history::lost;
 use sensorctl_runtime::transport;
@@ -31,8 +32,6 @@ use std::path::{Path, PathBuf};
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the new gateway may take to see that its former name is gone.
 const FORGET_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a running gateway of this machine may take to show that it is still a member.
-const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub struct JoinArgs {
@@ -54,15 +53,34 @@ pub struct JoinArgs {
     /// Port for other gateways [default: the first free one from 7401]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1024..=60000))]
     port: Option<u16>,
+    /// Where to listen for clients; 0.0.0.0 lets other computers use the API, with a token [default: 127.0.0.1, 100 above --port]
+    #[arg(long, value_name = "IP[:PORT]")]
+    api: Option<ApiAddress>,
     /// Rejoin with this machine's existing gateway, keeping its name and history, for instance after a restore of the hub
-    #[arg(long, conflicts_with_all = ["region", "address", "port"])]
+    #[arg(long, conflicts_with_all = ["region", "address", "port", "api"])]
     rejoin: bool,
 }
 
 pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     let token = gateway_token(&args)?;
+    args.api.map_or(Ok(()), ApiAddress::check)?;
     let data = staging_dir(cx, &token.id().short())?;
     let identity = Identity::open(&data).map_err(|error| CliError::failed(error.to_string()))?;
+
+    let wanted = Wanted {
+        name: args.name.as_ref(),
+        port: args.port,
+        region: args.region.as_ref(),
+        address: args.address.as_ref(),
+        api: args.api,
+    };
+    if !args.rejoin
+        && let Some(existing) = Existing::joined(cx, &token, &wanted, &identity).await
+    {
+        std::fs::remove_dir_all(&data)?;
+        return existing.confirm(&wanted);
+    }
+
     let (welcome, ip) = if args.rejoin {
         request_readmission(cx, &token, args.name.clone(), &identity, &data).await?
     } else {
@@ -76,12 +94,13 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     let former_names: Vec<String> =
         cx.home.cluster(&name).into_iter().flat_map(|cluster| cluster.nodes).map(|node| node.id).collect();
     let roster: Roster = welcome.roster.iter().cloned().collect();
+    let api = args.api.unwrap_or_default();
     let gateway =
-        Gateway { welcome, host, port: args.port, data, uplink: token.uplink, direct_links: token.direct_links };
+        Gateway { welcome, host, port: args.port, api, data, uplink: token.uplink, direct_links: token.direct_links };
     let own = install(cx, gateway, &args).await?;
     process::run_node(&own, &[]).await?;
 
-    let client = Client::new(Target { addrs: vec![own.api.clone()], cluster: Some(name.clone()) });
+    let client = Client::new(Target { addrs: vec![own.current_api()], cluster: Some(name.clone()) });
     let (status, delay) = arrival::wait(&client, region.as_str(), JOIN_TIMEOUT).await?;
 
     if former_names.contains(&own.id) && !status.nodes.iter().any(|known| known.id == own.id && known.voter) {
@@ -198,15 +217,14 @@ async fn request_admission(
 /// Whether a gateway of this machine runs and has a link to another, which a removed one has not.
 async fn is_connected(cluster: &LocalCluster, node: &LocalNode) -> bool {
     let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(cluster.name.clone()) });
-    let sees_other =
-        |status: &Status| status.nodes.iter().any(|other| other.id != node.id && other.liveness == "alive");
-    process::runs(node) && arrival::until(&client, MEMBER_TIMEOUT, sees_other).await.is_ok()
+    process::runs(node) && existing::is_connected(&client).await
 }
 
 /// Fails if a further gateway on this machine would find no free ports.
 fn check_ports(cx: &Context, args: &JoinArgs, known: Option<&LocalCluster>) -> Result<(), CliError> {
     let ip = args.address.as_ref().map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), Host::listens_on);
-    free_ports_for(cx, known.map(|cluster| cluster.name.as_str()), ip, args.port).map(drop)
+    free_ports_for(cx, known.map(|cluster| cluster.name.as_str()), ip, args.port, args.api.unwrap_or_default())
+        .map(drop)
 }
 
 /// This machine's part of a cluster. Fails if it has another cluster of that name.
@@ -257,7 +275,7 @@ async fn install(cx: &Context, gateway: Gateway, args: &JoinArgs) -> Result<Loca
         if args.port.is_some() && former.ports().next() != args.port {
             print_note(&format!("warning: --port has no effect: {} keeps its port", former.id));
         }
-        let node = rejoin::apply(cx, cluster.clone(), former, &gateway, args.address.as_ref()).await?;
+        let node = rejoin::apply(cx, cluster.clone(), former, &gateway, args.address.as_ref(), args.api).await?;
         if !args.rejoin {
             print_note(&format!("{} takes over the settings and data of this machine's former gateway", node.id));
             let addr = rejoin::load(&node)?.params.addr;
@@ -278,7 +296,10 @@ async fn install(cx: &Context, gateway: Gateway, args: &JoinArgs) -> Result<Loca
         ));
     }
     lost::on_joined(&gateway.data, welcome)?;
-    gateway.install(cx)
+    let new_disk = new_disk_note(welcome);
+    let node = gateway.install(cx)?;
+    print_notes(new_disk);
+    Ok(node)
 }
 
 /// Requests readmission of this machine's gateway. The new key in `staging_dir` is deleted if the old one is still valid.

@@ -3,7 +3,9 @@
 //! Each gateway is registered as a local cluster of one node, so that `cluster stop`, `cluster logs` and the others
 //! work on it.
 
+mod api_address;
 pub(crate) mod arrival;
+mod existing;
 pub mod first;
 pub(crate) mod host;
 pub(crate) mod init;
@@ -11,7 +13,7 @@ pub mod join;
 pub(crate) mod rekey;
 pub(crate) mod rejoin;
 
-use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
@@ -23,6 +25,7 @@ use crate::error::{CliError, Kind};
 use crate::local::{files, keys, member};
 use crate::print::output::print_note;
 use crate::values;
+use crate::verbs::membership::api_address::ApiAddress;
 use crate::verbs::membership::host::Host;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::params::UplinkKind;
@@ -34,8 +37,6 @@ use sensorctl_gateway::config::sources::{SourceConfig, SystemSource};
 
 /// Number of ports above the first to try.
 const PORTS_TRIED: u16 = 90;
-/// Offset of the API port from the peer port.
-const API_PORT_OFFSET: u16 = 100;
 
 /// A gateway that is about to run on this machine.
 struct Gateway {
@@ -45,6 +46,7 @@ struct Gateway {
     host: Host,
     /// The first port to try.
     port: Option<u16>,
+    api: ApiAddress,
     /// The data directory with its key.
     data: PathBuf,
     uplink: UplinkKind,
@@ -54,12 +56,12 @@ struct Gateway {
 impl Gateway {
     /// Writes the files of a gateway that is new on this machine.
     fn install(self, cx: &Context) -> Result<LocalNode, CliError> {
-        let Self { welcome, host, port, data, uplink, direct_links } = self;
+        let Self { welcome, host, port, api, data, uplink, direct_links } = self;
         let name = &welcome.cluster;
         // A second gateway on one machine belongs to the same local cluster.
         let known = cx.home.clusters().contains(name).then(|| cx.home.cluster(name)).transpose()?;
 
-        let (listen, api) = free_ports_for(cx, Some(name), host.listens_on(), port)?;
+        let (listen, api) = free_ports_for(cx, Some(name), host.listens_on(), port, api)?;
 
         let mut config = match &known {
             Some(cluster) => files::config_of(cluster)?,
@@ -130,7 +132,8 @@ pub(super) fn install_from(cx: &Context, backup: &RosterBackup, region: RegionId
         voters,
         roster: backup.lines.clone().into_iter().collect(),
     };
-    Gateway { welcome, host, port, data, uplink: UplinkKind::Unmetered, direct_links: None }.install(cx).map(drop)
+    let api = ApiAddress::default();
+    Gateway { welcome, host, port, api, data, uplink: UplinkKind::Unmetered, direct_links: None }.install(cx).map(drop)
 }
 
 /// Prints the port to open, where to configure sensors, and how to survive a reboot.
@@ -147,6 +150,18 @@ fn print_location(node: &LocalNode) {
     } else {
         "nothing starts this gateway after a reboot; run `sensorctl cluster start --detach` then"
     });
+}
+
+/// A note if the gateway of this welcome has a new disk: its former one has had another key.
+pub(crate) fn new_disk_note(welcome: &Welcome) -> Option<String> {
+    let node = &welcome.node;
+    let mut removed = welcome.roster.iter().filter(|(_, line)| !line.holds());
+    removed.any(|(_, line)| line.assignment().is_some_and(|assignment| assignment.node == *node)).then(|| {
+        format!(
+            "warning: {node} has a new disk. Its sources, receivers and outputs were only in its former file, and must be \
+             added again"
+        )
+    })
 }
 
 /// A folder for the key of a gateway that has no name yet. The same `purpose` gets the same folder, and so the same key.
@@ -174,28 +189,39 @@ fn free_ports_for(
     cluster: Option<&str>,
     ip: IpAddr,
     wanted: Option<u16>,
-) -> Result<(u16, u16), CliError> {
+    api: ApiAddress,
+) -> Result<(u16, SocketAddr), CliError> {
     let reserved = cx.home.reserved_ports();
-    free_ports(ip, wanted, |port| {
+    free_ports(ip, wanted, api, |port| {
+        let wanted = api.port.filter(|api| *api == port).or(wanted);
         reserved.get(&port).is_some_and(|owner| wanted.is_none() || Some(owner.as_str()) == cluster)
     })
 }
 
-/// The first free pair of ports: for gateways, and for clients.
-pub(crate) fn free_ports(
+/// The first free pair of ports on loopback: for gateways, and for clients.
+pub(crate) fn free_local_ports() -> Result<(u16, u16), CliError> {
+    let (listen, api) = free_ports(Ipv4Addr::LOCALHOST.into(), None, ApiAddress::default(), |_| false)?;
+    Ok((listen, api.port()))
+}
+
+/// The first free port for gateways whose address for clients is free too.
+fn free_ports(
     ip: IpAddr,
     wanted: Option<u16>,
+    api: ApiAddress,
     is_reserved: impl Fn(u16) -> bool,
-) -> Result<(u16, u16), CliError> {
+) -> Result<(u16, SocketAddr), CliError> {
+    api.check()?;
     let first = wanted.unwrap_or(BASE_PORT + 1);
     let last = if wanted.is_some() { first } else { first.saturating_add(PORTS_TRIED) };
-    let is_free = |ip: IpAddr, port: u16| !is_reserved(port) && TcpListener::bind((ip, port)).is_ok();
+    let is_free = |addr: SocketAddr| !is_reserved(addr.port()) && TcpListener::bind(addr).is_ok();
 
-    let mut pairs = (first..=last).map(|port| (port, port.saturating_add(API_PORT_OFFSET)));
-    let found = pairs.find(|(listen, api)| is_free(ip, *listen) && is_free(Ipv4Addr::LOCALHOST.into(), *api));
+    let mut pairs = (first..=last).map(|port| (port, api.beside(port)));
+    let found = pairs.find(|(listen, api)| *listen != api.port() && is_free((ip, *listen).into()) && is_free(*api));
     found.ok_or_else(|| {
-        CliError::failed(format!("port {first}, or {} for its API, is in use", first.saturating_add(API_PORT_OFFSET)))
-            .hint("run the same command with another --port; a stopped gateway keeps its ports")
+        let options = if api.port.is_some() { "--port or --api" } else { "--port" };
+        CliError::failed(format!("port {first}, or {} for its API, is in use", api.beside(first).port()))
+            .hint(format!("run the same command with another {options}; a stopped gateway keeps its ports"))
     })
 }
 
@@ -225,7 +251,7 @@ const SYSTEM_INTERVAL: Span = Span::secs(60);
 fn gateway_of(
     welcome: &Welcome,
     host: &Host,
-    (listen, api): (u16, u16),
+    (listen, api): (u16, SocketAddr),
     uplink: UplinkKind,
     direct_links: Option<bool>,
 ) -> ClusterNode {
@@ -247,7 +273,7 @@ fn gateway_of(
         region: welcome.region.to_string(),
         voter: false,
         listen: Some(listen),
-        api: Some(format!("127.0.0.1:{api}")),
+        api: Some(api.to_string()),
         namespace: None,
         settings,
         sources: vec![SourceConfig::System(system)],

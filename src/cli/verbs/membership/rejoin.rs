@@ -15,6 +15,7 @@ use crate::error::{CliError, Kind};
 use crate::local::{edit, files, keys, process};
 use crate::print::output::print_note;
 use crate::verbs::membership::Gateway;
+use crate::verbs::membership::api_address::ApiAddress;
 use crate::verbs::membership::host::Host;
 use sensorctl_core::alarm::carried;
 use sensorctl_core::hard_state::{Record, Recovered};
@@ -69,13 +70,15 @@ pub(super) fn load(node: &LocalNode) -> Result<NodeConfig, CliError> {
         .map_err(|error| CliError::new(Kind::Config, error.to_string()))
 }
 
-/// Stops the `former` gateway and applies the cluster's response. It keeps its address unless there is a new `host`.
+/// Stops the `former` gateway and applies the cluster's response. It keeps its addresses unless there is a new `host`
+/// or `api`.
 pub(super) async fn apply(
     cx: &Context,
     mut cluster: LocalCluster,
     former: &LocalNode,
     gateway: &Gateway,
     host: Option<&Host>,
+    api: Option<ApiAddress>,
 ) -> Result<LocalNode, CliError> {
     let welcome = &gateway.welcome;
     let node = LocalNode {
@@ -84,7 +87,7 @@ pub(super) async fn apply(
         dir: former.dir.with_file_name(welcome.node.as_str()),
         ..former.clone()
     };
-    let settings = new_settings(former, gateway, host)?
+    let settings = new_settings(former, gateway, host, api)?
         .replace(&format!("{}/", former.dir.display()), &format!("{}/", node.dir.display()));
 
     process::stop(&[former]).await;
@@ -117,7 +120,12 @@ pub(super) async fn apply(
 }
 
 /// The text of the gateway's file with its new name, address, region and peers.
-fn new_settings(node: &LocalNode, gateway: &Gateway, host: Option<&Host>) -> Result<String, CliError> {
+fn new_settings(
+    node: &LocalNode,
+    gateway: &Gateway,
+    host: Option<&Host>,
+    api: Option<ApiAddress>,
+) -> Result<String, CliError> {
     let params = load(node)?.params;
     let welcome = &gateway.welcome;
 
@@ -128,6 +136,9 @@ fn new_settings(node: &LocalNode, gateway: &Gateway, host: Option<&Host>) -> Res
     if let Some((host, port)) = host.zip(node.ports().next()) {
         changes.push(("node", "listen", Value::from(host.listen(port))));
         changes.push(("node", "advertise", Value::from(host.with_port(port))));
+    }
+    if let Some((api, port)) = api.zip(node.ports().next()) {
+        changes.push(("node", "api", Value::from(api.beside(port).to_string())));
     }
     if params.region != welcome.region {
         changes.push(("node", "region", Value::from(welcome.region.as_str())));

@@ -12,8 +12,9 @@ use std::path::{Path, PathBuf};
 use crate::client::home::{read_json, write_json};
 use crate::error::{CliError, chain};
 use crate::local::keys::founding_roster;
+use crate::print::output::print_notes;
 use crate::verbs::membership::join::refused;
-use crate::verbs::membership::rejoin;
+use crate::verbs::membership::{new_disk_note, rejoin};
 use crate::verbs::setup::account::Account;
 use crate::verbs::setup::machine::{DATA_DIR, Machine};
 use sensorctl_core::id::{NodeId, RegionId};
@@ -103,6 +104,7 @@ impl DataDir {
             joined => joined,
         };
         let (welcome, _, from) = joined.map_err(|error| admission_error(&error))?;
+        print_notes(new_disk_note(&welcome));
 
         self.write(|| lost::on_joined(&staging_dir, &welcome).map_err(|error| failed(&staging_dir, &error)))?;
         self.write(|| {

@@ -3,7 +3,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use toml::Table;
 use crate::error::{CliError, Kind};
 use crate::local::edit::with_setting;
 use crate::local::member;
-use crate::verbs::membership::free_ports;
+use crate::verbs::membership::free_local_ports;
 use crate::verbs::membership::host::Host;
 use crate::verbs::node;
 use crate::verbs::setup::account::Account;
@@ -51,8 +51,7 @@ impl ConfigFile {
             return Ok((file, false));
         }
 
-        let (peers, api) =
-            if machine.is_image { (7401, 7501) } else { free_ports(Ipv4Addr::LOCALHOST.into(), None, |_| false)? };
+        let (peers, api) = if machine.is_image { (7401, 7501) } else { free_local_ports()? };
         file.create(&folder, &first(peers, api)).map_err(|error| file.failed("written", &error))?;
         Ok((file, true))
     }
