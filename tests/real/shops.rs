@@ -5,6 +5,7 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
+use crate::alarms::webhook;
 use crate::closed::{Machine, port};
 use crate::poll::until;
 
@@ -131,4 +132,43 @@ fn each_shop_has_its_own_freezer_and_the_page_of_a_filtered_one_reuses_those_of_
 
     shops[1].put_freezer("-3");
     until("an alarm shows its room at shop a", || shops[0].shown_freezer("b") == Some(-3.0));
+}
+
+#[test]
+fn the_second_sender_that_is_named_is_no_outpost() {
+    let (url, _) = webhook();
+    let hub = Site::hub();
+    let add = || String::from_utf8(hub.machine.run(&["alarms", "add-receiver", "webhook", &url]).stderr).unwrap();
+
+    let _outpost = hub.admit("a-pole", "hub", &["--outpost"]);
+    let advice = add();
+    assert!(advice.contains("outposts") && !advice.contains("a-pole"), "{advice}");
+
+    let second = hub.admit("hub-2", "hub", &[]);
+    assert!(add().contains("run the same command on hub-2"));
+    assert!(!second.settings().contains("\n[[send]]"), "no secret travels");
+}
+
+#[test]
+fn an_operator_restarts_gateways_by_name_also_at_a_site_whose_api_is_out_of_reach() {
+    let hub = Site::hub();
+    let second = hub.admit("hub-2", "hub", &[]);
+    let shop = hub.admit("shop-1", "shop", &[]);
+    // The site advertises an API address that leads nowhere, as one behind NAT does.
+    let file = shop.machine.0.path().join("clusters/greenhouse/nodes/shop-1/node.toml");
+    let settings = shop.settings().replace("[node]\n", "[node]\nadvertise = '[::1]:1'\n");
+    std::fs::write(&file, settings.replace("\napi = \"127.0.0.1:", "\napi = \"0.0.0.0:")).unwrap();
+    shop.machine.ok(&["restart"]);
+
+    let desk = Machine::new();
+    desk.ok(&["context", "add", "fleet", hub.machine.ok(&["token", "admin"]).trim()]);
+    let starts = |path: &str| hub.get(path)["events"].to_string().matches("gateway_started").count();
+    until("the site is back", || starts("/via/shop-1/v1/events?part=gateway") == 1);
+
+    assert!(desk.fails(&["restart"]).contains("which gateway"));
+    desk.ok(&["restart", "--in-turn", "shop-1"]);
+    assert_eq!(starts("/via/shop-1/v1/events?part=gateway"), 2);
+    desk.ok(&["restart", "hub-2"]);
+    assert_eq!(second.get("/v1/events?part=gateway")["events"][0]["kind"], "gateway_started");
+    assert_eq!(starts("/v1/events?part=gateway"), 0);
 }

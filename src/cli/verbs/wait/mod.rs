@@ -81,7 +81,7 @@ pub(crate) async fn run(cx: &Context, args: WaitArgs) -> Result<(), CliError> {
 
     let mut silent = Vec::new();
     let missing = match args.what {
-        Condition::Ready => until_ready(|| Ok(client.clone()), limit).await,
+        Condition::Ready => until_ready(&client, limit).await,
         Condition::Converged => until_converged(&client, limit, &mut silent).await,
         Condition::Healthy => until_healthy(&client, limit).await,
         what => until_complete(limit, async || Ok(missing(what, args.index, &status::ask(&client).await?))).await,
@@ -100,8 +100,8 @@ pub(crate) async fn run(cx: &Context, args: WaitArgs) -> Result<(), CliError> {
 }
 
 /// Waits up to `limit` until the queried gateway accepts readings. Returns what is still missing, if anything.
-pub(crate) async fn until_ready(client: impl Fn() -> Result<Client, CliError>, limit: Duration) -> Option<String> {
-    until_complete(limit, async || client()?.get_bytes(&endpoints::READYZ, RESPONSE_TIMEOUT).await.map(|_| None)).await
+async fn until_ready(client: &Client, limit: Duration) -> Option<String> {
+    until_complete(limit, async || client.get_bytes(&endpoints::READYZ, RESPONSE_TIMEOUT).await.map(|_| None)).await
 }
 
 /// Like [`until_ready`], until the cluster is healthy. Shows how far new histories are copied.
@@ -149,7 +149,7 @@ async fn until_converged(client: &Client, limit: Duration, silent: &mut Vec<Stri
 }
 
 /// Polls for up to `limit` until nothing is missing. Returns what is still missing, if anything.
-async fn until_complete(
+pub(crate) async fn until_complete(
     limit: Duration,
     mut poll: impl AsyncFnMut() -> Result<Option<String>, CliError>,
 ) -> Option<String> {
