@@ -63,3 +63,20 @@ fn a_gateway_of_the_region_that_was_set_up_anew_is_not_merely_dead() {
     drop(anew);
     reasons_with(&first, "gw-2 is dead");
 }
+
+#[test]
+fn a_refusal_is_named_also_by_a_gateway_that_has_started_since() {
+    for (options, name) in [(&["--region", "barn"][..], "barn-a"), (&[], "gw-2")] {
+        let port = free_row(101);
+        let first = machine(&["init", "farm"], port);
+        let second = machine(&["join", &token(&first, options), "--name", name], free_row(101));
+        second.ok(&["wait", "healthy"]);
+        second.ok(&["cluster", "stop"]);
+        drop(first);
+
+        let _anew = machine(&["init", "farm"], port);
+        second.ok(&["cluster", "start", "--detach"]);
+        let reasons = reasons_with(&second, &format!("127.0.0.1:{port} answers, but"));
+        assert!(!reasons.contains("check its uplink"), "{reasons}");
+    }
+}

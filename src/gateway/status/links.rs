@@ -19,18 +19,37 @@ pub(super) fn refusal(node: &NodeHandle, member: &MemberView) -> Option<String> 
     Some(format!("its address {} answers, but {why}", member.addr))
 }
 
+/// The refusals at addresses of which it is not known whose they are. After its restart, a gateway dials the addresses
+/// of its peers, and learns their names only from a link.
+pub(super) fn unattributed_refusals(node: &NodeHandle, view: &View) -> Option<String> {
+    let mut refusals = node.dials().refusals();
+    refusals.retain(|(addr, _)| view.members.iter().all(|member| member.addr != *addr));
+
+    let (_, first_why) = refusals.first()?;
+    let alike = Vec::from_iter(refusals.iter().filter(|(_, why)| why == first_why).map(|(addr, _)| addr));
+    let verb = if alike.len() == 1 { "answers" } else { "answer" };
+    Some(format!("{} {verb}, but {first_why}", first_few(alike, NAMED_MAX)))
+}
+
 /// The problem of a region that reaches no other.
 pub(super) fn cut_off(node: &NodeHandle, view: &View) -> Problem {
     let own = &node.params().region;
     let remote = || view.members.iter().filter(|member| member.region != *own && member.liveness != Liveness::Left);
+    let refused = |peer: &str, why: &str, region: &str| {
+        let me = &node.params().node;
+        Problem::from(format!(
+            "region {own} has no link to {peer}: {why}. If {region} has lost all its gateways' data, `sensorctl restore FILE` \
+             there brings it back from a backup. If all its disks were replaced while {me} was off, {me} needs a token \
+             and `sensorctl join TOKEN --rejoin`. Both are in recovery.md. Keep the data of this region"
+        ))
+    };
 
     if let Some((member, why)) = remote().find_map(|member| Some((member, refusal(node, member)?))) {
         let MemberView { node: name, region, .. } = member;
-        return format!(
-            "region {own} has no link to {name} of region {region}: {why}. If {region} has lost all its gateways' data, \
-             `sensorctl restore FILE` there brings it back from a backup, as recovery.md shows. Keep the data of this region"
-        )
-        .into();
+        return refused(&format!("{name} of region {region}"), &why, region.as_str());
+    }
+    if let Some(why) = unattributed_refusals(node, view) {
+        return refused("another region", &why, "the hub");
     }
 
     let others = Vec::from_iter(view.regions.iter().filter(|region| region.id != *own));

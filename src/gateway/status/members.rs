@@ -8,6 +8,9 @@ use sensorctl_core::system;
 use sensorctl_core::time::Now;
 use sensorctl_core::view::{Liveness, MemberView, View};
 
+/// Gateways whose clocks differ may seem to have admitted each other in a circle.
+const ADMITTERS_MAX: usize = 8;
+
 /// The node's view, with the silent gateways of the roster and without the removed ones.
 pub(crate) fn view(node: &Node, now: Now) -> View {
     let mut view = node.view(now);
@@ -45,7 +48,7 @@ pub(crate) fn view(node: &Node, now: Now) -> View {
 /// A gateway on the roster that has no stored entry. `None` if no entry is expected.
 fn silent_member(node: &Node, view: &View, name: &NodeId) -> Option<MemberView> {
     let home = &node.params().region;
-    let region = node.region_of(name);
+    let region = node.region_of(name).or_else(|| region_of_first_admitter(node, name));
     let voter = view.regions.iter().flat_map(|region| &region.voters).find(|voter| voter.node == *name);
 
     // Observers of a region that keeps its entries to itself are known only there.
@@ -81,6 +84,23 @@ fn silent_member(node: &Node, view: &View, name: &NodeId) -> Option<MemberView> 
         holds: None,
         ails: Vec::new(),
     })
+}
+
+/// The region of the first gateway with a known region among those that have admitted this one, and each other.
+fn region_of_first_admitter(node: &Node, name: &NodeId) -> Option<RegionId> {
+    let roster = node.roster();
+    let admitter = |name: &&NodeId| {
+        let lines = roster.lines().map(|(_, line)| line);
+        let own = lines.filter(|line| line.assignment().is_some_and(|assignment| assignment.node == **name));
+        // Gateways that have replaced each other's disks have admitted each other. Their first keys lead to the founder.
+        own.min_by_key(|line| line.at).map(|line| &line.by).filter(|by| by != name)
+    };
+    let founded = |name: &NodeId| {
+        let mut regions = node.params().initial_voters.iter();
+        regions.find(|(_, voters)| voters.contains(name)).map(|(region, _)| region.clone())
+    };
+    let admitters = std::iter::successors(Some(name), admitter);
+    admitters.take(ADMITTERS_MAX).find_map(|name| node.region_of(name).or_else(|| founded(name)))
 }
 
 /// True if the cluster has other regions, and this one reaches none of them.

@@ -194,6 +194,15 @@ fn of_members(node: &NodeHandle, view: &View) -> Vec<Problem> {
     }
 
     let is_cut_off = is_cut_off(params, view);
+    // A stranger at a former address is no problem while no gateway is missing.
+    let is_unseen = |member: &MemberView| member.liveness == Liveness::Dead && member.addr.is_empty();
+    if !is_cut_off
+        && view.members.iter().any(is_unseen)
+        && let Some(why) = links::unattributed_refusals(node, view)
+    {
+        problems.push(format!("{} has no link to a peer: {why}", params.node).into());
+    }
+
     for member in view.members.iter().filter(|member| !is_cut_off || member.region == params.region) {
         let name = &member.node;
         let voter = if member.voter { "voter " } else { "" };

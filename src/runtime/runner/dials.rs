@@ -49,6 +49,16 @@ impl Dials {
             _ => None,
         }
     }
+
+    /// The addresses whose last dial has ended in a refusal, each with the reason.
+    pub fn refusals(&self) -> Vec<(Addr, String)> {
+        let failed = self.0.lock();
+        let refused = failed.iter().filter_map(|(addr, (error, _))| match error {
+            DialError::Refused(why) => Some((addr.clone(), why.clone())),
+            DialError::Unreachable(_) => None,
+        });
+        refused.collect()
+    }
 }
 
 #[cfg(test)]
@@ -64,6 +74,7 @@ mod tests {
         let hub = Addr::from("hub:1");
         dials.note(&hub, Err(DialError::Refused("another cluster".into())));
         assert_eq!(dials.refusal(&hub, Duration::MAX).as_deref(), Some("another cluster"));
+        assert_eq!(dials.refusals(), [(hub.clone(), "another cluster".to_owned())]);
         assert_eq!(dials.0.lock().len(), KEPT_MAX);
 
         dials.note(&hub, Err(DialError::Unreachable("off".into())));
