@@ -211,12 +211,15 @@ async fn shared_devices(client: &Client, status: &Status) -> Option<Finding> {
     )
 }
 
-/// Warnings about who may administer, files that all users can read, tokens of removed gateways, and service accounts.
+/// Warnings about who may administer, files that all users can read, tokens of removed gateways, service accounts, and
+/// writes from closed sockets.
 async fn access(client: &Client, status: &Status, is_trial: bool) -> Vec<Finding> {
     let survey = client.ask_each(status, |node| node.is_alive(), &endpoints::ACCESS, TIMEOUT).await;
     let states = survey.answers.iter().map(|answer| (&answer.gateway, &answer.body));
     let open = states.clone().filter(|(_, state)| state.local_admin).map(|(id, _)| id.clone());
     let services = services(&Vec::from_iter(states.clone()), is_trial);
+    let refusing = states.clone().filter(|(_, state)| state.closed_socket_writes > 0);
+    let refusing = refusing.map(|(id, state)| format!("{id} ({})", counted(state.closed_socket_writes, "write")));
     let files = states.flat_map(|(id, state)| state.public_files.iter().map(move |path| format!("{id}: {path}")));
 
     let tokens = client.get(&endpoints::TOKENS, TIMEOUT).await.into_iter().flat_map(|listed| listed.tokens);
@@ -235,6 +238,12 @@ async fn access(client: &Client, status: &Status, is_trial: bool) -> Vec<Finding
             &Vec::from_iter(tokens),
             "tokens of removed gateways are still valid:",
             "`sensorctl token rm NAME` revokes one",
+        ),
+        warning_about(
+            "writes",
+            &Vec::from_iter(refusing),
+            "readings are lost: a local program closed its socket before its user was known, and was refused by",
+            "let it wait for the answer, or give it a token from `sensorctl token write`",
         ),
     ];
     warnings.into_iter().flatten().chain(services).collect()

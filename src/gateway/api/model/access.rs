@@ -177,6 +177,10 @@ pub struct AccessState {
     /// The data directory of the answering gateway, and its configuration with secrets, if every user there can read them.
     #[serde(default)]
     pub public_files: Vec<String>,
+    /// Local writes that the answering gateway has refused since its start, because their socket had closed before it
+    /// could find their user. It is 0 again a day after the last one.
+    #[serde(default)]
+    pub closed_socket_writes: u64,
 }
 
 /// A gateway and its key.

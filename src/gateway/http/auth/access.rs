@@ -31,6 +31,9 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use tracing::warn;
 
+/// How long writes from closed sockets are reported after the last one. A script may run once a day.
+const CLOSED_SOCKETS_REPORTED_FOR: Duration = Duration::from_hours(24);
+
 /// This gateway's access policy.
 #[derive(Debug)]
 pub(crate) struct Access {
@@ -48,6 +51,8 @@ pub(crate) struct Access {
     tries: Mutex<AuthFailures>,
     /// Clients that would need a token if the API were closed.
     callers: Mutex<Callers>,
+    /// The number of local writes that were refused since their socket had closed, and the time of the last.
+    closed_sockets: Mutex<Option<(u64, Mono)>>,
     /// The data directory, as an absolute path. A gateway without one knows no owner.
     dir: Option<PathBuf>,
     pub uses: TokenUses,
@@ -135,6 +140,7 @@ impl Access {
             cookie: cookie_of(cluster),
             tries: Mutex::default(),
             callers: Mutex::default(),
+            closed_sockets: Mutex::default(),
             uses: TokenUses::open(dir.as_deref()),
             dir,
         }
@@ -161,6 +167,14 @@ impl Access {
     /// Who used the open API within a day, and would be refused if it were closed.
     pub(crate) fn callers(&self, now: Mono) -> Vec<(IpAddr, Duration, u64)> {
         self.callers.lock().recent(now)
+    }
+
+    /// The number of local writes that were refused since their socket had closed, if one of them is recent.
+    pub(crate) fn closed_socket_writes(&self, now: Mono) -> u64 {
+        match *self.closed_sockets.lock() {
+            Some((count, last)) if now.since(last) < CLOSED_SOCKETS_REPORTED_FOR => count,
+            _ => 0,
+        }
     }
 }
 
@@ -209,7 +223,19 @@ impl Caller {
                 }
                 Ok(())
             }
-            Err(refusal) => Err(self.answer(refusal).into()),
+            Err(refusal) => {
+                self.count_closed_socket(&refusal);
+                Err(self.answer(refusal).into())
+            }
+        }
+    }
+
+    /// Counts a write that its open socket might have allowed. Its sender never reads the refusal.
+    fn count_closed_socket(&self, refusal: &Refusal) {
+        let is_closed = self.is_local() && self.user == SocketOwner::None;
+        if is_closed && matches!(refusal, Refusal::NoToken(Role::Write)) && self.access.local.contains(&Role::Write) {
+            let mut closed = self.access.closed_sockets.lock();
+            *closed = Some((closed.map_or(0, |(count, _)| count) + 1, self.at.mono));
         }
     }
 
@@ -439,5 +465,20 @@ mod tests {
         };
         assert!(admits("", &[], true) && admits("", &[true], false));
         assert!(!admits("", &[true], true) && !admits("local = []", &[], false));
+    }
+
+    #[test]
+    fn only_writes_that_are_refused_for_their_closed_socket_are_counted_and_only_for_a_day() {
+        let counted = |settings, changes: &[bool], user, role, after| {
+            let access = Arc::new(access(settings, changes));
+            may(&access, user, role);
+            access.closed_socket_writes(Clock::default().now().mono + Duration::from_hours(after))
+        };
+        assert_eq!([1, 25].map(|hours| counted("", &[true], SocketOwner::None, Role::Write, hours)), [1, 0]);
+
+        assert_eq!(counted("", &[true], SocketOwner::None, Role::Read, 1), 0);
+        assert_eq!(counted("", &[true], SocketOwner::User(33), Role::Write, 1), 0);
+        assert_eq!(counted("", &[], SocketOwner::None, Role::Write, 1), 0);
+        assert_eq!(counted("local = []", &[true], SocketOwner::None, Role::Write, 1), 0);
     }
 }

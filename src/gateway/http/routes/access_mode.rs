@@ -52,6 +52,7 @@ pub(super) async fn show(State(api): State<Api>) -> Result<Json<AccessState>, Fa
         services_closed: roster.services_need_token(),
         local_services: Some(is_api_closed && api.access.admits_services(&roster)),
         public_files: public.map(|path| path.display().to_string()).collect(),
+        closed_socket_writes: api.access.closed_socket_writes(now.mono),
     }))
 }
 
