@@ -153,6 +153,38 @@ fn inode(path: &str) -> Option<(u64, u64)> {
 fn write_unit() -> Result<(), CliError> {
     let program = std::env::current_exe()?;
     let path = Path::new(OWN_UNITS).join(UNIT);
-    let text = TEXT.replace(PROGRAM, &program.display().to_string());
+    let text = unit_for(&program)?;
     fs::write(&path, text).map_err(|error| CliError::because(format!("cannot write {}", path.display()), &error))
+}
+
+/// The unit's text for the program at this path, which is quoted as "Command lines" in `systemd.service(5)` describes.
+fn unit_for(program: &Path) -> Result<String, CliError> {
+    // systemd refuses these in the path of a program, even if they are escaped.
+    let is_refused = |c: char| c.is_ascii_control() || ['"', '\'', '\\'].contains(&c);
+    let Some(path) = program.to_str().filter(|path| !path.contains(is_refused)) else {
+        return Err(CliError::failed(format!("systemd cannot start a program with the path {program:?}"))
+            .hint("copy the program to /usr/local/bin/sensorctl, and run that"));
+    };
+
+    let escaped = path.replace('%', "%%");
+    let word = if escaped.contains(' ') { format!("\"{escaped}\"") } else { escaped };
+    Ok(TEXT.replace(PROGRAM, &word))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_path_of_the_program_is_quoted_only_if_it_needs_that() {
+        assert_eq!(unit_for(Path::new(PROGRAM)).unwrap(), TEXT);
+
+        let unit = unit_for(Path::new("/opt/Kühlung 100%/sensorctl")).unwrap();
+        for start in ["ExecStartPre=+", "ExecStart=", "ExecReload="] {
+            assert!(unit.contains(&format!("\n{start}\"/opt/Kühlung 100%%/sensorctl\" ")), "{unit}");
+        }
+        for path in ["/opt/a\nUser=root/sensorctl", "/opt/it's/sensorctl", "/opt/a\\b/sensorctl"] {
+            assert!(unit_for(Path::new(path)).is_err(), "{path}");
+        }
+    }
 }
