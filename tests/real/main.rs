@@ -53,6 +53,7 @@ mod records;
 mod reference;
 mod regions;
 mod reload;
+mod request_limits;
 mod restarts;
 mod rooms;
 mod service;

@@ -25,7 +25,8 @@ fn a_long_pattern_and_too_many_channels_are_refused_and_their_narrow_forms_are_a
 
     let (status, why) = get(&c, "/v1/fuse/history?since=1h");
     assert!(status == 400 && why.contains("at most 200 channels"), "{why}");
-    let before_them = format!("/v1/fuse/history?since=2020-01-01T00:00:00Z&until={}", Timestamp::from_second(1_600_000_000).unwrap());
+    let before_them =
+        format!("/v1/fuse/history?since=2020-01-01T00:00:00Z&until={}", Timestamp::from_second(1_600_000_000).unwrap());
     assert_eq!(get(&c, &before_them).0, 200);
     assert_eq!(get(&c, "/v1/fuse/history?since=1h&quantity=k%C3%BChlraum-7/temp").0, 200);
 }

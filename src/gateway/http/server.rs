@@ -10,17 +10,18 @@ use std::time::Duration;
 use axum::body::Body;
 use futures_util::FutureExt as _;
 use futures_util::task::AtomicWaker;
-use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
+use hyper::{Method, Request};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
+use crate::http::answers::Disconnect;
 use crate::http::auth::access::Connection;
 use crate::http::responder;
 use crate::http::service::ApiService;
@@ -88,10 +89,11 @@ pub(crate) async fn serve(listener: TcpListener, api: Api, stop: CancellationTok
         let stop = stop.clone();
         let shutdown = shutdown.clone();
         task::spawn(async move {
+            let disconnect = Disconnect(stop.child_token());
             tokio::select! {
                 biased;
-                () = serve_connection(stream, peer, &tls, api_service, slots, &shutdown) => {}
-                () = PollOnWake::new(stop.cancelled()) => {}
+                () = serve_connection(stream, peer, &tls, api_service, slots, &shutdown, disconnect.clone()) => {}
+                () = PollOnWake::new(disconnect.0.cancelled()) => {}
             }
             drop(permit);
         });
@@ -112,6 +114,7 @@ async fn serve_connection(
     api_service: Arc<ApiService>,
     slots: Arc<Semaphore>,
     shutdown: &Shutdown,
+    disconnect: Disconnect,
 ) {
     let own = stream.local_addr().ok();
     let user = own.map(|own| SocketOwner::of(peer, own)).unwrap_or_default();
@@ -126,8 +129,12 @@ async fn serve_connection(
     let on_request = first_request.clone();
     let connection = Connection { peer: Some(peer.ip()), own, user, secured, forwarded: None };
     let first = Once::new();
-    let service = service_fn(move |request: Request<Incoming>| {
+    let service = service_fn(move |mut request: Request<Incoming>| {
         first.call_once(|| on_request.cancel());
+        // Only reads have long answers.
+        if request.method() == Method::GET {
+            request.extensions_mut().insert(disconnect.clone());
+        }
         let answer = api_service.clone().answer(connection, request.map(Body::new));
         let slots = slots.clone();
         async move {
