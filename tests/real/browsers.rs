@@ -65,7 +65,7 @@ impl Drop for Closed {
 
 /// An HTTP client that accepts the gateway's self-signed certificate.
 fn browser() -> reqwest::Client {
-    tls::by_key::client(|_| true, None).build().unwrap()
+    tls::by_key::client(|_| true).build().unwrap()
 }
 
 #[tokio::test]

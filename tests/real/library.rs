@@ -30,7 +30,7 @@ async fn a_client_cannot_restart_the_program_around_a_gateway() {
     let dir = tempfile::tempdir().unwrap();
     let gateway = Gateway::start(&config(dir.path())).await.unwrap();
     let addr = gateway.api_addr().unwrap();
-    let http = sensorctl_gateway::tls::by_key::client(|_| false, None).build().unwrap();
+    let http = sensorctl_gateway::tls::by_key::client(|_| false).build().unwrap();
     let answer = http.post(format!("http://{addr}/v1/restart")).send().await.unwrap();
     assert!(answer.status().is_client_error(), "{answer:?}");
     Client::new(&addr.to_string()).unwrap().put(&Measurement::new("temp", 1.0)).await.unwrap();

@@ -90,7 +90,7 @@ impl Credentials {
 
     /// An HTTP client that connects only to trusted gateways.
     pub(super) fn http(&self) -> reqwest::ClientBuilder {
-        by_key::client(self.known_keys(), None)
+        by_key::client(self.known_keys())
     }
 
     /// A TLS connector that connects only to trusted gateways.

@@ -163,7 +163,7 @@ impl LocalCluster {
 impl Client {
     /// A client for these addresses.
     pub fn new(target: Target) -> Self {
-        Self::over(by_key::client(|_| false, None), target)
+        Self::over(by_key::client(|_| false), target)
     }
 
     fn over(http: reqwest::ClientBuilder, target: Target) -> Self {

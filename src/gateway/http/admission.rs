@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
 
 use crate::api::model::ApiErrorBody;
-use crate::http::auth::access::{Access, Caller, Connection, Secured};
+use crate::http::auth::access::{Access, Caller, Connection};
 use crate::http::state::Api;
 use crate::http::tls::Tls;
 use crate::sensors::listener::{Admission, Peer, Stream};
@@ -37,17 +37,16 @@ struct ApiRules {
 
 impl ApiRules {
     fn caller(&self, peer: Peer, headers: &HeaderMap) -> Caller {
-        let secured = peer.has_tls.then_some(Secured { key: None });
+        let has_tls = peer.has_tls;
         let connection =
-            Connection { peer: Some(peer.addr.ip()), own: Some(peer.own), user: peer.user, secured, forwarded: None };
+            Connection { peer: Some(peer.addr.ip()), own: Some(peer.own), user: peer.user, has_tls, forwarded: None };
         Caller::new(&self.access, self.clock.now(), connection, headers)
     }
 }
 
 impl Admission for ApiRules {
     fn open(&self, stream: TcpStream) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, bool)>> {
-        async { self.tls.open(stream).await.map(|(stream, secured)| (Box::new(stream) as _, secured.is_some())) }
-            .boxed()
+        async { self.tls.open(stream).await.map(|(stream, has_tls)| (Box::new(stream) as _, has_tls)) }.boxed()
     }
 
     fn check<'a>(&'a self, peer: Peer, headers: &'a HeaderMap) -> BoxFuture<'a, Result<(), String>> {

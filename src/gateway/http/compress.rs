@@ -105,7 +105,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
         let server = task::spawn(async move { axum::serve(listener, routes.layer(from_fn(json))).await });
-        let request = by_key::client(|_| true, None)
+        let request = by_key::client(|_| true)
             .build()
             .unwrap()
             .get(format!("http://{addr}{path}"))

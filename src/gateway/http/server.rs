@@ -118,7 +118,7 @@ async fn serve_connection(
 ) {
     let own = stream.local_addr().ok();
     let user = own.map(|own| SocketOwner::of(peer, own)).unwrap_or_default();
-    let (stream, secured) = match tokio::time::timeout(HEAD_TIMEOUT, tls.open(stream)).await {
+    let (stream, has_tls) = match tokio::time::timeout(HEAD_TIMEOUT, tls.open(stream)).await {
         Ok(Ok(opened)) => opened,
         Ok(Err(error)) => return debug!(%peer, err = %error, "a connection to the API did not open"),
         Err(_) => return,
@@ -127,7 +127,7 @@ async fn serve_connection(
     // Cancelled by the first request.
     let first_request = CancellationToken::new();
     let on_request = first_request.clone();
-    let connection = Connection { peer: Some(peer.ip()), own, user, secured, forwarded: None };
+    let connection = Connection { peer: Some(peer.ip()), own, user, has_tls, forwarded: None };
     let first = Once::new();
     let service = service_fn(move |mut request: Request<Incoming>| {
         first.call_once(|| on_request.cancel());

@@ -9,22 +9,20 @@ use crate::api::overview::Overview;
 use crate::http::openapi::Route;
 use crate::testing::{Closed, closed};
 use crate::tls::by_key;
-use sensorctl_core::id::{Channel, Hash, NodeId};
+use sensorctl_core::id::{Channel, Hash};
 use sensorctl_core::reading::Reading;
-use sensorctl_core::roster::{Role, Roster};
-use sensorctl_core::time::Wall;
-use sensorctl_runtime::access::{Identity, Keyring, Kind, Token};
-use std::sync::Arc;
+use sensorctl_core::roster::Role;
+use sensorctl_runtime::access::{Kind, Token};
 
 impl Closed {
-    /// A client that authenticates the gateway by key, and presents this key.
-    fn client(&self, identity: Option<&Keyring>) -> reqwest::Client {
+    /// A client that authenticates the gateway by key.
+    fn client(&self) -> reqwest::Client {
         let key = self.keyring.key();
-        by_key::client(move |shown| *shown == key, identity).build().unwrap()
+        by_key::client(move |shown| *shown == key).build().unwrap()
     }
 
     async fn call(&self, method: &Method, path: &str, token: Option<&Token>) -> (StatusCode, String) {
-        let request = self.client(None).request(method.clone(), format!("https://{}{path}", self.addr));
+        let request = self.client().request(method.clone(), format!("https://{}{path}", self.addr));
         let request = token.into_iter().fold(request, |request, token| request.bearer_auth(token));
         let answer = request.send().await.unwrap();
         (answer.status(), answer.text().await.unwrap())
@@ -63,33 +61,13 @@ async fn every_route_requires_its_role() {
 async fn local_programs_need_no_token() {
     let closed = closed("").await;
     let url = |path: &str| format!("http://{}{path}", closed.addr);
-    let http = closed.client(None);
+    let http = closed.client();
     let status = |request: reqwest::RequestBuilder| async { request.send().await.unwrap().status() };
     assert_eq!(status(http.get(url("/v1/node"))).await, StatusCode::OK);
     assert_eq!(status(http.get(url("/v1/node")).basic_auth("ann", Some("x"))).await, StatusCode::OK, "not for us");
     assert_eq!(status(http.get(url("/v1/node")).header("X-Forwarded-For", "10.0.0.7")).await, StatusCode::UNAUTHORIZED);
     let forwarded = http.get(url("/v1/node")).header("Via", "1.1 proxy").bearer_auth(&closed.tokens[&Role::Read]);
     assert_eq!(status(forwarded).await, StatusCode::OK, "a proxy on this machine may pass on a token");
-}
-
-#[tokio::test]
-async fn a_gateway_reads_with_its_key_until_that_is_removed() {
-    let closed = closed("local = []").await;
-    let other = Keyring::new(Identity::in_memory(), Roster::default());
-    let client = closed.client(Some(&other));
-    let status = |method: Method| {
-        let request = client.request(method, format!("https://{}/v1/readings", closed.addr));
-        async { request.send().await.unwrap().status() }
-    };
-    assert_eq!(status(Method::GET).await, StatusCode::UNAUTHORIZED, "nobody knows it");
-    closed.admit(other.key(), "gw-2");
-    assert_eq!(status(Method::GET).await, StatusCode::OK);
-    assert_eq!(status(Method::POST).await, StatusCode::UNAUTHORIZED, "it reads and does not write");
-    let mut roster = (*closed.keyring.roster()).clone();
-    let removal = roster.removing([other.key()], &NodeId::new("gw-1").unwrap(), Wall::default());
-    roster.merge(removal);
-    closed.keyring.set(Arc::new(roster));
-    assert_eq!(status(Method::GET).await, StatusCode::UNAUTHORIZED, "on the same connection");
 }
 
 #[tokio::test]
@@ -108,7 +86,7 @@ async fn after_ten_wrong_tokens_a_right_one_is_still_good() {
 #[tokio::test]
 async fn a_client_sends_nothing_to_a_server_with_another_key() {
     let closed = closed("").await;
-    let http = by_key::client(|_| false, None).build().unwrap();
+    let http = by_key::client(|_| false).build().unwrap();
     let error = http.get(format!("https://{}/livez", closed.addr)).send().await.unwrap_err();
     assert!(by_key::UnknownKey::is_why(&error), "{error:?}");
 }
@@ -129,7 +107,7 @@ async fn the_page_is_public_and_its_data_is_not() {
     let closed = closed("local = []").await;
     let get = |path: &str, accept: &str| {
         let url = format!("https://{}{path}", closed.addr);
-        closed.client(None).get(url).header("Accept", accept).send()
+        closed.client().get(url).header("Accept", accept).send()
     };
     let page = get("/", "text/html").await.unwrap();
     assert_eq!(page.status(), StatusCode::OK);

@@ -1,4 +1,4 @@
-//! TLS on the API's port, and towards other gateways. Only keys are verified, not the certificates that carry them.
+//! TLS on the API's port.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,21 +6,16 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::ServerConfig;
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme};
 use tokio::io;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
-use crate::http::auth::access::Secured;
-use crate::tls::by_key::{BY_KEY, key_of};
+use crate::tls::by_key::BY_KEY;
 use crate::tls::certificate::CertificateFile;
 use crate::tls::{certificate, provider};
 use sensorctl_runtime::access::Keyring;
@@ -29,9 +24,6 @@ use sensorctl_runtime::access::Keyring;
 const HANDSHAKE: u8 = 0x16;
 /// Maximum local addresses in the certificate.
 const ADDRS_MAX: usize = 64;
-/// A dummy CA: a DER name with the common name `sensorctl`. It has signed nothing, so browsers offer no client
-/// certificates.
-const NO_AUTHORITY: &[u8] = b"\x31\x12\x30\x10\x06\x03\x55\x04\x03\x0c\x09sensorctl";
 
 /// A connection, with or without TLS.
 pub(super) type Stream = Either<TcpStream, TlsStream<TcpStream>>;
@@ -62,21 +54,19 @@ impl Tls {
         Self { keyring, node: node.to_owned(), names, certificate, current: Mutex::new((addrs, config)) }
     }
 
-    /// Opens a connection with or without TLS, as the client chooses.
+    /// Opens a connection with or without TLS, as the client chooses. Also returns whether it has TLS.
     ///
     /// # Errors
     /// If the client disconnects or the handshake fails.
-    pub(super) async fn open(&self, stream: TcpStream) -> io::Result<(Stream, Option<Secured>)> {
+    pub(super) async fn open(&self, stream: TcpStream) -> io::Result<(Stream, bool)> {
         let mut first = [0];
         stream.peek(&mut first).await?;
         if first != [HANDSHAKE] {
-            return Ok((Either::Left(stream), None));
+            return Ok((Either::Left(stream), false));
         }
         let config = self.config_at(stream.local_addr()?.ip().to_canonical());
         let stream = TlsAcceptor::from(config).accept(stream).await?;
-        let presented = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-        let key = presented.and_then(|certificate| key_of(certificate).ok());
-        Ok((Either::Right(stream), Some(Secured { key })))
+        Ok((Either::Right(stream), true))
     }
 
     /// The TLS configuration for a client that connected to this local address.
@@ -104,22 +94,15 @@ fn config(
 ) -> Arc<ServerConfig> {
     let addrs: Vec<IpAddr> = addrs.iter().copied().collect();
     let own = certificate::own(keyring.identity(), node, names, &addrs);
-    let provider = provider();
-    let clients = AnyClient { schemes: provider.signature_verification_algorithms, hints: hints() };
 
-    let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let config = config.expect("the provider has suites for each version");
-    let config = config.with_client_cert_verifier(Arc::new(clients));
+    let config = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    let config = config.expect("the provider has suites for each version").with_no_client_auth();
     let mut config = config.with_cert_resolver(Arc::new(CertificateResolver { own, certificate }));
 
     // A resumed session would outlive the removal of its key.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Arc::new(config)
-}
-
-fn hints() -> Vec<DistinguishedName> {
-    vec![DistinguishedName::in_sequence(NO_AUTHORITY)]
 }
 
 /// Chooses the certificate for a client.
@@ -134,53 +117,5 @@ impl ResolvesServerCert for CertificateResolver {
         let by_key = hello.alpn().is_some_and(|mut offered| offered.any(|protocol| protocol == BY_KEY));
         let certificate = if by_key { None } else { self.certificate.as_ref() };
         Some(certificate.and_then(|file| file.get()).unwrap_or_else(|| self.own.clone()))
-    }
-}
-
-/// Accepts any client key, or none. Keys are authorized per request.
-#[derive(Debug)]
-struct AnyClient {
-    schemes: WebPkiSupportedAlgorithms,
-    hints: Vec<DistinguishedName>,
-}
-
-impl ClientCertVerifier for AnyClient {
-    fn client_auth_mandatory(&self) -> bool {
-        false
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.hints
-    }
-
-    fn verify_client_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        Ok(ClientCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signed, &self.schemes)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signed, &self.schemes)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.schemes.supported_schemes()
     }
 }

@@ -5,35 +5,29 @@ use std::sync::Arc;
 use rustls::client::danger::ServerCertVerified;
 use rustls::pki_types::CertificateDer;
 use rustls::server::ParsedCertificate;
-use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, ClientConfig, Error, OtherError};
 use tokio_rustls::TlsConnector;
 
 use crate::text::cause;
+use crate::tls::provider;
 use crate::tls::verifier::Verifier;
-use crate::tls::{certificate, provider};
 use sensorctl_core::id::Hash;
-use sensorctl_runtime::access::Keyring;
 
 /// Clients that offer this ALPN protocol authenticate gateways by key, and get the gateway's own certificate even if
 /// browsers get another.
 pub(crate) const BY_KEY: &[u8] = b"sensorctl";
 
-/// An HTTP client for gateways. Over TLS it trusts the keys that `accepts` allows, and authenticates with `keyring` if
-/// there is one.
-pub fn client(
-    accepts: impl Fn(&Hash) -> bool + Send + Sync + 'static,
-    keyring: Option<&Keyring>,
-) -> reqwest::ClientBuilder {
-    reqwest::Client::builder().tls_backend_preconfigured(config(accepts, keyring)).no_proxy()
+/// An HTTP client for gateways. Over TLS it trusts the keys that `accepts` allows.
+pub fn client(accepts: impl Fn(&Hash) -> bool + Send + Sync + 'static) -> reqwest::ClientBuilder {
+    reqwest::Client::builder().tls_backend_preconfigured(config(accepts)).no_proxy()
 }
 
 /// The same TLS for a client that makes its own connections.
 pub fn connector(accepts: impl Fn(&Hash) -> bool + Send + Sync + 'static) -> TlsConnector {
-    Arc::new(config(accepts, None)).into()
+    Arc::new(config(accepts)).into()
 }
 
-fn config(accepts: impl Fn(&Hash) -> bool + Send + Sync + 'static, keyring: Option<&Keyring>) -> ClientConfig {
+fn config(accepts: impl Fn(&Hash) -> bool + Send + Sync + 'static) -> ClientConfig {
     let verifier = Verifier::new(Box::new(move |certificate, _, _, _, _| {
         if accepts(&key_of(certificate)?) {
             Ok(ServerCertVerified::assertion())
@@ -44,13 +38,7 @@ fn config(accepts: impl Fn(&Hash) -> bool + Send + Sync + 'static, keyring: Opti
     let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let config = config.expect("the provider has suites for each version");
     let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
-    let mut config = match keyring {
-        Some(keyring) => {
-            let own = certificate::own(keyring.identity(), "gateway", &[], &[]);
-            config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from((*own).clone())))
-        }
-        None => config.with_no_client_auth(),
-    };
+    let mut config = config.with_no_client_auth();
     config.alpn_protocols = vec![BY_KEY.to_vec()];
     config.resumption = rustls::client::Resumption::disabled();
     config
@@ -69,6 +57,6 @@ impl UnknownKey {
 }
 
 /// The key that a certificate is about: the SHA-256 of its SubjectPublicKeyInfo.
-pub(crate) fn key_of(certificate: &CertificateDer<'_>) -> Result<Hash, Error> {
+fn key_of(certificate: &CertificateDer<'_>) -> Result<Hash, Error> {
     Ok(Hash::of(&ParsedCertificate::try_from(certificate)?.subject_public_key_info()))
 }

@@ -71,12 +71,6 @@ enum Proof {
     None,
 }
 
-/// A connection over TLS, and the key that its client has proved, if any.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Secured {
-    pub key: Option<Hash>,
-}
-
 /// Marks a request that concerns only the gateway that it was sent to. The owner of an outpost may make it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OwnGatewayOnly;
@@ -90,7 +84,7 @@ pub(crate) struct Connection {
     pub own: Option<SocketAddr>,
     /// Who had the client's socket when the connection was accepted.
     pub user: SocketOwner,
-    pub secured: Option<Secured>,
+    pub has_tls: bool,
     /// For a request that came over the gateway links: the role that the first gateway has checked its client for.
     pub forwarded: Option<Role>,
 }
@@ -105,7 +99,7 @@ pub(crate) struct Caller {
     own: Option<SocketAddr>,
     user: SocketOwner,
     is_proxied: bool,
-    secured: Option<Secured>,
+    has_tls: bool,
     forwarded: Option<Role>,
     proof: Proof,
     /// The gateway whose client has sent a request that came over the links.
@@ -159,7 +153,7 @@ impl Access {
 
     /// Whether the request has the cookie of a session that may acknowledge alarms.
     pub(crate) fn may_acknowledge(&self, connection: Connection, headers: &HeaderMap, now: Wall) -> bool {
-        connection.secured.is_some()
+        connection.has_tls
             && session_of(headers, &self.cookie)
                 .is_some_and(|token| self.keyring.roster().may_acknowledge(&token.id(), now))
     }
@@ -181,7 +175,7 @@ impl Access {
 impl Caller {
     /// Who sent the request with these headers, which has passed the origin check.
     pub(crate) fn new(access: &Arc<Access>, at: Now, connection: Connection, headers: &HeaderMap) -> Self {
-        let Connection { peer, own, user, secured, forwarded } = connection;
+        let Connection { peer, own, user, has_tls, forwarded } = connection;
         let access = access.clone();
         let peer = peer.map(|peer| peer.to_canonical());
         let is_proxied = is_proxied(headers);
@@ -192,7 +186,7 @@ impl Caller {
             own,
             user,
             is_proxied,
-            secured,
+            has_tls,
             forwarded,
             proof: Proof::None,
             requester: None,
@@ -280,16 +274,11 @@ impl Caller {
         }
 
         // Without TLS, anyone on the path could have sent the cookie. An expired one does not count as a guess.
-        let session = self.secured.and_then(|_| session_of(headers, &self.access.cookie)).map(|token| token.id());
-        if let Some(id) = session
+        if self.has_tls
+            && let Some(id) = session_of(headers, &self.access.cookie).map(|token| token.id())
             && roster.role(&id, now).is_some_and(|has| has >= needs)
         {
             return Ok(Proof::Token(id));
-        }
-
-        let key = self.secured.and_then(|secured| secured.key);
-        if needs == Role::Read && key.is_some_and(|key| roster.gateway(&key).is_some()) {
-            return Ok(Proof::None);
         }
 
         if needs == Role::Admin && roster.is_outpost(&self.access.keyring.key()) {
@@ -317,7 +306,7 @@ impl Caller {
     /// Checks that a token came safely, is on the roster, and has the role.
     fn authenticate_token(&self, roster: &Roster, text: &str, needs: Role, now: Wall) -> Result<Proof, Refusal> {
         // A local proxy forwards requests in plaintext, however it received them.
-        if self.secured.is_none() && !self.is_from_here() {
+        if !self.has_tls && !self.is_from_here() {
             return Err(Refusal::Unencrypted);
         }
 
@@ -377,7 +366,7 @@ impl Caller {
 
     /// Whether it came over TLS.
     pub(crate) fn is_secured(&self) -> bool {
-        self.secured.is_some()
+        self.has_tls
     }
 
     fn is_from_here(&self) -> bool {

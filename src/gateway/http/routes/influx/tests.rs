@@ -10,7 +10,7 @@ use crate::tls::by_key;
 use sensorctl_core::roster::Role;
 
 fn client() -> Client {
-    by_key::client(|_| true, None).build().unwrap()
+    by_key::client(|_| true).build().unwrap()
 }
 
 /// The status and error message of a response.
