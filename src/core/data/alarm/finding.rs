@@ -163,8 +163,6 @@ pub struct IgnoredProbe {
 pub(crate) struct Cached {
     /// When they came.
     pub since: Wall,
-    /// Whether all are on or off. Those stay uncertain until they change, which may be never.
-    pub is_of_switches: bool,
 }
 
 /// What tells a problem from others.

@@ -74,5 +74,5 @@ pub(super) fn qualify<'a>(
     cached_since.sort_by(|a, b| b.cmp(a));
     finding.may_be_outdated = outdated >= decisive;
     let since = decisive.checked_sub(outdated + 1).and_then(|index| cached_since.get(index));
-    finding.cached = since.map(|since| Cached { since: *since, is_of_switches: true });
+    finding.cached = since.map(|since| Cached { since: *since });
 }

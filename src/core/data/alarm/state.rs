@@ -365,8 +365,7 @@ impl Alarm {
 
     /// Whether a finding leaves it to an acknowledgement to end it, since better evidence may never come.
     fn awaits_acknowledgement(&self, finding: &Finding) -> bool {
-        let is_of_switches = finding.cached.is_some_and(|cached| cached.is_of_switches);
-        finding.is_held || (is_of_switches && self.is_good(finding) && self.is_older_than_cache(finding))
+        finding.is_held || (self.is_good(finding) && self.is_older_than_cache(finding))
     }
 
     /// Whether a finding shows another cause than the one for which this alarm fires. A missing value does not.
