@@ -16,7 +16,6 @@ mod undo;
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -285,18 +284,18 @@ async fn check_stored(
     permission: Permission,
 ) -> Result<(Source, bool), CliError> {
     let Some(period) = plan.period() else { return Ok((source, false)) };
-    let known =
-        match stored::channels(client, node, &Vec::from_iter(plan.channels().map(String::as_str)), &period).await {
-            Ok(known) => known,
-            Err(error) if permission == Permission::Replace || stored::is_denied(client).await => {
-                print_note(&format!("not checked whether stored readings are replaced: {}", error.message));
-                BTreeSet::new()
-            }
-            Err(error) => {
-                print_note("the table cannot be compared with the stored readings; --replace imports it without that");
-                return Err(error);
-            }
-        };
+    let channels = Vec::from_iter(plan.channels().map(String::as_str));
+    let known = match stored::channels(client, node, &channels, &period).await {
+        Ok(known) => known,
+        Err(error) if permission == Permission::Replace || stored::is_denied(client).await => {
+            print_note(&format!("not checked whether stored readings are replaced: {}", error.message));
+            BTreeSet::new()
+        }
+        Err(error) => {
+            print_note("the table cannot be compared with the stored readings; --replace imports it without that");
+            return Err(error);
+        }
+    };
     if !plan.channels().any(|channel| known.contains(channel)) {
         Overlap::default().save(&records.overlap);
         records.save_as_latest(&Replaced::default());
@@ -318,9 +317,8 @@ async fn check_stored(
     stored.overlap.save(&records.overlap);
 
     let is_identical = stored.identical == imported.count();
-    let may_replace = permission == Permission::Replace || std::io::stdin().is_terminal();
     let is_repeated = records.import.is_in_effect();
-    let replaced = if !is_identical && (may_replace || is_repeated) {
+    let replaced = if !is_identical && (stored.is_replaced() || is_repeated) {
         let earlier = is_repeated.then(|| records.import.replaced()).transpose()?;
         Replaced::find(client, node, &imported, earlier.as_ref()).await?
     } else {

@@ -9,15 +9,11 @@ use serde::{Deserialize, Serialize};
 use crate::client::Client;
 use crate::client::home::read_json;
 use crate::error::CliError;
-use crate::verbs::get::pages::{Pages, PastArgs};
 use crate::verbs::import::imported::{Comparison, Imported};
+use crate::verbs::import::stored::compare_each;
 use sensorctl_gateway::api::history_page::PageRow;
 use sensorctl_gateway::api::model::HistoryRow;
 use sensorctl_runtime::file;
-
-/// Maximum channels that are read individually.
-const CHANNELS_MAX: usize = 20;
-const PAGE_ROWS: usize = 50_000;
 
 /// By channel.
 #[derive(Default, Serialize, Deserialize)]
@@ -42,37 +38,25 @@ impl Replaced {
         earlier: Option<&Self>,
     ) -> Result<Option<Self>, CliError> {
         let mut replaced = Self::default();
-        let Some((since, until)) = imported.span() else { return Ok(Some(replaced)) };
-
-        let mut patterns: Vec<&str> = imported.channels().collect();
-        if patterns.len() > CHANNELS_MAX || patterns.iter().any(|name| name.contains(['[', '*', '?'])) {
-            patterns = vec!["**"];
-        }
-
         let mut has_different = false;
         let mut has_same = false;
-        let past = PastArgs { begin: None, until: Some(until), every: None };
-        for pattern in patterns {
-            let mut pages = Pages::new(client, &format!("{node}:{pattern}"), &past, since).with_limit(PAGE_ROWS);
-            while let Some(page) = pages.next_shared().await? {
-                for PageRow { time, value, template } in &page.rows {
-                    let time_ms = time.as_millis().cast_signed();
-                    match imported.compare(time_ms, *value, template) {
-                        Comparison::Different => {
-                            has_different = true;
-                            replaced.add(time_ms, *value, template);
-                        }
-                        Comparison::Same { .. } => {
-                            has_same = true;
-                            if let Some((value, template)) = earlier.and_then(|it| it.get(&template.channel, time_ms)) {
-                                replaced.add(time_ms, value, template);
-                            }
-                        }
-                        Comparison::Lacking | Comparison::Absent | Comparison::Rollup => {}
+        compare_each(client, node, imported, |PageRow { time, value, template }, comparison| {
+            let time_ms = time.as_millis().cast_signed();
+            match comparison {
+                Comparison::Different => {
+                    has_different = true;
+                    replaced.add(time_ms, *value, template);
+                }
+                Comparison::Same { .. } => {
+                    has_same = true;
+                    if let Some((value, template)) = earlier.and_then(|it| it.get(&template.channel, time_ms)) {
+                        replaced.add(time_ms, value, template);
                     }
                 }
+                Comparison::Lacking | Comparison::Absent | Comparison::Rollup => {}
             }
-        }
+        })
+        .await?;
 
         let is_repeat = earlier.is_some() && has_same && !has_different;
         Ok((!is_repeat).then_some(replaced))

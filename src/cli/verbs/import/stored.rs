@@ -95,6 +95,13 @@ pub(super) struct Stored {
     lacking: BTreeMap<String, usize>,
 }
 
+impl Stored {
+    /// Whether the table has other values for some stored readings.
+    pub(super) fn is_replaced(&self) -> bool {
+        !self.different.is_empty()
+    }
+}
+
 /// Compares a table with the history. If it was imported before, the overlap has only rows that are also in `earlier`.
 pub(super) async fn compare(
     client: &Client,
@@ -103,33 +110,45 @@ pub(super) async fn compare(
     earlier: Option<Overlap>,
 ) -> Result<Stored, CliError> {
     let mut stored = Stored::default();
-    let Some((since, until)) = imported.span() else { return Ok(stored) };
-
     let mut same = BTreeMap::new();
-    let past = PastArgs { begin: None, until: Some(until), every: None };
-    for pattern in patterns(&Vec::from_iter(imported.channels())) {
-        let mut pages = Pages::new(client, &format!("{node}:{pattern}"), &past, since).with_limit(PAGE_ROWS);
-        while let Some(page) = pages.next_shared().await? {
-            for PageRow { time, value, template: row } in &page.rows {
-                match imported.compare(time.as_millis().cast_signed(), *value, row) {
-                    Comparison::Different => count(&mut stored.different, &row.channel),
-                    Comparison::Lacking => count(&mut stored.lacking, &row.channel),
-                    Comparison::Same { index, is_identical } => {
-                        count(&mut same, &row.channel);
-                        stored.identical += usize::from(is_identical);
-                        if earlier.as_ref().is_none_or(|earlier| earlier.contains(&row.channel, index)) {
-                            stored.overlap.add(row.channel.clone(), index);
-                        }
-                    }
-                    Comparison::Absent | Comparison::Rollup => {}
-                }
+    compare_each(client, node, imported, |PageRow { template: row, .. }, comparison| match comparison {
+        Comparison::Different => count(&mut stored.different, &row.channel),
+        Comparison::Lacking => count(&mut stored.lacking, &row.channel),
+        Comparison::Same { index, is_identical } => {
+            count(&mut same, &row.channel);
+            stored.identical += usize::from(is_identical);
+            if earlier.as_ref().is_none_or(|earlier| earlier.contains(&row.channel, index)) {
+                stored.overlap.add(row.channel.clone(), index);
             }
         }
-    }
+        Comparison::Absent | Comparison::Rollup => {}
+    })
+    .await?;
 
     // A table that is stored already mixes nothing, whatever lies between its rows.
     stored.lacking.retain(|channel, _| same.get(channel) != Some(&imported.count_of(channel)));
     Ok(stored)
+}
+
+/// Gives `take` each stored reading in the period of a table, with how it compares to that table.
+pub(super) async fn compare_each(
+    client: &Client,
+    node: &str,
+    imported: &Imported,
+    mut take: impl FnMut(&PageRow, Comparison),
+) -> Result<(), CliError> {
+    let Some((since, until)) = imported.span() else { return Ok(()) };
+
+    let past = PastArgs { begin: None, until: Some(until), every: None };
+    for pattern in patterns(&Vec::from_iter(imported.channels())) {
+        let mut pages = Pages::new(client, &format!("{node}:{pattern}"), &past, since).with_limit(PAGE_ROWS);
+        while let Some(page) = pages.next_shared().await? {
+            for row in &page.rows {
+                take(row, imported.compare(row.time.as_millis().cast_signed(), row.value, &row.template));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn count(counts: &mut BTreeMap<String, usize>, channel: &str) {
