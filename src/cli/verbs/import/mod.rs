@@ -289,6 +289,10 @@ async fn check_stored(
         Ok(known) => known,
         Err(error) if permission == Permission::Replace || stored::is_denied(client).await => {
             print_note(&format!("not checked whether stored readings are replaced: {}", error.message));
+            // Only the record of an earlier import of this table has what that import replaced.
+            if records.import.is_in_effect() {
+                return Ok((source, false));
+            }
             BTreeSet::new()
         }
         Err(error) => {
