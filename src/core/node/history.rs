@@ -216,10 +216,14 @@ pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: 
 
     for member in replication.members_of_region(cx.now.mono) {
         unheard.remove(&member.voter.node);
-        let is_present = member.alive || member.since < REPLACED_AFTER;
         if !confirming.contains(&member.voter.node) {
-            without_history.insert(member.voter.node.clone());
-        } else if is_present {
+            // Its `@history` may be left from before it turned its history off.
+            without_history.insert(member.voter.node);
+            continue;
+        }
+
+        let is_present = member.alive || member.since < REPLACED_AFTER;
+        if is_present {
             stores.insert(member.voter.chain());
         } else {
             confirming.remove(&member.voter.node);
