@@ -93,11 +93,13 @@ fn record_event(seen: &mut Seen, channels: &Channels, event: &str) {
     }
 }
 
-/// The channel and the stamp in the event of a reading. Does not parse the rest, to save time.
+/// The channel and the stamp in the event of a reading. To save time, it passes over the event once, in the order in
+/// which gateways write the fields, and does not parse the rest.
 fn reading_in(event: &str, channels: &Channels) -> Option<(ChannelKey, u64)> {
-    let text = |key: &str| Some(event.split_once(key)?.1.split_once('"')?.0);
-    let channel = channels.key_of(text(r#""node":""#)?, text(r#""channel":""#)?)?;
-    Some((channel, parse_stamp(text(r#""stamp":""#)?)?))
+    let (gateway, rest) = event.strip_prefix("event: reading\ndata: {\"node\":\"")?.split_once('"')?;
+    let (channel, rest) = rest.split_once(r#""channel":""#)?.1.split_once('"')?;
+    let (stamp, _) = rest.split_once(r#""stamp":""#)?.1.split_once('"')?;
+    Some((channels.key_of(gateway, channel)?, parse_stamp(stamp)?))
 }
 
 #[cfg(test)]
