@@ -181,7 +181,7 @@ pub struct Alarm {
     /// Since when its gateway has had a problem that is not in `problems` yet, or its group a failed sensor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub new_fault: Option<Wall>,
-    /// Set if queued values were good, and have given no all-clear: from when on a crossed limit is a new excursion.
+    /// Set if queued or cached values were good, and have given no all-clear: from when on a crossed limit is a new excursion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interrupted: Option<Wall>,
     /// Whether its end waits, since its subject is flapping.

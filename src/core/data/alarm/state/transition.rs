@@ -45,6 +45,11 @@ pub(super) fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wal
         }
     }
 
+    // A good value that may be from a cache may also be true. An acknowledgement then must not cover the next violation.
+    if alarm.seen.is_some() && alarm.is_good(&finding) && alarm.is_older_than_cache(&finding) {
+        alarm.interrupted = finding.cached.map(|cached| cached.since);
+    }
+
     let verdict = trusted_verdict(alarm, rule, &finding, fault_since, now);
     let grace = if finding.has_finder { FINDER_GRACE } else { Duration::ZERO };
     let mut due = due(alarm.since, rule, &finding, now) + grace;

@@ -540,6 +540,30 @@ fn a_cached_state_holds_only_an_earlier_alarm_until_a_later_acknowledgement() {
 }
 
 #[test]
+fn a_leak_after_a_disputed_dry_value_is_sent_again_if_its_alarm_was_acknowledged() {
+    let of_sensors = Rule { group: None, sensor: Some("*/water_leak".into()), ..above("", 0.5) };
+    for (rule, subject) in [(above("cellar", 0.5), "room"), (of_sensors, "tür")] {
+        let mut room = Room::new(rule, "water_leak", None, 0.0);
+        room.set("tür", 1.0);
+        assert_eq!(room.run(5), [format!("{subject} above")]);
+
+        // The receiver still has the open alarm.
+        room.cache("tür", 0.0);
+        room.run(10);
+        room.set("tür", 1.0);
+        assert_eq!(room.run(10), NOTHING);
+
+        room.acknowledge();
+        room.run(5);
+        room.cache("tür", 0.0);
+        assert_eq!(room.run(10), NOTHING);
+        room.set("tür", 1.0);
+        assert_eq!(room.run(20), [format!("{subject} above")]);
+        assert_eq!(room.fleet.world.nodes["gw-1"].alarms().unwrap().alarms[0].seen, None);
+    }
+}
+
+#[test]
 fn an_acknowledgement_ends_an_alarm_for_a_cached_temperature_and_a_real_one_rings_again() {
     let mut room = Room::new(above("warmest", -15.0), "temp", Some("°C"), -19.0);
     room.set("a", -9.5);
