@@ -2,6 +2,7 @@
 //!
 //! Invariant: an answer that holds a share of the budget is either being read, or its client is disconnected soon.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -15,12 +16,15 @@ use tokio_util::sync::CancellationToken;
 
 use crate::http::budget::{BYTES_MAX, Budget, SHORT_BYTES_MAX};
 use crate::http::error::Failure;
+use crate::machine::socket_owner::send_queue;
 use sensorctl_runtime::task;
 
 /// Answers about all sensors that are built at a time.
 const BUILDERS_MAX: usize = 2;
 /// A client that takes nothing of a long answer for this long is disconnected.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often the send queue of a waiting connection is read within that time.
+const STALL_CHECKS: u32 = 10;
 
 /// The limits on long answers.
 pub(super) struct Answers {
@@ -31,9 +35,14 @@ pub(super) struct Answers {
     stall_timeout: Duration,
 }
 
-/// Closes the connection of a request when it is cancelled.
+/// The connection of a request.
 #[derive(Clone, Default)]
-pub(super) struct Disconnect(pub CancellationToken);
+pub(super) struct Disconnect {
+    /// Closes the connection when it is cancelled.
+    pub token: CancellationToken,
+    /// The gateway's address and the client's.
+    pub addresses: Option<(SocketAddr, SocketAddr)>,
+}
 
 /// The share of one answer in the budget.
 struct Share {
@@ -166,20 +175,25 @@ impl AsRef<[u8]> for Counted {
 }
 
 /// Ends when the answer's share is free again.
-async fn disconnect_if_stalled(
-    mut awaits_client: watch::Receiver<bool>,
-    timeout: Duration,
-    Disconnect(token): Disconnect,
-) {
-    loop {
-        match tokio::time::timeout(timeout, awaits_client.changed()).await {
-            Ok(Ok(())) => {}
+///
+/// The kernel accepts further parts only once a third of its buffer is free, which takes a slow client minutes. A change
+/// of the send queue therefore counts as reading too.
+async fn disconnect_if_stalled(mut awaits_client: watch::Receiver<bool>, timeout: Duration, connection: Disconnect) {
+    let (mut idle_checks, mut last_queue) = (0, None);
+    while idle_checks < STALL_CHECKS {
+        match tokio::time::timeout(timeout / STALL_CHECKS, awaits_client.changed()).await {
+            Ok(Ok(())) => (idle_checks, last_queue) = (0, None),
             Ok(Err(_)) => return,
-            Err(_) if *awaits_client.borrow() => return token.cancel(),
             // The gateway is still reading the next page of a download.
-            Err(_) => {}
+            Err(_) if !*awaits_client.borrow() => {}
+            Err(_) => {
+                let queue = connection.addresses.and_then(|(own, peer)| send_queue(own, peer));
+                idle_checks = if last_queue.is_some() && last_queue != queue { 0 } else { idle_checks + 1 };
+                last_queue = queue;
+            }
         }
     }
+    connection.token.cancel();
 }
 
 #[cfg(test)]

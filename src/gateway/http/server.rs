@@ -89,11 +89,12 @@ pub(crate) async fn serve(listener: TcpListener, api: Api, stop: CancellationTok
         let stop = stop.clone();
         let shutdown = shutdown.clone();
         task::spawn(async move {
-            let disconnect = Disconnect(stop.child_token());
+            let addresses = stream.local_addr().ok().map(|own| (own, peer));
+            let disconnect = Disconnect { token: stop.child_token(), addresses };
             tokio::select! {
                 biased;
                 () = serve_connection(stream, peer, &tls, api_service, slots, &shutdown, disconnect.clone()) => {}
-                () = PollOnWake::new(disconnect.0.cancelled()) => {}
+                () = PollOnWake::new(disconnect.token.cancelled()) => {}
             }
             drop(permit);
         });
@@ -116,7 +117,7 @@ async fn serve_connection(
     shutdown: &Shutdown,
     disconnect: Disconnect,
 ) {
-    let own = stream.local_addr().ok();
+    let own = disconnect.addresses.map(|(own, _)| own);
     let user = own.map(|own| SocketOwner::of(peer, own)).unwrap_or_default();
     let (stream, has_tls) = match tokio::time::timeout(HEAD_TIMEOUT, tls.open(stream)).await {
         Ok(Ok(opened)) => opened,

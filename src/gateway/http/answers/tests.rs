@@ -48,7 +48,33 @@ async fn a_client_that_stops_reading_is_disconnected_and_a_slow_one_is_not() {
     let (length, ()) = tokio::join!(read(answer, SHORT_TIMEOUT / 64), stall_a_client(&answers));
 
     assert_eq!(length, 8 * MIB);
-    assert!(!slow.0.is_cancelled());
+    assert!(!slow.token.is_cancelled());
+}
+
+#[tokio::test]
+#[cfg(target_os = "linux")]
+async fn a_client_that_empties_the_send_queue_stays_until_it_stops() {
+    use tokio::io::AsyncReadExt as _;
+
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_recv_buffer_size(4096).unwrap();
+    let mut client = socket.connect(listener.local_addr().unwrap()).await.unwrap();
+    let (server, peer) = listener.accept().await.unwrap();
+    server.writable().await.unwrap();
+    let queued = server.try_write(&vec![0; MIB]).unwrap();
+
+    // The answer hands over no part at all, so only the send queue shows that the client reads.
+    let disconnect = Disconnect { addresses: Some((server.local_addr().unwrap(), peer)), ..Disconnect::default() };
+    let _answer = impatient().admit(whole(MIB), false, Some(disconnect.clone())).unwrap();
+    let mut part = vec![0; queued / 32];
+    for _ in 0..24 {
+        client.read_exact(&mut part).await.unwrap();
+        sleep(SHORT_TIMEOUT / 12).await;
+    }
+
+    assert!(!disconnect.token.is_cancelled());
+    tokio::time::timeout(30 * SHORT_TIMEOUT, disconnect.token.cancelled()).await.expect("it is disconnected");
 }
 
 #[tokio::test]
@@ -66,7 +92,7 @@ async fn a_watcher_that_pauses_after_its_first_answer_holds_nothing_and_stays() 
     stall_a_client(&answers).await;
 
     assert!(answers.check_room(false, BYTES_MAX).is_ok());
-    assert!(!disconnect.0.is_cancelled());
+    assert!(!disconnect.token.is_cancelled());
 }
 
 #[tokio::test]
@@ -83,7 +109,7 @@ async fn a_download_is_not_cut_off_while_the_gateway_reads_its_next_page() {
     let download = impatient().admit(Response::new(Body::from_stream(pages)), false, Some(disconnect.clone()));
 
     assert_eq!(read(download.unwrap(), Duration::ZERO).await, 2 * MIB);
-    assert!(!disconnect.0.is_cancelled());
+    assert!(!disconnect.token.is_cancelled());
 }
 
 fn impatient() -> Answers {
@@ -95,7 +121,7 @@ async fn stall_a_client(answers: &Answers) {
     let disconnect = Disconnect::default();
     let mut parts = answers.admit(whole(MIB), false, Some(disconnect.clone())).unwrap().into_body().into_data_stream();
     parts.next().await;
-    tokio::time::timeout(30 * SHORT_TIMEOUT, disconnect.0.cancelled()).await.expect("it is disconnected");
+    tokio::time::timeout(30 * SHORT_TIMEOUT, disconnect.token.cancelled()).await.expect("it is disconnected");
 }
 
 fn whole(length: usize) -> Response {

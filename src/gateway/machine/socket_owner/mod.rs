@@ -1,4 +1,4 @@
-//! Finds the user at the other end of a TCP connection within this machine.
+//! Asks the kernel about a TCP connection: the user at its other end within this machine, and its send queue.
 
 #[cfg(target_os = "linux")]
 mod sock_diag;
@@ -64,11 +64,21 @@ fn own_user() -> u32 {
 }
 
 #[cfg(target_os = "linux")]
+static KERNEL: std::sync::LazyLock<Option<sock_diag::SockDiag>> = std::sync::LazyLock::new(sock_diag::SockDiag::open);
+
+/// The bytes that were written to the connection from `own` to `peer` and are not acknowledged, if the kernel tells.
+#[cfg(target_os = "linux")]
+pub(crate) fn send_queue(own: SocketAddr, peer: SocketAddr) -> Option<u32> {
+    KERNEL.as_ref()?.connected(own, peer).map(|socket| socket.send_queue)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn send_queue(_: SocketAddr, _: SocketAddr) -> Option<u32> {
+    None
+}
+
+#[cfg(target_os = "linux")]
 fn ask(peer: SocketAddr, own: SocketAddr) -> SocketOwner {
-    use sock_diag::SockDiag;
-
-    static KERNEL: std::sync::LazyLock<Option<SockDiag>> = std::sync::LazyLock::new(SockDiag::open);
-
     let Some(kernel) = KERNEL.as_ref() else { return SocketOwner::Unknown };
     kernel.owner(peer, own).map_or(SocketOwner::None, SocketOwner::User)
 }

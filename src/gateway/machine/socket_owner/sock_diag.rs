@@ -36,23 +36,28 @@ impl SockDiag {
 
     /// The user who has the socket at `peer` that is connected to `own`.
     pub(super) fn owner(&self, peer: SocketAddr, own: SocketAddr) -> Option<u32> {
+        // A closed socket has no inode, and may be reported as root's.
+        self.connected(peer, own).filter(|found| found.inode != 0).map(|found| found.uid)
+    }
+
+    /// The socket at `local` that is connected to `remote`.
+    pub(super) fn connected(&self, local: SocketAddr, remote: SocketAddr) -> Option<InetResponseHeader> {
         let found = self.find(SocketId {
-            source_address: peer.ip().to_canonical(),
-            source_port: peer.port(),
-            destination_address: own.ip().to_canonical(),
-            destination_port: own.port(),
+            source_address: local.ip().to_canonical(),
+            source_port: local.port(),
+            destination_address: remote.ip().to_canonical(),
+            destination_port: remote.port(),
             // Only a socket that is bound to an interface is compared with this.
-            interface_id: match peer {
-                SocketAddr::V6(peer) if peer.scope_id() != 0 => peer.scope_id(),
+            interface_id: match local {
+                SocketAddr::V6(local) if local.scope_id() != 0 => local.scope_id(),
                 _ => LOOPBACK,
             },
             cookie: ANY_COOKIE,
         })?;
 
-        // Without such a connection, the kernel reports a listener on the client's port.
-        let is_exact = (found.socket_id.source_port, found.socket_id.destination_port) == (peer.port(), own.port());
-        // A closed socket has no inode, and may be reported as root's.
-        (is_exact && found.inode != 0).then_some(found.uid)
+        // Without such a connection, the kernel reports a listener on the local port.
+        let ports = (found.socket_id.source_port, found.socket_id.destination_port);
+        (ports == (local.port(), remote.port())).then_some(found)
     }
 
     fn find(&self, socket_id: SocketId) -> Option<InetResponseHeader> {
