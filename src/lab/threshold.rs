@@ -147,7 +147,13 @@ impl Threshold {
 
     /// This threshold in forms that a figure of this unit accepts.
     fn right_forms(&self, unit: Unit) -> String {
-        let Self { figure, number, .. } = self;
+        let figure = &self.figure;
+        // A number is repeated only where it cannot have meant another amount.
+        let number = if self.suffix == Suffix::None || self.number == 0.0 {
+            self.number.to_string()
+        } else {
+            "NUMBER".to_owned()
+        };
         let sign = if self.comparison == Comparison::Equal { "<=" } else { self.comparison.sign() };
         match unit {
             Unit::Time | Unit::Micros => format!("'{figure}{sign}{number}ms', or the same with us or s"),
@@ -237,21 +243,24 @@ mod tests {
     fn a_threshold_in_the_wrong_unit_is_refused_with_a_form_that_is_accepted() {
         for (text, right) in [
             ("p99<50", "p99<50ms"),
-            ("p99<5%", "p99<5ms"),
-            ("p99<5分", "p99<5ms"),
+            ("p99<5%", "p99<NUMBERms"),
+            ("p99<5分", "p99<NUMBERms"),
             ("p99=0ms", "p99<=0ms"),
-            ("cpu_us<5%", "cpu_us<5ms"),
+            ("cpu_us<5%", "cpu_us<NUMBERms"),
             ("errors<1", "errors=0"),
             ("errors<=5", "errors<=1%"),
             ("errors<1ms", "errors<1%"),
-            ("unseen<1%", "unseen<1"),
+            ("unseen<1%", "unseen<NUMBER"),
             ("unseen=3", "unseen<=3"),
-            ("rate>100ms", "rate>100"),
-            ("rate>100/s", "rate>100"),
-            ("rss_kib<9MiB", "rss_kib<9"),
+            ("rate>100ms", "rate>NUMBER"),
+            ("rate>100/s", "rate>NUMBER"),
+            ("rss_kib<9MiB", "rss_kib<NUMBER"),
         ] {
             let hint = checked(text).unwrap_err().hint.unwrap();
-            assert!(hint.contains(&format!("'{right}'")) && checked(right).is_ok(), "{text}: {hint}");
+            assert!(
+                hint.contains(&format!("'{right}'")) && checked(&right.replace("NUMBER", "5")).is_ok(),
+                "{text}: {hint}"
+            );
         }
     }
 
