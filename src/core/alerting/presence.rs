@@ -569,9 +569,10 @@ impl Survey<'_> {
         };
 
         let Health { reasons, keys } = inputs.replica.health_of(node);
-        // A reason must not be lost for lack of a key.
-        let keys = keys.into_iter().chain(std::iter::repeat(0));
-        let mut problems: Vec<Problem> = keys.zip(reasons).map(|(key, text)| Problem { key, text }).collect();
+        // The reasons of `Event::Ailing` have no keys, and are told apart by their words.
+        let mut keys = keys.into_iter();
+        let with_key = |text: String| Problem { key: keys.next().unwrap_or_else(|| text_hash(&text)), text };
+        let mut problems: Vec<Problem> = reasons.into_iter().map(with_key).collect();
 
         let receivers = inputs.replica.system::<ReceiverStates>(node).unwrap_or_default();
         let is_failing = receivers.unreachable().next().is_some();
