@@ -134,7 +134,7 @@ fn replace_a_disk_beside_other_kinds_of_gateway(seed: u64) {
     println!("seed {seed}");
     let mut rng = Rng::new(seed);
     let observers = 2 + rng.below(3);
-    let has_outpost = seed % 3 != 0;
+    let has_outpost = !seed.is_multiple_of(3);
     let site = if has_outpost { Site::with_outpost(observers, seed) } else { Site::with_history(observers, seed) };
     let mut site = site.measure();
     let new = 1 + rng.below(site.0.members.len() - 1);
@@ -169,7 +169,7 @@ fn filling_ends_beside_outposts_and_gateways_without_a_history_in_many_seeds() {
 fn a_new_disk_waits_for_an_outpost_that_has_the_only_copy_and_takes_it_from_the_outposts_own_chain() {
     let mut site = Site::with_outpost(1, 1);
     site.0.crash(0, true);
-    site.0.put_values(1, ["kuehlraum/temp".to_owned()].into_iter(), Ack::Memory);
+    site.0.put_values(1, ["kuehlraum/temp".to_owned()], Ack::Memory);
     site.pass(10 * SECOND);
     let measured = site.readings_of(1, 1);
     assert_eq!(measured.len(), 1);
