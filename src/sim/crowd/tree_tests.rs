@@ -4,7 +4,7 @@ use super::test_fleet::{Fleet, SECOND};
 
 /// Compares a flat cluster that is `age_s` old with the new one, and again after each gateway has restarted.
 fn assert_trees_stay_fast(nodes: usize, interval_us: u64, age_s: u64, seed: u64) {
-    const WRITES: u64 = 1000;
+    const WRITES: u64 = 2000;
 
     let mut fleet = Fleet::new(nodes, 1, seed);
     // As many writes as later, since the p99 of fewer rests on one or two. They come faster, so that the cluster stays new.
