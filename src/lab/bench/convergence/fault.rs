@@ -70,8 +70,9 @@ pub(super) fn settings(healthy: &[Setting], faults: &[Fault], victims: &[Victim]
         if setting.transport != Transport::Sim {
             return Err(CliError::usage("--fault needs simulated gateways").hint("leave out --transport"));
         }
-        if setting.nodes < 2 {
-            return Err(CliError::usage("no gateway would be left").hint("with --fault, use --nodes 2 or more"));
+        if setting.nodes < 3 {
+            let why = "no two gateways would be left to exchange readings";
+            return Err(CliError::usage(why).hint("with --fault, use --nodes 3 or more"));
         }
 
         let has_border = setting.regions > 1 && !setting.filtered;
@@ -131,6 +132,8 @@ mod tests {
         assert_eq!(victims, [Victim::Leader, Victim::Border, Victim::Leader]);
 
         assert!(settings(&[flat], &[Fault::Hang], &[Victim::Border]).is_err());
+        let accepts = |nodes| settings(&[Setting { nodes, ..flat }], &[Fault::Kill], &[]).is_ok();
+        assert!(accepts(3) && !accepts(2));
         assert!(settings(&[Setting { transport: Transport::Tcp, ..regions }], &[Fault::Kill], &[]).is_err());
     }
 
