@@ -100,7 +100,7 @@ fn refuse_later_imports(record: &Record) -> Result<(), CliError> {
         later.file
     );
     Err(CliError::failed(why)
-        .hint("undo that import first, or choose the readings to strike out with `sensorctl history strike`"))
+        .hint("undo that import first, or use `sensorctl history strike CHANNEL --since TIME --until TIME`"))
 }
 
 /// Reads a table as leniently as any import may have: with mixed labels, and without the rows that cannot be read.
