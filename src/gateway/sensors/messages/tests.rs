@@ -220,6 +220,11 @@ async fn after_the_start_of_a_bridge_a_first_message_is_good_only_with_a_later_t
     assert!(reader.feed.status().ok);
 
     reader.expect(&[(bridge, "online", "")]).await;
+    // In the millisecond of the last reading, the report would be a repeat of it.
+    let started = reader.feed.now();
+    while reader.feed.now() <= started {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
     let seen = reader.feed.now();
     let report = format!(r#"{{"linkquality":9,"t":-19,"last_seen":{}}}"#, seen.as_millis());
     let (_, reading) = reader.readings(freezer, &report).await.remove(1);
