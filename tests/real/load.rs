@@ -76,12 +76,12 @@ fn a_threshold_in_the_wrong_unit_is_refused_before_any_run() {
     for (command, right) in [
         (&["load", "--threshold", "errors<1"][..], "'errors=0'"),
         (&["load", "--find-max", "p99<50"], "'p99<50ms'"),
-        (&["bench", "convergence", "--threshold", "missed<5%"], "'missed<5'"),
+        (&["bench", "convergence", "--threshold", "missed<5%"], "'missed<NUMBER'"),
         (&["bench", "failover", "--threshold", "p50<900"], "'p50<900ms'"),
         (&["bench", "death", "--threshold", "p99<2"], "'p99<2ms'"),
         (&["bench", "checkpoint", "--threshold", "total_p99<5"], "'total_p99<5ms'"),
-        (&["bench", "catchup", "--threshold", "push<2s"], "'push<2'"),
-        (&["bench", "throughput", "--threshold", "rate>5ms"], "'rate>5'"),
+        (&["bench", "catchup", "--threshold", "push<2s"], "'push<NUMBER'"),
+        (&["bench", "throughput", "--threshold", "rate>5ms"], "'rate>NUMBER'"),
     ] {
         let refusal = c.fails(2, command);
         assert!(refusal.contains(right), "{refusal}");
