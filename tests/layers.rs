@@ -61,9 +61,9 @@ const RUNTIME: Layers = &[
 ];
 
 const GATEWAY: Layers = &[
-    &["text", "offload", "candidates", "file_times", "test_poll", "version"],
+    &["offload", "candidates", "file_times", "test_poll", "version"],
     &["tls", "machine", "membership"],
-    &["api", "config", "fusion"],
+    &["config", "fusion"],
     &["connect", "intake", "names", "own_address", "preflight", "spans"],
     &["alarms", "history"],
     &["status"],

@@ -3,7 +3,7 @@
 //! The modules are listed by layer, from the bottom. A module imports only lower layers; `tests/layers.rs` checks that.
 
 // Helpers.
-pub mod text;
+pub use sensorctl_api::text;
 pub(crate) mod offload;
 mod candidates;
 mod file_times;
@@ -16,7 +16,7 @@ pub mod tls;
 pub mod machine;
 pub mod membership;
 // Types of the API, settings, and live estimates.
-pub mod api;
+pub use sensorctl_api as api;
 pub mod config;
 pub mod fusion;
 // Clients of external systems, and the intake of readings.

@@ -13,7 +13,7 @@ const MENTIONS: &[&str] = &["calibrate", "checkpoint verify --node", "join", "ru
 #[test]
 fn every_advised_command_has_known_verbs_and_options_and_all_its_arguments() {
     let mut commands = BTreeSet::new();
-    for part in ["core", "runtime", "gateway", "cli"] {
+    for part in ["core", "runtime", "api", "gateway", "cli"] {
         collect(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(part), &mut commands);
     }
     assert!(commands.len() > 50, "{commands:?}");

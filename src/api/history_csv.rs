@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use crate::api::history_page::{PageRow, TimeTexts};
-use crate::api::model::PastEstimate;
+use crate::history_page::{PageRow, TimeTexts};
+use crate::model::PastEstimate;
 
 /// The columns that readings and summaries share.
 pub const HEADER: &str = "time,node,region,channel,value,unit,sigma,quality,note,min,max,last,count\n";
@@ -28,13 +28,13 @@ pub fn write(rows: &[PageRow], zone: Option<&TimeZone>, into: &mut Vec<u8>) {
 }
 
 /// Appends the line of an estimate.
-pub(crate) fn write_past_estimate(past: &PastEstimate, into: &mut Vec<u8>) {
+pub fn write_past_estimate(past: &PastEstimate, into: &mut Vec<u8>) {
     let mut csv = csv::WriterBuilder::new().has_headers(false).buffer_capacity(256).from_writer(into);
     write_estimate(&mut csv, past, &mut Vec::new()).expect("writing to a Vec cannot fail");
 }
 
 /// The columns of estimates have the names of those of `sensorctl fuse --since -o csv`.
-pub(crate) const ESTIMATES_HEADER: &str = "time,quantity,group,label,region,unit,status,\
+pub const ESTIMATES_HEADER: &str = "time,quantity,group,label,region,unit,status,\
                                            value,sigma,interval_low,interval_high,sensors_min,sensors_max,n,used\n";
 
 fn write_estimate(csv: &mut Writer<'_>, past: &PastEstimate, digits: &mut Vec<u8>) -> csv::Result<()> {
@@ -131,7 +131,7 @@ fn is_control(c: char) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::model::{EstimateRow, HistoryRow};
+    use crate::model::{EstimateRow, HistoryRow};
     use sensorctl_core::time::Wall;
 
     #[test]

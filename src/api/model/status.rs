@@ -4,8 +4,8 @@ use schemars::JsonSchema;
 use sensorctl_core::view::Liveness;
 use serde::{Deserialize, Serialize};
 
-use crate::api::model::sources::FaultRow;
-use crate::api::uplink::UplinkStatus;
+use crate::model::sources::FaultRow;
+use crate::uplink::UplinkStatus;
 
 /// `GET /v1/status`, and `sensorctl status -o json` after asking every node for its own part.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use serde::Deserialize;
 
-use crate::api::model::{HistoryPage, HistoryRow};
-use crate::api::packed::{Entry, Packed};
-use crate::api::request::Call;
-use crate::api::rfc3339;
+use crate::model::{HistoryPage, HistoryRow};
+use crate::packed::{Entry, Packed};
+use crate::request::Call;
+use crate::rfc3339;
 use sensorctl_core::lookup::Lookup;
 use sensorctl_core::time::Wall;
 
@@ -60,7 +60,7 @@ impl Page {
     }
 
     /// The response whose `rows` are only templates.
-    pub(crate) fn into_packed(self) -> HistoryPage {
+    pub fn into_packed(self) -> HistoryPage {
         let mut templates = Vec::new();
         let mut known = Lookup::<*const HistoryRow, ()>::default();
         let mut packed = Packed::default();

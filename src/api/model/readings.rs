@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use sensorctl_core::reading::Quality;
 use serde::{Deserialize, Serialize};
 
-use crate::api::model::checkpoints::CheckpointInfo;
+use crate::model::checkpoints::CheckpointInfo;
 
 /// `GET /v1/readings`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

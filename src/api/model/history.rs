@@ -6,12 +6,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::api::packed::Packed;
-use crate::formats::parse_quality;
+use crate::packed::Packed;
 use sensorctl_core::ledger::document::Chain;
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::reading::{Quality, SeriesKind};
 use sensorctl_core::series::{Header, Quantity};
+use sensorctl_formats::parse_quality;
 
 /// Response to `GET /v1/history`: the readings of a time range, in time order.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

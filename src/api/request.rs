@@ -26,7 +26,7 @@ pub struct Request {
 #[derive(Clone, Debug)]
 pub struct Endpoint<B, A> {
     pub request: Request,
-    pub(crate) summary: &'static str,
+    pub summary: &'static str,
     types: PhantomData<fn(B) -> A>,
 }
 
@@ -120,7 +120,7 @@ impl Call<Raw> {
 
 #[cfg(test)]
 mod tests {
-    use crate::api::endpoints;
+    use crate::endpoints;
 
     #[test]
     fn names_cannot_change_the_path_or_add_parameters() {

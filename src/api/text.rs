@@ -1,4 +1,4 @@
-//! Texts for people that the shell and the command line have in common.
+//! Texts for people that the gateway and the command line have in common.
 
 use std::error::Error;
 use std::fmt::{Display, Write as _};

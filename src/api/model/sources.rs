@@ -19,7 +19,7 @@ pub struct Sources {
     pub faults: Vec<FaultRow>,
     /// The calibration records of its own sensors.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub calibrations: Vec<crate::api::calibrations::CalibrationRow>,
+    pub calibrations: Vec<crate::calibrations::CalibrationRow>,
 }
 
 /// A faulty sensor.

@@ -1,4 +1,4 @@
-//! The JSON of [`PastEstimates`](crate::api::model::PastEstimates), read and written part by part.
+//! The JSON of [`PastEstimates`](crate::model::PastEstimates), read and written part by part.
 //!
 //! An answer may have millions of estimates and gaps, so neither a gateway nor a command holds it whole.
 
@@ -8,8 +8,8 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Serialize};
 use serde_json::ser::Formatter;
 
-use crate::api::backtest::Gap;
-use crate::api::model::{Outage, PastEstimate};
+use crate::backtest::Gap;
+use crate::model::{Outage, PastEstimate};
 
 const ESTIMATES: &str = "estimates";
 const SILENT: &str = "silent";
@@ -226,7 +226,7 @@ mod tests {
     use serde_json::ser::{CompactFormatter, PrettyFormatter};
 
     use super::*;
-    use crate::api::model::{EstimateRow, PastEstimates};
+    use crate::model::{EstimateRow, PastEstimates};
 
     fn answer(count: usize) -> PastEstimates {
         let row = EstimateRow {

@@ -3,9 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::api::backtest::Gap;
-use crate::api::model::checkpoints::CheckpointInfo;
-use crate::api::model::status::CheckpointAge;
+use crate::backtest::Gap;
+use crate::model::checkpoints::CheckpointInfo;
+use crate::model::status::CheckpointAge;
 
 /// `GET /v1/fuse`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -215,7 +215,7 @@ pub struct ContributionRow {
     pub residual: Option<f64>,
     /// Its baseline and the reason for its mark, which `fuse --explain` adds from `/v1/baselines`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub diagnosis: Option<crate::api::baselines::DiagnosisRow>,
+    pub diagnosis: Option<crate::baselines::DiagnosisRow>,
     /// Age of its reading.
     pub age_ms: u64,
     /// Why it is excluded: `stale`, `outlier`, or its fault.

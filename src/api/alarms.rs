@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::api::rules::SilenceRow;
+use crate::rules::SilenceRow;
 use sensorctl_core::alarm::about::{About, Cause, Observation};
 use sensorctl_core::alarm::rule::Severity;
 use sensorctl_core::alarm::state::{Ending, HANDLE_BIT, State as Ring};
@@ -31,7 +31,7 @@ pub struct AlarmList {
 }
 
 /// An alarm's number as text, or the code of an unconfirmed alarm: `u` and eight hexadecimal digits.
-pub(crate) fn id_of(number: u64) -> String {
+pub fn id_of(number: u64) -> String {
     if number & HANDLE_BIT == 0 { number.to_string() } else { format!("u{:08x}", number ^ HANDLE_BIT) }
 }
 

@@ -7,27 +7,27 @@
 use axum::http::Method;
 use serde_json::Value;
 
-use crate::api::alarms::AlarmList;
-use crate::api::backtest::{BacktestReport, BacktestRequest};
-use crate::api::baselines::{Baselines, SensorList};
-use crate::api::calibrations::{Calibrations, SensorRecords};
-use crate::api::corrections::{Corrected, Correction};
-use crate::api::devices::{DeviceConflicts, Devices};
-use crate::api::effective_rules::{EffectiveRules, GroupMembers};
-use crate::api::events::EventList;
-use crate::api::fleet::{AddRegion, RegionSettings, Reloaded, RosterBackup, RunningConfig};
-use crate::api::import::ImportReply;
-use crate::api::model::{
+use crate::alarms::AlarmList;
+use crate::backtest::{BacktestReport, BacktestRequest};
+use crate::baselines::{Baselines, SensorList};
+use crate::calibrations::{Calibrations, SensorRecords};
+use crate::corrections::{Corrected, Correction};
+use crate::devices::{DeviceConflicts, Devices};
+use crate::effective_rules::{EffectiveRules, GroupMembers};
+use crate::events::EventList;
+use crate::fleet::{AddRegion, RegionSettings, Reloaded, RosterBackup, RunningConfig};
+use crate::import::ImportReply;
+use crate::model::{
     AccessState, BlockChains, BlockHeaders, CheckpointInfo, Checkpoints, DiskUse, Estimates, GatewayKeys, HistoryPage,
     Invitation, Latest, LossAccepted, MadeToken, NodeStatus, Opened, PastEstimates, PutReply, Readings, Sources,
     Status, Tails, Tokens, WantedAccess, WantedAdmin, WantedServices, WantedToken,
 };
-use crate::api::outputs::{OutputList, OutputTest, Resend, ResendRequest};
-use crate::api::overview::Overview;
-use crate::api::request::{Endpoint, Raw};
-use crate::api::rules::{AgreedRules, EditRule, NewSilence, ReceiverTests, ReplaceRules, RulesApplied};
-use crate::api::stamps::Stamps;
-use crate::api::test_entries::{TestEntryRequest, TestEntryResult, TestEntryTargets};
+use crate::outputs::{OutputList, OutputTest, Resend, ResendRequest};
+use crate::overview::Overview;
+use crate::request::{Endpoint, Raw};
+use crate::rules::{AgreedRules, EditRule, NewSilence, ReceiverTests, ReplaceRules, RulesApplied};
+use crate::stamps::Stamps;
+use crate::test_entries::{TestEntryRequest, TestEntryResult, TestEntryTargets};
 use sensorctl_core::roster::Role;
 
 /// Such an endpoint reveals only that the gateway is running, or its handler checks a secret.
@@ -51,8 +51,8 @@ macro_rules! endpoints {
             })?
         )*
 
-        #[cfg(test)]
-        pub(crate) const COUNT: usize = [$($path),*].len();
+        /// The number of endpoints.
+        pub const COUNT: usize = [$($path),*].len();
     };
     (@body) => { () };
     (@body $body:ty) => { $body };

@@ -53,17 +53,17 @@ pub struct Event {
 
 impl Event {
     /// Whether it is about keys, tokens or who may administer.
-    pub(crate) fn is_about_access(&self) -> bool {
+    pub fn is_about_access(&self) -> bool {
         self.is_from_roster() || self.kind == "access"
     }
 
     /// Whether it follows from the roster, which all gateways have.
-    pub(crate) fn is_from_roster(&self) -> bool {
+    pub fn is_from_roster(&self) -> bool {
         ["token_made", "token_removed", "gateway_joined", "gateway_removed", "admin"].contains(&self.kind.as_str())
     }
 
     /// Whether it begins or ends the loss of a gateway or a region.
-    pub(crate) fn is_about_loss(&self) -> bool {
+    pub fn is_about_loss(&self) -> bool {
         let kinds = ["gateway_lost", "gateway_back", "region_lost", "region_back", "region_removed", "unlisted"];
         kinds.contains(&self.kind.as_str()) && self.room.is_none() && self.alarm.is_none()
     }
@@ -79,7 +79,7 @@ impl Event {
     }
 
     /// Whether it is of a kind that a gateway records about itself, and that no other one may have.
-    pub(crate) fn is_first_hand(&self) -> bool {
+    pub fn is_first_hand(&self) -> bool {
         ["gateway_off", "gateway_stopped", "gateway_started", "store_lost", "history_full", "access"]
             .contains(&self.kind.as_str())
     }

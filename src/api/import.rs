@@ -4,15 +4,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::api::model::StreamReply;
-use crate::api::packed::{Entry, Packed};
-use crate::formats::Readings;
-use crate::formats::json::{BATCH_MAX, PushReading};
+use crate::model::StreamReply;
+use crate::packed::{Entry, Packed};
 use sensorctl_core::id::Channel;
 use sensorctl_core::lookup::Lookup;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::series::Declared;
 use sensorctl_core::time::{FAST_MAX, Wall};
+use sensorctl_formats::Readings;
+use sensorctl_formats::json::{BATCH_MAX, PushReading};
 
 /// Maximum readings per batch: one segment of the history.
 const READINGS_MAX: usize = 8192;

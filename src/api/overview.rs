@@ -3,8 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::api::events::Event;
-use crate::api::model::ClusterRef;
+use crate::events::Event;
+use crate::model::ClusterRef;
 use sensorctl_core::id::{NodeId, RegionId};
 
 /// `GET /v1/overview`: what the first screen of the page shows, as of one time.
@@ -66,11 +66,11 @@ pub struct Problem {
 }
 
 impl Problem {
-    pub(crate) fn of_gateway(node: &NodeId, text: String) -> Self {
+    pub fn of_gateway(node: &NodeId, text: String) -> Self {
         Self { gateways: vec![node.to_string()], ..text.into() }
     }
 
-    pub(crate) fn of_region(region: &RegionId, text: String) -> Self {
+    pub fn of_region(region: &RegionId, text: String) -> Self {
         Self { region: Some(region.to_string()), ..text.into() }
     }
 }
