@@ -17,16 +17,17 @@ pub mod history_page;
 pub mod import;
 pub mod model;
 pub mod monitor;
+mod open_enum;
 pub mod outputs;
 pub mod overview;
 pub mod packed;
+pub mod problem;
 pub mod test_entries;
 pub mod text;
 pub mod request;
 pub mod rules;
 pub mod stamps;
 pub mod uplink;
-pub mod warning;
 
 use axum::http::HeaderName;
 use jiff::Timestamp;

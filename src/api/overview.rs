@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::events::Event;
 use crate::model::ClusterRef;
-use sensorctl_core::id::{NodeId, RegionId};
+use crate::problem::Problem;
 
 /// `GET /v1/overview`: what the first screen of the page shows, as of one time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -20,7 +20,7 @@ pub struct Overview {
     pub answered_by: String,
     /// Problems, one sentence each, as in `/v1/status`; for a past time, the alarms and events unresolved then.
     pub reasons: Vec<String>,
-    /// The same problems, with their subjects.
+    /// The same problems, with their codes and subjects.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<Problem>,
     /// When the newest checkpoint was taken: that of the top level, if there is one. Null before the first.
@@ -46,39 +46,6 @@ pub struct Overview {
     /// The 12 newest events, newest first.
     #[serde(default)]
     pub events: Vec<Event>,
-}
-
-/// Something that makes the cluster unhealthy.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct Problem {
-    /// One sentence, with what to do.
-    pub text: String,
-    /// The gateways that it is about.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub gateways: Vec<String>,
-    /// The region that it is about.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub region: Option<String>,
-    /// True if it says no more than the `liveness` of its gateway: dead or suspect.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub offline: bool,
-}
-
-impl Problem {
-    pub fn of_gateway(node: &NodeId, text: String) -> Self {
-        Self { gateways: vec![node.to_string()], ..text.into() }
-    }
-
-    pub fn of_region(region: &RegionId, text: String) -> Self {
-        Self { region: Some(region.to_string()), ..text.into() }
-    }
-}
-
-impl From<String> for Problem {
-    fn from(text: String) -> Self {
-        Self { text, ..Self::default() }
-    }
 }
 
 /// A summary of a region.

@@ -61,6 +61,7 @@ pages! {
     http "reference/http.md"
     messages "reference/messages.md"
     outputs "reference/outputs.md"
+    problems "reference/problems.md"
     profiles "reference/profiles.md"
     receivers "reference/receivers.md"
     security "reference/security.md"

@@ -7,10 +7,9 @@ use tracing::{info, warn};
 use crate::api::events::Event;
 use crate::events::Events;
 use crate::reload::Receivers;
-use crate::status::lost_store::{PROBLEM, Progress, reason};
+use crate::status::lost_store::{PROBLEM, Progress, reason, show};
 use crate::status::problems::Problems;
 use sensorctl_core::node::Node;
-use sensorctl_core::time::Mono;
 use sensorctl_runtime::runner::NodeHandle;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -44,7 +43,7 @@ pub(crate) async fn watch(node: NodeHandle, problems: Problems, receivers: Recei
         }
 
         let reason = reason(&why, progress);
-        problems.show_until(PROBLEM, reason.clone(), Mono::NEVER);
+        show(&problems, &why, progress);
 
         let now = node.clock().now().mono;
         let may_recover =

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use crate::harness::Cluster;
 use crate::single_gateway::SingleGateway;
+use sensorctl_gateway::api::problem::{EXPLANATIONS, Explanation};
 
 const UPDATE: &str = "UPDATE_REFERENCE=1 cargo test --test real reference";
 
@@ -73,6 +74,24 @@ fn the_page_of_exit_codes_is_current() {
         writeln!(page, "| {code} | {} |", member.comment).unwrap();
     }
     check("exit-codes.md", &page);
+}
+
+#[test]
+fn the_page_of_problems_is_current() {
+    let mut page = "# Codes of problems\n\n\
+        `status -o json` and `GET /v1/status` list `problems`, which make a cluster unhealthy, and `warnings`, which do not.\n\
+        Each has a `code`, a `subject` and a `text`, and its `gateways` and `region` where it has any. Select by the code: the\n\
+        text may change, and later versions may add codes.\n\n\
+        ```sh\nsensorctl status -o json | jq -r '.problems[] | select(.code == \"source_failing\") | .subject'\n```\n"
+        .to_owned();
+    for section in EXPLANATIONS.chunk_by(|a, b| a.section == b.section) {
+        writeln!(page, "\n## {}\n\n| code | subject | means | way out |\n|---|---|---|---|", section[0].section)
+            .unwrap();
+        for Explanation { code, subject, meaning, way_out, .. } in section {
+            writeln!(page, "| `{code}` | {subject} | {meaning} | {way_out} |").unwrap();
+        }
+    }
+    check("problems.md", &page);
 }
 
 #[test]

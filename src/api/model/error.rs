@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::open_enum::open_enum;
+
 /// Any answer that is not 2xx.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ApiErrorBody {
@@ -23,4 +25,15 @@ pub struct ApiError {
     /// With kind `redirect`: HTTP address of the node to ask instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api: Option<String>,
+    /// For programs, where one `kind` has several causes and a retry may help: `no_leader` or `rules_changed`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<ErrorCause>,
+}
+
+open_enum! {
+    /// Tells some errors of one kind apart.
+    ErrorCause {
+        NoLeader = "no_leader",
+        RulesChanged = "rules_changed",
+    }
 }

@@ -67,6 +67,9 @@ pub struct SourceStatus {
     /// Input that the source has skipped.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<SkippedInput>,
+    /// Seconds until a poll that has failed once is repeated. The gateway publishes it with the source's problem.
+    #[serde(skip)]
+    pub retry_s: Option<u32>,
 }
 
 /// A field, a topic or a line that a source leaves out.

@@ -1,10 +1,14 @@
 //! The state of the cluster, its gateways and their disks.
 
+use std::time::Duration;
+
 use schemars::JsonSchema;
 use sensorctl_core::view::Liveness;
 use serde::{Deserialize, Serialize};
 
 use crate::model::sources::FaultRow;
+use crate::problem::{self, Code, Problem};
+use crate::text::duration;
 use crate::uplink::UplinkStatus;
 
 /// `GET /v1/status`, and `sensorctl status -o json` after asking every node for its own part.
@@ -19,6 +23,12 @@ pub struct Status {
     /// Noteworthy conditions that match the configuration, one sentence each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+    /// The same as `reasons`, each with its code and subject.
+    #[serde(default)]
+    pub problems: Vec<Problem>,
+    /// The same as `notes`, each with its code and subject, and then the warnings in the `nodes` that were asked.
+    #[serde(default)]
+    pub warnings: Vec<Problem>,
     /// The number of firing alarms per rule that are not silenced, as last reported by the region leaders.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub ringing: std::collections::BTreeMap<String, u64>,
@@ -226,6 +236,9 @@ pub struct OwnStatus {
     /// What is wrong with it, one sentence each: failing sources, slow disk, clock.
     #[serde(default)]
     pub reasons: Vec<String>,
+    /// The same, each with its code and subject.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<Problem>,
     /// Present while its history lacks blocks that other gateways have. Peers may know this too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_copy: Option<HistoryCopy>,
@@ -296,9 +309,57 @@ impl Status {
     pub fn home(&self) -> Option<&String> {
         self.nodes.iter().find(|node| node.id == self.answered_by).map(|node| &node.region)
     }
+
+    /// Changes the problems, and `reasons` and `healthy` with them.
+    pub fn edit_problems(&mut self, edit: impl FnOnce(&mut Vec<Problem>)) {
+        edit(&mut self.problems);
+        self.reasons = problem::texts(&self.problems);
+        self.healthy = self.problems.is_empty();
+    }
+
+    /// Gives the code `unknown` to the sentences of a gateway that sends no codes.
+    pub fn add_unknown_codes(&mut self) {
+        self.nodes.iter_mut().for_each(NodeStatus::add_unknown_codes);
+
+        let of_nodes = self.nodes.iter().flat_map(|node| &node.own.problems);
+        let of_nodes: Vec<Problem> = of_nodes.cloned().map(Problem::with_gateway_named).collect();
+        let unknown = |text: &String| match of_nodes.iter().find(|problem| problem.text == *text) {
+            Some(problem) => problem.clone(),
+            None => Problem::new(Code::Unknown, &self.cluster.name, text),
+        };
+        if self.problems.is_empty() {
+            self.problems = self.reasons.iter().map(unknown).collect();
+        }
+        if self.warnings.is_empty() {
+            self.warnings = self.notes.iter().map(unknown).collect();
+            self.warnings.extend(self.nodes.iter().flat_map(NodeStatus::warnings));
+        }
+    }
 }
 
 impl NodeStatus {
+    /// Like [`Status::add_unknown_codes`].
+    pub fn add_unknown_codes(&mut self) {
+        if self.own.problems.is_empty() {
+            let unknown = |text: &String| Problem::new(Code::Unknown, "", text).reported_by(&self.id, &self.region);
+            self.own.problems = self.own.reasons.iter().map(unknown).collect();
+        }
+    }
+
+    /// The warnings that only the gateway itself knows.
+    pub fn warnings(&self) -> Vec<Problem> {
+        let slow_disk = self.own.slow_flush_ms.map(|flush_ms| {
+            format!("slow disk: a flush takes {} on {}", duration(Duration::from_millis(flush_ms)), self.id)
+        });
+        let all = [
+            (Code::DiskSlow, slow_disk),
+            (Code::ConfigNotLoaded, self.own.config_note.clone()),
+            (Code::InternalError, self.own.internal_error_note.clone()),
+        ];
+        let present = all.into_iter().filter_map(|(code, text)| Some(Problem::new(code, "", text?)));
+        present.map(|warning| warning.reported_by(&self.id, &self.region)).collect()
+    }
+
     pub fn is_alive(&self) -> bool {
         self.liveness == Liveness::Alive.as_str()
     }
@@ -310,5 +371,34 @@ impl NodeStatus {
 
     pub fn has_left(&self) -> bool {
         self.liveness == Liveness::Left.as_str()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_sentences_of_a_gateway_without_codes_become_unknown_problems() {
+        let node = json!({
+            "id": "gw-2", "region": "süd", "liveness": "alive", "voter": true, "addr": "", "version": "0.2.0",
+            "reasons": ["its disk is full"],
+        });
+        let old = json!({
+            "schema": "", "healthy": false, "reasons": ["voter gw-3 is dead", "gw-2: its disk is full"], "notes": ["open"],
+            "cluster": { "name": "shops" }, "mode": "flat", "term": 1, "nodes": [node], "regions": [], "answered_by": "gw-1",
+        });
+        let mut status: Status = serde_json::from_value(old).unwrap();
+        let reasons = status.reasons.clone();
+
+        status.add_unknown_codes();
+        status.edit_problems(|_| ());
+
+        assert_eq!((status.healthy, &status.reasons), (false, &reasons));
+        let all = status.problems.iter().chain(&status.warnings);
+        let found: Vec<_> = all.map(|it| (it.code.as_str(), it.subject.as_str(), it.self_reported)).collect();
+        assert_eq!(found, [("unknown", "shops", false), ("unknown", "gw-2", true), ("unknown", "shops", false)]);
     }
 }

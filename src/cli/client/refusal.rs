@@ -3,7 +3,7 @@
 use reqwest::{Response, StatusCode};
 
 use crate::error::{CliError, Kind};
-use sensorctl_gateway::api::model::{ApiError, ApiErrorBody};
+use sensorctl_gateway::api::model::{ApiError, ApiErrorBody, ErrorCause};
 
 /// Why a request failed.
 #[derive(Debug)]
@@ -19,6 +19,10 @@ impl RequestError {
     pub(crate) fn is(&self, kind: &str) -> bool {
         matches!(self, Self::Refused(error) if error.kind == kind)
     }
+
+    pub(crate) fn has_cause(&self, cause: ErrorCause) -> bool {
+        matches!(self, Self::Refused(error) if error.cause == Some(cause))
+    }
 }
 
 impl From<CliError> for RequestError {
@@ -29,7 +33,7 @@ impl From<CliError> for RequestError {
 
 impl From<RequestError> for CliError {
     fn from(error: RequestError) -> Self {
-        let ApiError { kind, message, hint, api } = match error {
+        let ApiError { kind, message, hint, api, .. } = match error {
             RequestError::Refused(error) => error,
             RequestError::Other(error) => return error,
         };
@@ -104,7 +108,13 @@ mod tests {
     #[test]
     fn only_an_unknown_field_of_the_request_is_blamed_on_an_older_gateway() {
         let hint = |message: &str| {
-            let error = ApiError { kind: "bad_request".to_owned(), message: message.to_owned(), hint: None, api: None };
+            let error = ApiError {
+                kind: "bad_request".to_owned(),
+                message: message.to_owned(),
+                hint: None,
+                api: None,
+                cause: None,
+            };
             CliError::from(RequestError::Refused(error)).hint
         };
         let older = "Failed to deserialize the JSON body into the target type: filtered: unknown field `filtered`";

@@ -8,11 +8,10 @@ use crate::error::CliError;
 use crate::local::process;
 use crate::print::order::natural;
 use sensorctl_gateway::api::model::Status;
+use sensorctl_gateway::api::problem::{Code, Problem};
 use sensorctl_gateway::text::first_few;
 use sensorctl_runtime::transport::partition::{Partition, TAKES_EFFECT_WITHIN};
 
-/// The first words of the sentence on a partition.
-const SENTENCE_START: &str = "a partition cuts ";
 /// Maximum names in that sentence.
 const NAMES_LISTED: usize = 10;
 
@@ -80,7 +79,7 @@ pub(crate) fn describe(cluster: &LocalCluster) -> Option<String> {
     if count == 0 || count == cluster.nodes.len() {
         return None;
     }
-    Some(format!("{SENTENCE_START}{} off from the others; `sensorctl cluster heal` ends it", cut_off(cluster)?))
+    Some(format!("a partition cuts {} off from the others; `sensorctl cluster heal` ends it", cut_off(cluster)?))
 }
 
 /// Like [`describe`], for the cluster of a client.
@@ -97,36 +96,14 @@ pub(crate) fn describe_for(client: &Client) -> Option<String> {
 /// Makes a partition the first reason of a status. Gateways do not know that it is deliberate, and advise giving up
 /// those behind it, so that advice is removed.
 pub(crate) fn explain(status: &mut Status, sentence: String) {
-    for reason in &mut status.reasons {
-        reason.truncate(without_last_resort(reason).len());
-    }
-    status.reasons.insert(0, sentence);
+    let partition = Problem::new(Code::Partition, &status.cluster.name, sentence);
+    status.edit_problems(|problems| {
+        problems.iter_mut().for_each(Problem::drop_last_resort);
+        problems.insert(0, partition);
+    });
 }
 
 /// The sentence that [`explain`] has added to this status.
 pub(crate) fn named_in(status: &Status) -> Option<&String> {
-    status.reasons.first().filter(|reason| reason.starts_with(SENTENCE_START))
-}
-
-/// A reason without its last clause, if that is about gateways that are lost for good.
-fn without_last_resort(reason: &str) -> &str {
-    let Some((condition, _)) = reason.split_once(" for good: ") else { return reason };
-    let start = condition.rfind("; if ").max(condition.rfind(". If "));
-    start.map_or(reason, |start| &reason[..start])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_advice_to_give_gateways_up_is_removed() {
-        let reasons = [
-            "gw-2 has not been seen; if it is gone for good: `sensorctl remove gw-2`",
-            "no majority. If they are down, start them. If those are lost for good: recover; or restore",
-            "source a fails; if it is unplugged, plug it in",
-        ];
-        let expected = ["gw-2 has not been seen", "no majority. If they are down, start them", reasons[2]];
-        assert_eq!(reasons.map(without_last_resort), expected);
-    }
+    status.problems.iter().find(|problem| problem.code == Code::Partition).map(|problem| &problem.text)
 }

@@ -19,7 +19,7 @@ use sensorctl_core::vec_map::VecMap;
 use sensorctl_gateway::api::devices::DeviceConflict;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::{AccessState, DiskUse, Estimates, HistoryUse, NodeStatus, RegionStatus, Status};
-use sensorctl_gateway::api::warning::Warning;
+use sensorctl_gateway::api::problem::{Code, Problem};
 use sensorctl_gateway::text::{counted, first_few};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -115,29 +115,28 @@ async fn cluster(cx: &Context) -> Result<Vec<Finding>, CliError> {
 
 fn health(status: &Status) -> Finding {
     // A partition has a finding of its own.
-    let reasons = &status.reasons[usize::from(partition::named_in(status).is_some())..];
-    let what = match reasons {
+    let problems: Vec<&Problem> = status.problems.iter().filter(|problem| problem.code != Code::Partition).collect();
+    let what = match problems[..] {
         [] if status.healthy => "healthy".to_owned(),
         [] => "the gateways have not noticed the partition yet".to_owned(),
-        _ => first_reasons(reasons, &status.nodes.iter().map(|node| node.id.as_str()).collect()),
+        _ => first_reasons(&problems),
     };
     Finding::new("cluster", status.healthy, what)
 }
 
-/// As many reasons as name at most [`NAMED_MAX`] of these gateways together, and the number of the others.
-fn first_reasons(reasons: &[String], gateways: &BTreeSet<&str>) -> String {
+/// As many reasons as are about at most [`NAMED_MAX`] gateways together, and the number of the others.
+fn first_reasons(problems: &[&Problem]) -> String {
     let mut named = BTreeSet::new();
     let mut shown = Vec::new();
-    for reason in reasons.iter().take(NAMED_MAX) {
-        let words = reason.split(|c: char| c.is_whitespace() || ",;:()`|".contains(c));
-        named.extend(words.map(|word| word.trim_end_matches('.')).filter(|word| gateways.contains(word)));
+    for problem in problems.iter().take(NAMED_MAX) {
+        named.extend(&problem.gateways);
         if named.len() > NAMED_MAX {
             break;
         }
-        shown.push(reason.clone());
+        shown.push(problem.text.clone());
     }
 
-    let omitted = (reasons.len() - shown.len()) as u64;
+    let omitted = (problems.len() - shown.len()) as u64;
     if omitted > 0 {
         let noun = if shown.is_empty() { "problem" } else { "more problem" };
         shown.push(format!("`sensorctl status` lists {}", counted(omitted, noun)));
@@ -175,10 +174,10 @@ fn versions(status: &Status) -> Finding {
 
 /// Warns if a single failure would cost the top group its quorum or a receiver its sender, or if a file is not loaded.
 fn warnings(status: &Status) -> impl Iterator<Item = Finding> {
-    let notes = |warning| status.notes.iter().filter(move |note| Warning::parse(note) == Some(warning));
-    let votes = notes(Warning::FragileTop).map(|note| ("votes", note));
+    let notes = |code| status.warnings.iter().filter(move |note| note.code == code).map(|note| &note.text);
+    let votes = notes(Code::FragileTop).map(|note| ("votes", note));
     let files = status.nodes.iter().filter_map(|node| Some(("config", node.own.config_note.as_ref()?)));
-    let senders = notes(Warning::SingleSender).map(|note| ("alarms", note));
+    let senders = notes(Code::SingleSender).map(|note| ("alarms", note));
     votes.chain(senders).chain(files).map(|(check, what)| Finding::warning(check, what.clone()))
 }
 
@@ -469,8 +468,8 @@ mod tests {
         let named = |finding: &Finding| finding.what.matches("gw-").count();
         let fleet = |count: usize| {
             let names: Vec<String> = (0..count).map(|number| format!("gw-{number}")).collect();
-            let reasons = names.iter().map(|name| format!("voter {name} is dead")).collect();
-            Status { reasons, healthy: false, ..status_of(&names) }
+            let dead = |name| Problem::of_gateway(Code::VoterLost, name, format!("voter {name} is dead"));
+            Status { problems: names.iter().map(dead).collect(), healthy: false, ..status_of(&names) }
         };
 
         let many = fleet(299);
@@ -479,8 +478,11 @@ mod tests {
         let names: Vec<String> = many.nodes.iter().map(|node| node.id.clone()).collect();
         assert_eq!(named(&warning_about("copies", &names, "alone:", "add one").unwrap()), LISTED_MAX);
 
-        let reasons = names.chunks(4).map(|some| format!("the files differ ({})", some.join(", "))).collect();
-        assert_eq!(named(&health(&Status { reasons, ..many })), 8);
+        let differing = |some: &[String]| Problem {
+            gateways: some.to_vec(),
+            ..Problem::new(Code::RulesDiffer, "warm", format!("the files differ ({})", some.join(", ")))
+        };
+        assert_eq!(named(&health(&Status { problems: names.chunks(4).map(differing).collect(), ..many })), 8);
 
         assert_eq!(health(&fleet(2)).what, "voter gw-0 is dead; voter gw-1 is dead");
         assert_eq!(named(&versions(&fleet(9))), 9);

@@ -12,17 +12,18 @@ use serde_json::{Map, Value};
 use tokio::time::{Instant, sleep};
 
 use crate::client::Client;
+use crate::client::refusal::RequestError;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::{Column, number, print_note, print_notes, text};
 use crate::print::{output, time};
 use crate::verbs::status::refuse_lost_store;
-use sensorctl_core::event::RefusedCommand;
 use sensorctl_core::fusion::params::GroupRule;
 use sensorctl_core::ledger::rules::{ALARM, GROUP, SENSOR, Table};
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_gateway::api::effective_rules::{EffectiveRule, Watched};
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::ErrorCause;
 use sensorctl_gateway::api::request::Call;
 use sensorctl_gateway::api::rules::{
     AdoptedUnits, AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RuleDifference, RulesApplied,
@@ -131,21 +132,16 @@ pub(super) async fn set_group_keys(client: &Client, keys: Map<String, Value>, cr
 }
 
 /// Sends an idempotent change, retrying through an election.
-async fn change(client: &Client, call: &Call<RulesApplied>) -> Result<RulesApplied, CliError> {
+async fn change(client: &Client, call: &Call<RulesApplied>) -> Result<RulesApplied, RequestError> {
     let end = Instant::now() + ELECTION_TIMEOUT;
     loop {
-        match client.command(call, TIMEOUT).await {
-            Err(error) if is_refused_as(&error, &RefusedCommand::NoLeader) && Instant::now() < end => {
+        match client.try_command(call, TIMEOUT).await {
+            Err(error) if error.has_cause(ErrorCause::NoLeader) && Instant::now() < end => {
                 sleep(POLL_INTERVAL).await;
             }
             outcome => return outcome,
         }
     }
-}
-
-/// The API gives several refusals one kind, so only their messages differ.
-fn is_refused_as(error: &CliError, why: &RefusedCommand) -> bool {
-    error.message == why.to_string()
 }
 
 /// The agreed rules as a gateway knows them.
@@ -244,7 +240,7 @@ async fn replace(cx: &Context, args: &FileArgs, dry_run: bool) -> Result<(), Cli
 
 /// What a request would change.
 async fn compare(client: &Client, request: &ReplaceRules) -> Result<RulesApplied, CliError> {
-    change(client, &endpoints::REPLACE_RULES.body(&ReplaceRules { dry_run: true, ..request.clone() })).await
+    Ok(change(client, &endpoints::REPLACE_RULES.body(&ReplaceRules { dry_run: true, ..request.clone() })).await?)
 }
 
 /// Applies a file under its name, unless it would remove the rules of another.
@@ -261,10 +257,10 @@ async fn apply(client: &Client, args: &FileArgs, request: &ReplaceRules) -> Resu
         let file = agreed.takes_file.then(|| args.name());
         let call = endpoints::REPLACE_RULES.body(&ReplaceRules { base, file, ..request.clone() });
         match change(client, &call).await {
-            Err(error) if is_refused_as(&error, &RefusedCommand::RulesChanged) && Instant::now() < end => {
+            Err(error) if error.has_cause(ErrorCause::RulesChanged) && Instant::now() < end => {
                 sleep(POLL_INTERVAL).await;
             }
-            outcome => return outcome,
+            outcome => return Ok(outcome?),
         }
     }
 }

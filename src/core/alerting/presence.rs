@@ -31,11 +31,11 @@ use crate::data::alarm::notification::ReceiverStates;
 use crate::data::alarm::rule::{Checked, When};
 use crate::data::alarm::state::{Alarm, Alarms};
 use crate::data::ledger::rules_report::RulesReport;
-use crate::data::system::{Health, Problem, UplinkReport, text_hash};
+use crate::data::system::{Problem, UplinkReport, text_hash};
 use crate::id::{NodeId, RegionId};
 use crate::interface::view::Liveness;
 use crate::time::{Mono, Now, Wall};
-use crate::vec_map::{VecMap, VecSet};
+use crate::vec_map::VecMap;
 
 /// A gateway has this long to connect after our start, after it was admitted, or after its clean shutdown.
 const CONNECT_WITHIN: Duration = Duration::from_secs(45);
@@ -568,11 +568,7 @@ impl Survey<'_> {
             return;
         };
 
-        let Health { reasons, keys } = inputs.replica.health_of(node);
-        // The reasons of `Event::Ailing` have no keys, and are told apart by their words.
-        let mut keys = keys.into_iter();
-        let with_key = |text: String| Problem { key: keys.next().unwrap_or_else(|| text_hash(&text)), text };
-        let mut problems: Vec<Problem> = reasons.into_iter().map(with_key).collect();
+        let mut problems = inputs.replica.health_of(node).into_problems();
 
         let receivers = inputs.replica.system::<ReceiverStates>(node).unwrap_or_default();
         let is_failing = receivers.unreachable().next().is_some();
@@ -621,12 +617,10 @@ impl Survey<'_> {
 
     /// The finding about a gateway with these problems.
     fn unhealthy(&mut self, node: &NodeId, problems: Vec<Problem>) -> Finding {
-        let failed_polls = FailedPolls::of(self.inputs, node);
-
         let mut graces = BTreeMap::new();
-        for Problem { key, text } in &problems {
+        for Problem { key, text, details } in &problems {
             let id = ProblemId { key: *key, text_hash: text_hash(text) };
-            let retry_s = failed_polls.retry_s_for(text);
+            let retry_s = details.retry_s;
             let timer = Timer::Problem(node.clone(), *key);
             let is_confirmed = retry_s.is_some() || self.has_lasted(timer, WITHDRAWN_WITHIN);
             graces.insert(id, if is_confirmed { gap::grace(retry_s) } else { UNCONFIRMED_GRACE });
@@ -638,25 +632,6 @@ impl Survey<'_> {
         let grace = graces.values().copied().min().unwrap_or_default();
         let awaits_retry = grace > gap::grace(None);
         Finding { problems: graces, grace, awaits_retry, ..Finding::new(Verdict::Wrong, observation) }
-    }
-}
-
-/// The errors of a gateway's failed polls, each with the seconds until the next attempt.
-struct FailedPolls(VecSet<(String, u32)>);
-
-impl FailedPolls {
-    fn of(inputs: &Inputs<'_>, node: &NodeId) -> Self {
-        let entries = inputs.replica.of_origin(node).filter(|(_, entry)| entry.value.as_str().contains("retry_s"));
-        let readings = entries.filter_map(|(_, entry)| entry.value.reading());
-        Self(readings.filter_map(|reading| reading.note.zip(reading.retry_s)).collect())
-    }
-
-    /// When the poll behind a problem is repeated. `None` if the problem is no failed poll.
-    ///
-    /// Readings do not name their source. The only link that a gateway publishes is the error, which a source gives
-    /// both in its problem and as the note of its readings.
-    fn retry_s_for(&self, problem: &str) -> Option<u32> {
-        self.0.iter().filter(|(error, _)| problem.contains(error)).map(|(_, retry_s)| *retry_s).max()
     }
 }
 

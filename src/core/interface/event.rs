@@ -58,8 +58,6 @@ pub enum Event {
     /// Readings of the local sensors.
     Sensed { readings: Vec<(Channel, Reading)> },
     /// This node's problems as the driver sees them, such as sources and disk. Empty if healthy.
-    Ailing { reasons: Vec<String> },
-    /// Like `Ailing`, with a key for each problem.
     Problems { problems: Vec<Problem> },
     /// This node's progress for an output target; `channel` is the target's.
     Serving { channel: Channel, serving: OutputProgress },

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::data::ledger::document::Counts;
 use crate::data::state::entry::{Entry, Key, Value};
+use crate::data::system;
 use crate::data::system::{Addr, UplinkReport};
 use crate::id::{ClusterId, GroupId, Hash, NodeId, RegionId, StoreId, Term, Voter};
 use crate::interface::hard_state::{Fork, Position};
@@ -316,7 +317,7 @@ pub struct MemberView {
     /// Newest checkpoint it has acknowledged to the viewer, if the viewer leads.
     pub holds: Option<Position>,
     /// What is wrong with it, as it has published it.
-    pub ails: Vec<String>,
+    pub problems: Vec<system::Problem>,
 }
 
 impl MemberView {

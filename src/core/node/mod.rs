@@ -369,11 +369,7 @@ impl Node {
                 self.store_sensed(cx, &readings);
                 self.replication.on_sensed(cx, readings);
             }
-            Event::Ailing { reasons } => self.replication.publish_health(cx, reasons, Vec::new()),
-            Event::Problems { problems } => {
-                let (keys, reasons) = problems.into_iter().map(|problem| (problem.key, problem.text)).unzip();
-                self.replication.publish_health(cx, reasons, keys);
-            }
+            Event::Problems { problems } => self.replication.publish_health(cx, problems),
             Event::Serving { channel, serving } => {
                 self.deliveries.on_progress(cx, &mut self.replication, channel, serving)
             }

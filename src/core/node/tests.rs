@@ -652,3 +652,8 @@ fn a_suspicion_counts_although_it_arrives_before_the_suspect_is_known() {
     }
     assert_eq!(node.liveness_of(&name("gw-9")), Some(Liveness::Suspect));
 }
+
+/// A report of problems that have only these sentences.
+fn problems_event(texts: &[&str]) -> Event {
+    Event::Problems { problems: texts.iter().copied().map(system::Problem::from_text).collect() }
+}

@@ -291,7 +291,7 @@ fn member_views(topology: Topology<'_>, now: Now) -> Vec<MemberView> {
                 last_heard: topology.sessions.heard(node).map(|last_seen| now.mono.since(last_seen)),
                 clock_offset_ms: topology.replication.clock_offset_of(now, node),
                 holds: topology.group().and_then(|group| group.holds(node)),
-                ails: topology.replica().health_of(node).reasons,
+                problems: topology.replica().health_of(node).into_problems(),
             }
         })
         .collect()

@@ -30,6 +30,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
+use crate::api::problem::Code;
 use crate::config::receivers::Service;
 use crate::config::{NodeConfig, SendConfig};
 use sensorctl_core::alarm::notification::Notification;
@@ -77,8 +78,8 @@ impl From<String> for Refusal {
 }
 
 /// What a notifier reports on, since the node does not supervise it. `status` shows its name.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Target {
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Target {
     /// A heartbeat watcher.
     Watcher(String),
     Receiver(String),
@@ -86,6 +87,17 @@ enum Target {
     Addresses(String),
     /// The file of deferred mail.
     Backlog,
+}
+
+impl Target {
+    /// The code and the subject of its problem.
+    pub(crate) fn problem(&self) -> (Code, &str) {
+        match self {
+            Self::Watcher(name) => (Code::HeartbeatFailing, name),
+            Self::Receiver(name) | Self::Addresses(name) => (Code::ReceiverFailing, name),
+            Self::Backlog => (Code::MailBacklogDamaged, ""),
+        }
+    }
 }
 
 impl fmt::Display for Target {
@@ -119,7 +131,7 @@ struct Shared {
 }
 
 /// Callback with the name of a [`Target`], and whether it was reached.
-type Report = dyn Fn(&str, Result<(), String>) + Send + Sync;
+type Report = dyn Fn(&Target, Result<(), String>) + Send + Sync;
 
 impl Notifier {
     /// A notifier for a gateway whose web page is at the URL `page`. Deferred mail is kept in memory only.
@@ -160,7 +172,7 @@ impl Notifier {
     pub(crate) fn follow(
         &self,
         node: &NodeHandle,
-        report: impl Fn(&str, Result<(), String>) + Send + Sync + 'static,
+        report: impl Fn(&Target, Result<(), String>) + Send + Sync + 'static,
     ) -> Vec<JoinHandle<()>> {
         self.0.rules.get_or_init(|| node.rules().clone());
         self.0.report.get_or_init(|| Box::new(report));
@@ -322,9 +334,8 @@ impl Notifier {
 
     fn report(&self, target: Target, outcome: Result<(), String>) {
         let Some(report) = self.0.report.get() else { return };
-        let name = target.to_string();
-        self.0.reported.lock().insert(target);
-        report(&name, outcome);
+        self.0.reported.lock().insert(target.clone());
+        report(&target, outcome);
     }
 
     fn message(&self, notification: &Notification, receiver: &Receiver) -> Message {

@@ -503,11 +503,11 @@ async fn defer_mail(notifier: &Notifier) -> Result<(), String> {
 fn problems_of(notifier: &Notifier) -> Arc<Mutex<BTreeMap<String, String>>> {
     let problems = Arc::new(Mutex::new(BTreeMap::new()));
     let reported = problems.clone();
-    let report = move |name: &str, outcome: Result<(), String>| {
+    let report = move |target: &Target, outcome: Result<(), String>| {
         let mut reported = reported.lock();
         match outcome {
-            Ok(()) => reported.remove(name),
-            Err(why) => reported.insert(name.to_owned(), why),
+            Ok(()) => reported.remove(&target.to_string()),
+            Err(why) => reported.insert(target.to_string(), why),
         };
     };
     notifier.0.report.get_or_init(|| Box::new(report));

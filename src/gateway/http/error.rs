@@ -5,7 +5,7 @@ use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use tokio::task::JoinError;
 
-use crate::api::model::{ApiError, ApiErrorBody};
+use crate::api::model::{ApiError, ApiErrorBody, ErrorCause};
 use axum::http::header::RETRY_AFTER;
 use sensorctl_core::event::RefusedCommand;
 use sensorctl_core::roster::NotAdmitted;
@@ -45,10 +45,15 @@ impl Failure {
     pub(super) fn new(status: StatusCode, kind: &str, message: impl Into<String>) -> Self {
         Self {
             status,
-            error: ApiError { kind: kind.to_owned(), message: message.into(), hint: None, api: None },
+            error: ApiError { kind: kind.to_owned(), message: message.into(), hint: None, api: None, cause: None },
             leader: None,
             no_leader: None,
         }
+    }
+
+    /// The error that another gateway has answered with. Its redirect is not passed on.
+    pub(super) fn passed_on(status: StatusCode, error: ApiError) -> Self {
+        Self { status, error: ApiError { api: None, ..error }, leader: None, no_leader: None }
     }
 
     pub(super) fn bad_request(why: impl ToString) -> Self {
@@ -198,6 +203,11 @@ impl From<RefusedCommand> for Failure {
 
         let mut failure = Self::new(status, kind, why.to_string());
         failure.error.hint = remedy(&why);
+        failure.error.cause = match why {
+            RefusedCommand::NoLeader => Some(ErrorCause::NoLeader),
+            RefusedCommand::RulesChanged => Some(ErrorCause::RulesChanged),
+            _ => None,
+        };
         match why {
             RefusedCommand::NoLeader => failure.without_leader(NoLeader::NotBegun),
             RefusedCommand::Deposed => failure.without_leader(NoLeader::Interrupted),

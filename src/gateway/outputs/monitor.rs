@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use tracing::warn;
 
 use crate::api::outputs::{OutputState, OutputStatus};
+use crate::api::problem::{self, Code};
 use crate::api::rfc3339;
 use crate::outputs::output::Tally;
 use crate::status::problems::Problems;
@@ -17,7 +18,7 @@ use sensorctl_runtime::clock::Clock;
 /// Skipped values are reported for this long after the last one.
 const SKIPPED_REPORTED_FOR: Duration = Duration::from_secs(3600);
 
-/// A kind of problem that lasts until it is cleared.
+/// A kind of problem that lasts until it is cleared. The names of the variants are part of the keys in `@health`.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Problem {
     Failing,
@@ -25,6 +26,18 @@ pub(super) enum Problem {
     NoSender,
     DelayedSites,
     Settings,
+}
+
+impl Problem {
+    fn code(self) -> Code {
+        match self {
+            Self::Failing => Code::OutputFailing,
+            Self::Behind => Code::OutputBehind,
+            Self::NoSender => Code::OutputIncomplete,
+            Self::DelayedSites => Code::OutputDelayed,
+            Self::Settings => Code::OutputDiffers,
+        }
+    }
 }
 
 /// Records the state of one output. Cheap to clone.
@@ -96,8 +109,9 @@ impl Monitor {
         let title = &*self.title;
         warn!(output = title, count = tally.skipped, err = %why, "values are skipped, and the target lacks them");
         self.record_error(why);
-        let sentence = format!("{title} lacks {skipped} of its values, which were skipped; the last because {why}");
-        self.problems.show_until(&format!("{title} skipped"), sentence, self.clock.now().mono + SKIPPED_REPORTED_FOR);
+        let predicate = format!("lacks {skipped} of its values, which were skipped; the last because {why}");
+        let problem = self.describe(Code::OutputSkipped, &predicate);
+        self.problems.show_until(&format!("{title} skipped"), problem, self.clock.now().mono + SKIPPED_REPORTED_FOR);
     }
 
     /// Goes on reporting values that were skipped before the output started.
@@ -105,10 +119,10 @@ impl Monitor {
         let now = self.clock.now();
         let age = Duration::from_millis(now.wall.millis_after(at).unsigned_abs());
         let title = &self.title;
-        let sentence = format!("{title} lacks values that were skipped before its restart; the last because {why}");
+        let predicate = format!("lacks values that were skipped before its restart; the last because {why}");
         self.problems.restore(
             &format!("{title} skipped"),
-            sentence,
+            self.describe(Code::OutputSkipped, &predicate),
             now.mono,
             SKIPPED_REPORTED_FOR.saturating_sub(age),
         );
@@ -116,12 +130,12 @@ impl Monitor {
 
     /// Reports a problem once it has lasted for a minute. `predicate` follows the output's name.
     pub(super) fn report(&self, problem: Problem, predicate: &str) {
-        self.problems.set(&self.key(problem), format!("{} {predicate}", self.title), self.clock.now().mono);
+        self.problems.set(&self.key(problem), self.describe(problem.code(), predicate), self.clock.now().mono);
     }
 
     /// Like `report`, without the delay.
     pub(crate) fn report_now(&self, problem: Problem, predicate: &str) {
-        self.problems.show_until(&self.key(problem), format!("{} {predicate}", self.title), Mono::NEVER);
+        self.problems.show_until(&self.key(problem), self.describe(problem.code(), predicate), Mono::NEVER);
     }
 
     pub(super) fn clear(&self, problem: Problem) {
@@ -139,6 +153,11 @@ impl Monitor {
     /// The problems that `status` reports of this output.
     pub(super) fn problems(&self) -> Vec<String> {
         self.problems.reasons_below(&self.title, self.clock.now().mono)
+    }
+
+    fn describe(&self, code: Code, predicate: &str) -> problem::Problem {
+        let name = self.update(|status| status.name.clone());
+        problem::Problem::new(code, name, format!("{} {predicate}", self.title))
     }
 
     fn key(&self, problem: Problem) -> String {

@@ -251,9 +251,12 @@ impl Wiring {
     fn start_receivers(&self) -> Vec<JoinHandle<()>> {
         let problems = self.problems.clone();
         let clock = self.node.clock();
-        self.receivers.current().follow(&self.node, move |name, outcome| match outcome {
-            Ok(()) => problems.end(name),
-            Err(why) => problems.begin(name, &why, clock.now().mono),
+        self.receivers.current().follow(&self.node, move |target, outcome| {
+            let (code, subject) = target.problem();
+            match outcome {
+                Ok(()) => problems.end(&target.to_string()),
+                Err(why) => problems.begin(&target.to_string(), code, subject, &why, clock.now().mono),
+            }
         })
     }
 }

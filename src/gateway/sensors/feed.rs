@@ -1,6 +1,6 @@
 //! The interface through which a source sends readings, reports failures and exposes its status.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -85,8 +85,8 @@ struct State {
     /// What was left out of the input: why, and how often.
     skipped: BTreeMap<String, (String, u64)>,
     last: Option<Mono>,
-    /// The channels whose last reading has failed, and has named the time of the next.
-    failed: BTreeSet<Channel>,
+    /// The channels whose last reading has failed, and has named the time of the next. True after the first such reading.
+    failed: BTreeMap<Channel, bool>,
 }
 
 impl Feed {
@@ -293,8 +293,11 @@ impl Feed {
             }
 
             reading.retry_s = self.retry_s.or(reading.retry_s);
-            if reading.retry_s.is_some() && !failed.insert(channel.clone()) {
-                reading.retry_s = None;
+            if reading.retry_s.is_some() {
+                let is_first = failed.entry(channel.clone()).and_modify(|is_first| *is_first = false).or_insert(true);
+                if !*is_first {
+                    reading.retry_s = None;
+                }
             }
         }
     }
@@ -501,7 +504,10 @@ impl Feed {
             Some(if state.refusals == 1 { why.clone() } else { format!("{why} ({} refused)", state.refusals) })
         });
 
+        let awaits_retry = state.failed.values().any(|is_first| *is_first);
+
         SourceStatus {
+            retry_s: if awaits_retry { self.retry_s } else { None },
             name: self.name.clone(),
             kind: self.kind.to_owned(),
             ok,

@@ -534,3 +534,19 @@ fn opt_in_a_real_recording_is_read() {
     assert_eq!(good[0].channel.as_str(), "mote-43/temperature");
     assert!(good.windows(2).all(|pair| pair[0].recorded_ms <= pair[1].recorded_ms), "in order of time");
 }
+
+#[tokio::test]
+async fn only_the_first_failed_poll_in_a_row_names_its_retry() {
+    for (is_polled, retry_s) in [(true, Some(60)), (false, None)] {
+        let (out, _sensed) = tokio::sync::mpsc::channel(16);
+        let feed =
+            Feed::new("kühl", "exec", Clock::default(), out).with_interval(Some(Duration::from_secs(60)), is_polled);
+        for _ in 0..2 {
+            feed.fail("temp", "no answer").await;
+            assert_eq!(feed.status().retry_s, retry_s);
+            feed.fail("temp", "no answer").await;
+            assert_eq!(feed.status().retry_s, None);
+            feed.send(vec![("temp".parse().unwrap(), sensorctl_core::reading::Reading::new(4.0, feed.now()))]).await;
+        }
+    }
+}

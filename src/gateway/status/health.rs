@@ -8,13 +8,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::api::model::SourceStatus;
+use crate::api::problem::{self, Code};
 use crate::intake::Intake;
 use crate::preflight::FREE_BYTES_MIN;
 use crate::status::problems::Problems;
 use crate::status::{history_lag, lost_store};
 use crate::text::{counted, duration};
-use sensorctl_core::id::GroupId;
-use sensorctl_core::system::Problem;
+use sensorctl_core::id::{GroupId, NodeId, RegionId};
+use sensorctl_core::system::{HistoryLag, Problem, ProblemDetails};
 use sensorctl_core::time::{Mono, Now};
 use sensorctl_core::view::Condition;
 use sensorctl_runtime::guard::Contained;
@@ -61,7 +62,7 @@ impl Health {
         set_aside: Option<String>,
     ) -> Self {
         if let Some(why) = set_aside {
-            lost_store::show(&outputs, &why);
+            lost_store::show(&outputs, &why, lost_store::Progress::AwaitsPeers);
         }
         Self { node, sources, intake, outputs, future_refusals: Arc::default() }
     }
@@ -111,15 +112,16 @@ impl Health {
     }
 
     /// What is wrong with this gateway.
-    pub fn reasons(&self, condition: &Condition, now: Now) -> Vec<String> {
-        let problems = self.problems(condition, now).into_iter().map(|problem| problem.text);
+    pub fn own_problems(&self, condition: &Condition, now: Now) -> Vec<problem::Problem> {
+        let params = self.node.params();
         // A history that is filling is not among the published problems, since those ring the `unhealthy` alarm.
-        problems.chain(history_lag::reason(condition.history_lag.as_ref())).collect()
+        let problems = self.problems(condition, now).into_iter().chain(filling(condition.history_lag.as_ref()));
+        problems.map(|problem| reported(&problem, &params.node, &params.region)).collect()
     }
 
     fn problems(&self, condition: &Condition, now: Now) -> Vec<Problem> {
         let mut problems = Vec::new();
-        problems.extend(self.wrong_clock(condition).map(|text| Problem::new("clock", "", text)));
+        problems.extend(self.wrong_clock(condition).map(|text| coded(Code::ClockWrong, "clock", "", text)));
         problems.extend(peer_problems(condition));
         problems.extend(self.storage_problems(condition, now));
 
@@ -129,17 +131,21 @@ impl Health {
             let text = format!(
                 "readings of its sources come {delay} late: they arrive faster than this gateway can process them"
             );
-            problems.push(Problem::new("intake", "", text));
+            problems.push(coded(Code::IntakeLate, "intake", "", text));
         }
-        problems.extend(self.intake.channel_limit().problem().map(|text| Problem::new("channels", "", text)));
+        problems
+            .extend(self.intake.channel_limit().problem().map(|text| coded(Code::ChannelLimit, "channels", "", text)));
         problems.extend(self.future_readings(condition, now));
 
         for source in (self.sources)().iter().filter(|source| !source.ok) {
             let error = source.error.as_deref().unwrap_or("no reading yet");
-            problems.push(Problem::new("source", &source.name, format!("source {} fails: {error}", source.name)));
+            let text = format!("source {} fails: {error}", source.name);
+            let mut problem = coded(Code::SourceFailing, "source", &source.name, text);
+            problem.details.retry_s = source.retry_s;
+            problems.push(problem);
         }
-        for (name, text) in self.outputs.named_reasons(now.mono) {
-            problems.push(Problem::new("task", &name, text));
+        for (name, problem) in self.outputs.reported(now.mono) {
+            problems.push(Problem::new("task", &name, problem.text).with_code(problem.code.as_str(), &problem.subject));
         }
         problems
     }
@@ -171,32 +177,32 @@ impl Health {
         let mut problems = Vec::new();
         if condition.disk_wait > DISK_WAIT_MAX.max(condition.disk_wait_expected) {
             let text = format!("the disk has not answered for {}", duration(condition.disk_wait));
-            problems.push(Problem::new("disk slow", "", text));
+            problems.push(coded(Code::DiskStalled, "disk slow", "", text));
         }
         let storage = self.node.storage();
         if let Some((dir, _)) = storage.dir().zip(storage.free_bytes().filter(|free| *free < FREE_BYTES_MIN)) {
             let dir = dir.display();
             let text = format!("its disk is full, and it will stop at the next write: free space on the disk of {dir}");
-            problems.push(Problem::new("disk full", "", text));
+            problems.push(coded(Code::DiskFull, "disk full", "", text));
         }
 
         if let Some(why) = &condition.history {
             let text = format!("its history is paused, and resumes once it can be written: {why}");
-            problems.push(Problem::new("history paused", "", text));
+            problems.push(coded(Code::HistoryPaused, "history paused", "", text));
         }
         if condition.history_refuses {
             let text = "it refuses writes until its history has stored the queued readings: check its disk";
-            problems.push(Problem::new("history refuses", "", text));
+            problems.push(coded(Code::HistoryRefuses, "history refuses", "", text));
         }
         if condition.history_dropped > 0 {
             let count = condition.history_dropped;
             let text = format!("{count} readings of its sources are not in the history, which could not store them");
-            problems.push(Problem::new("history dropped", "", text));
+            problems.push(coded(Code::HistoryDropped, "history dropped", "", text));
         }
 
-        problems.extend(self.damage().map(|text| Problem::new("history damaged", "", text)));
-        problems.extend(self.gap().map(|text| Problem::new("history gap", "", text)));
-        problems.extend(self.retained_deleted(now).map(|text| Problem::new("history full", "", text)));
+        problems.extend(self.damage().map(|text| coded(Code::HistoryDamaged, "history damaged", "", text)));
+        problems.extend(self.gap().map(|text| coded(Code::HistoryGap, "history gap", "", text)));
+        problems.extend(self.retained_deleted(now).map(|text| coded(Code::HistoryFull, "history full", "", text)));
         problems
     }
 
@@ -209,8 +215,26 @@ impl Health {
         }
 
         let text = format!("refuses readings of {origin} from the future ({count} so far): its clock is fast");
-        (now.mono.since(known.1) < FUTURE_REFUSAL_REPORTED_FOR).then(|| Problem::new("future readings", "", text))
+        (now.mono.since(known.1) < FUTURE_REFUSAL_REPORTED_FOR)
+            .then(|| coded(Code::FutureReadings, "future readings", "", text))
     }
+}
+
+/// A problem of this gateway. `key_kind` and `subject` make its key in `@health`, so a released `key_kind` stays.
+fn coded(code: Code, key_kind: &str, subject: &str, text: impl Into<String>) -> Problem {
+    Problem::new(key_kind, subject, text).with_code(code.as_str(), subject)
+}
+
+/// The problem of a gateway whose history is filling.
+pub(super) fn filling(lag: Option<&HistoryLag>) -> Option<Problem> {
+    history_lag::reason(lag).map(|text| coded(Code::HistoryFilling, "history filling", "", text))
+}
+
+/// A problem that this gateway of this region has published, as the API shows it.
+pub(crate) fn reported(problem: &Problem, node: &NodeId, region: &RegionId) -> problem::Problem {
+    let ProblemDetails { code, subject, .. } = &problem.details;
+    let code = if code.is_empty() { Code::Unknown } else { code.as_str().into() };
+    problem::Problem::new(code, subject, &problem.text).reported_by(node, region)
 }
 
 /// How long a flush takes, if the disk is steadily slow. That is no problem, since the gateway works all the same.
@@ -250,11 +274,11 @@ fn peer_problems(condition: &Condition) -> Vec<Problem> {
             fork.ours.hash.short(),
             fork.ours.index
         );
-        problems.push(Problem::new("fork", &group.to_string(), text));
+        problems.push(coded(Code::Fork, "fork", &group.to_string(), text));
     }
 
     for (peer, why) in condition.refused_peers.iter().zip(&condition.refusals) {
-        problems.push(Problem::new("refusal", peer.as_str(), why));
+        problems.push(coded(Code::PeerRefused, "refusal", peer.as_str(), why));
     }
     for peer in &condition.breaking {
         let advice = if condition.stalling.contains(peer) {
@@ -263,7 +287,26 @@ fn peer_problems(condition: &Condition) -> Vec<Problem> {
             format!("check the network, and the log of {peer} for restarts or overload")
         };
         let text = format!("its links to {peer} break again and again: {advice}");
-        problems.push(Problem::new("breaking links", peer.as_str(), text));
+        problems.push(coded(Code::LinksBreaking, "breaking links", peer.as_str(), text));
     }
     problems
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_published_problem_keeps_its_code_and_one_without_is_unknown() {
+        let (node, region) = ("gw-2".parse().unwrap(), "eu".parse().unwrap());
+        for (problem, code, subject) in [
+            (coded(Code::SourceFailing, "source", "kühl", "x"), Code::SourceFailing, "kühl"),
+            (Problem::stopped("disk full"), Code::Stopped, "gw-2"),
+            (Problem::new("source", "kühl", "source kühl fails: no answer"), Code::Unknown, "gw-2"),
+            (Problem::from_text("x").with_code("later", ""), Code::Other("later".into()), "gw-2"),
+        ] {
+            let shown = reported(&problem, &node, &region);
+            assert_eq!((shown.code, shown.subject.as_str(), shown.region.as_deref()), (code, subject, Some("eu")));
+        }
+    }
 }

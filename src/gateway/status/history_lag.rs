@@ -1,6 +1,7 @@
 //! What `status` says of a gateway whose history lacks blocks that others have.
 
 use crate::api::model::{HistoryCopy, NodeStatus};
+use crate::api::problem::{Code, Problem};
 use crate::text::first_few;
 use sensorctl_core::system::HistoryLag;
 
@@ -33,14 +34,21 @@ pub(super) fn reason(lag: Option<&HistoryLag>) -> Option<String> {
 }
 
 /// The note on the gateways that are behind for another reason.
-pub(crate) fn note(nodes: &[NodeStatus]) -> Option<String> {
+pub(crate) fn note(nodes: &[NodeStatus]) -> Option<Problem> {
     let mut behind = Vec::new();
+    let mut gateways = Vec::new();
     for node in nodes {
         if let Some(copy) = node.own.history_copy.filter(|copy| !copy.filling) {
             behind.push(format!("{} has {copy}", node.id));
+            gateways.push(node.id.clone());
         }
     }
-    (!behind.is_empty()).then(|| format!("copies of the history are behind: {}", first_few(behind, LISTED_MAX)))
+    if behind.is_empty() {
+        return None;
+    }
+
+    let text = format!("copies of the history are behind: {}", first_few(behind, LISTED_MAX));
+    Some(Problem { gateways, ..Problem::new(Code::HistoryBehind, "", text) })
 }
 
 #[cfg(test)]
@@ -59,7 +67,7 @@ mod tests {
         let (reason, note) = texts(true);
         assert!(reason.unwrap().contains("99% copied (999 of 1000 blocks)") && note.is_none());
         let (reason, note) = texts(false);
-        assert!(note.unwrap().ends_with("gw-2 has 99% copied (999 of 1000 blocks)") && reason.is_none());
+        assert!(note.unwrap().text.ends_with("gw-2 has 99% copied (999 of 1000 blocks)") && reason.is_none());
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::api::overview::Problem;
+use crate::api::problem::{Code, Problem};
 use crate::text::first_few;
 use sensorctl_core::view::{Liveness, MemberView, View};
 use sensorctl_runtime::runner::NodeHandle;
@@ -37,11 +37,15 @@ pub(super) fn cut_off(node: &NodeHandle, view: &View) -> Problem {
     let remote = || view.members.iter().filter(|member| member.region != *own && member.liveness != Liveness::Left);
     let refused = |peer: &str, why: &str, region: &str| {
         let me = &node.params().node;
-        Problem::from(format!(
-            "region {own} has no link to {peer}: {why}. If {region} has lost all its gateways' data, `sensorctl restore FILE` \
+        Problem::of_region(
+            Code::RegionRefused,
+            own,
+            format!(
+                "region {own} has no link to {peer}: {why}. If {region} has lost all its gateways' data, `sensorctl restore FILE` \
              there brings it back from a backup. If all its disks were replaced while {me} was off, {me} needs a token \
              and `sensorctl join TOKEN --rejoin`. Both are in recovery.md. Keep the data of this region"
-        ))
+            ),
+        )
     };
 
     if let Some((member, why)) = remote().find_map(|member| Some((member, refusal(node, member)?))) {
@@ -61,13 +65,13 @@ pub(super) fn cut_off(node: &NodeHandle, view: &View) -> Problem {
             "region {} is dead or unreachable from {own}: check its gateways ({gateways}), and the uplinks of both",
             site.id
         );
-        return Problem::of_region(&site.id, text);
+        return Problem::of_region(Code::RegionUnreachable, &site.id, text);
     }
 
-    format!(
+    let text = format!(
         "region {own} reaches no gateway of another region ({}): check its uplink, and whether those gateways run. It goes \
          on by itself, and catches up when the link is back",
         first_few(Vec::from_iter(others.iter().map(|region| &region.id)), NAMED_MAX)
-    )
-    .into()
+    );
+    Problem::of_region(Code::CutOff, own, text)
 }

@@ -1,6 +1,6 @@
 //! What `status` says of a gateway that has lost its store (C11).
 
-use crate::api::warning::Warning;
+use crate::api::problem::{Code, Problem};
 use crate::status::problems::Problems;
 use sensorctl_core::time::Mono;
 
@@ -21,8 +21,8 @@ pub(crate) enum Progress {
 }
 
 /// Shows the loss in `status`. `why` is what was wrong with the store.
-pub(super) fn show(problems: &Problems, why: &str) {
-    problems.show_until(PROBLEM, reason(why, Progress::AwaitsPeers), Mono::NEVER);
+pub(crate) fn show(problems: &Problems, why: &str, progress: Progress) {
+    problems.show_until(PROBLEM, Problem::new(Code::StoreLost, "", reason(why, progress)), Mono::NEVER);
 }
 
 pub(crate) fn reason(why: &str, progress: Progress) -> String {
@@ -51,5 +51,15 @@ pub(crate) fn reason(why: &str, progress: Progress) -> String {
             )
         }
     };
-    format!("{} ({why}). {advice}", Warning::LostStore)
+    format!("its store was corrupt and has been set aside ({why}). {advice}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reason_begins_with_the_words_that_version_0_2_0_looks_for() {
+        assert!(reason("torn", Progress::Alone).starts_with("its store was corrupt and has been set aside"));
+    }
 }

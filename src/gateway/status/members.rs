@@ -1,6 +1,6 @@
 //! The gateways that `status` shows: those of the roster, however long they have been silent.
 
-use crate::status::history_lag;
+use crate::status::health;
 use sensorctl_core::id::{NodeId, RegionId, StoreId};
 use sensorctl_core::node::Node;
 use sensorctl_core::params::Params;
@@ -19,7 +19,7 @@ pub(crate) fn view(node: &Node, now: Now) -> View {
     view.members.retain(|member| member.node == params.node || !removed.contains(&member.node));
 
     for member in view.members.iter_mut().filter(|member| is_alive(member)) {
-        member.ails.extend(history_lag::reason(node.history_lag_of(&member.node).as_ref()));
+        member.problems.extend(health::filling(node.history_lag_of(&member.node).as_ref()));
     }
 
     let mut unseen = node.roster().members();
@@ -82,7 +82,7 @@ fn silent_member(node: &Node, view: &View, name: &NodeId) -> Option<MemberView> 
         last_heard: None,
         clock_offset_ms: None,
         holds: None,
-        ails: Vec::new(),
+        problems: Vec::new(),
     })
 }
 

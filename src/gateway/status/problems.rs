@@ -1,4 +1,4 @@
-//! Unreachable outputs, for status reports.
+//! The problems of outputs, receivers and other tasks, for status reports.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::api::problem::{Code, Problem};
 use sensorctl_core::time::Mono;
 use sensorctl_core::vec_map::VecMap;
 
@@ -14,51 +15,53 @@ const REPORTED_AFTER: Duration = Duration::from_secs(60);
 /// The period of a problem that is hidden until it occurs again.
 const SUSPENDED: Range<Mono> = Mono::NEVER..Mono::NEVER;
 
-/// The problems of outputs, keyed by output and kind of problem. Cheap to clone.
+/// The problems of tasks, by name. Cheap to clone.
+///
+/// The key of a problem in `@health` is a hash of its name, so a released name stays.
 #[derive(Clone, Debug, Default)]
-pub struct Problems(Arc<Mutex<VecMap<String, Problem>>>);
+pub struct Problems(Arc<Mutex<VecMap<String, Entry>>>);
 
-/// The period in which a problem is shown, and its reason.
-type Problem = (Range<Mono>, String);
+/// A problem, after the period in which it is shown.
+type Entry = (Range<Mono>, Problem);
 
 impl Problems {
-    /// Records that an output cannot reach its target.
-    pub fn begin(&self, output: &str, why: &str, now: Mono) {
-        self.set(output, format!("{output} cannot be reached: {why}"), now);
+    /// Records that the target with this name cannot be reached.
+    pub fn begin(&self, name: &str, code: Code, subject: &str, why: &str, now: Mono) {
+        self.set(name, Problem::new(code, subject, format!("{name} cannot be reached: {why}")), now);
     }
 
-    /// Records a problem, described in a sentence.
-    pub fn set(&self, problem: &str, sentence: String, now: Mono) {
+    /// Records a problem, which is shown once it has lasted.
+    pub fn set(&self, name: &str, problem: Problem, now: Mono) {
         let mut problems = self.lock();
-        let period = match problems.remove(problem) {
+        let period = match problems.remove(name) {
             Some((period, _)) if period == SUSPENDED => now..Mono::NEVER,
             Some((period, _)) => period,
             None => now + REPORTED_AFTER..Mono::NEVER,
         };
-        problems.insert(problem.to_owned(), (period, sentence));
+        problems.insert(name.to_owned(), (period, problem));
     }
 
     /// Hides a problem whose task has stopped. If it was reported, it gets no new grace period from the next task.
-    pub(crate) fn suspend(&self, problem: &str, now: Mono) {
+    pub(crate) fn suspend(&self, name: &str, now: Mono) {
         let mut problems = self.lock();
-        if problems.remove(problem).is_some_and(|(period, _)| period == SUSPENDED || period.contains(&now)) {
-            problems.insert(problem.to_owned(), (SUSPENDED, String::new()));
+        if problems.remove(name).is_some_and(|(period, _)| period == SUSPENDED || period.contains(&now)) {
+            problems.insert(name.to_owned(), (SUSPENDED, Problem::default()));
         }
     }
 
     /// Shows a problem from now until `until`.
-    pub(crate) fn show_until(&self, problem: &str, sentence: String, until: Mono) {
-        self.lock().insert(problem.to_owned(), (Mono::ZERO..until, sentence));
+    pub(crate) fn show_until(&self, name: &str, problem: Problem, until: Mono) {
+        self.lock().insert(name.to_owned(), (Mono::ZERO..until, problem));
     }
 
     /// Something went wrong before this start. It is shown after a delay, since commands wait for a healthy start.
-    pub(crate) fn restore(&self, problem: &str, sentence: String, now: Mono, remaining: Duration) {
-        self.lock().entry(problem.to_owned()).or_insert((now + REPORTED_AFTER..now + remaining, sentence));
+    pub(crate) fn restore(&self, name: &str, problem: Problem, now: Mono, remaining: Duration) {
+        self.lock().entry(name.to_owned()).or_insert((now + REPORTED_AFTER..now + remaining, problem));
     }
 
     /// Clears a problem.
-    pub fn end(&self, problem: &str) {
-        self.lock().remove(problem);
+    pub fn end(&self, name: &str) {
+        self.lock().remove(name);
     }
 
     /// A sentence for each problem that is currently reported.
@@ -68,18 +71,18 @@ impl Problems {
 
     /// Like `reasons`, for the problems whose names begin with `prefix`.
     pub(crate) fn reasons_below(&self, prefix: &str, now: Mono) -> Vec<String> {
-        let named = self.named_reasons(now).into_iter();
-        named.filter(|(name, _)| name.starts_with(prefix)).map(|(_, sentence)| sentence).collect()
+        let reported = self.reported(now).into_iter();
+        reported.filter(|(name, _)| name.starts_with(prefix)).map(|(_, problem)| problem.text).collect()
     }
 
-    /// Like `reasons`, each with the name of its problem.
-    pub(crate) fn named_reasons(&self, now: Mono) -> Vec<(String, String)> {
+    /// The problems that are currently reported, each after its name.
+    pub(crate) fn reported(&self, now: Mono) -> Vec<(String, Problem)> {
         let problems = self.lock();
         let active = problems.iter().filter(|(_, (period, _))| period.contains(&now));
-        active.map(|(name, (_, sentence))| (name.clone(), sentence.clone())).collect()
+        active.map(|(name, (_, problem))| (name.clone(), problem.clone())).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, VecMap<String, Problem>> {
+    fn lock(&self) -> MutexGuard<'_, VecMap<String, Entry>> {
         self.0.lock()
     }
 }
@@ -92,10 +95,10 @@ mod tests {
     fn an_outage_that_outlasts_a_reload_is_reported_at_once() {
         let at = |s| Mono::ZERO + Duration::from_secs(s);
         let problems = Problems::default();
-        problems.begin("db", "refused", at(0));
+        problems.begin("db", Code::OutputFailing, "db", "refused", at(0));
         problems.suspend("db", at(70));
         assert_eq!(problems.reasons(at(70)), Vec::<String>::new());
-        problems.begin("db", "refused", at(71));
+        problems.begin("db", Code::OutputFailing, "db", "refused", at(71));
         assert_eq!(problems.reasons(at(71)), ["db cannot be reached: refused"]);
     }
 
@@ -103,9 +106,9 @@ mod tests {
     fn only_persistent_problems_are_reported() {
         let at = |s| Mono::ZERO + Duration::from_secs(s);
         let problems = Problems::default();
-        problems.begin("the MQTT broker", "refused", at(0));
+        problems.begin("the MQTT broker", Code::OutputFailing, "db", "refused", at(0));
         assert_eq!(problems.reasons(at(59)), Vec::<String>::new());
-        problems.begin("the MQTT broker", "no answer", at(50));
+        problems.begin("the MQTT broker", Code::OutputFailing, "db", "no answer", at(50));
         assert_eq!(problems.reasons(at(60)), ["the MQTT broker cannot be reached: no answer"]);
         problems.end("the MQTT broker");
         assert_eq!(problems.reasons(at(99)), Vec::<String>::new());

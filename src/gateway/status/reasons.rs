@@ -1,11 +1,10 @@
-//! What is wrong with the cluster and its regions, as this gateway sees it: one sentence for each, with what to do.
+//! What is wrong with the cluster and its regions, as this gateway sees it: a code for each, and what to do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::api::overview::Problem;
-use crate::api::warning::{self, Warning};
-use crate::status::health::Health;
+use crate::api::problem::{Code, Problem};
+use crate::status::health::{self, Health};
 use crate::status::links;
 use crate::status::members::is_cut_off;
 use crate::status::regions::voters_alive;
@@ -56,24 +55,26 @@ fn not_joined(node: &NodeHandle, view: &View) -> String {
 pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &View, now: Now) -> Vec<Problem> {
     let view = &without_closed(node, roster, view);
     let me = &node.params().node;
-    let own = |text| Problem::of_gateway(me, text);
     let mut problems = if is_former_hub(node, roster, view) {
         // Advice about voters and regions would make it found a third cluster.
-        vec![own(format!(
-            "{me} was restored from a backup on another machine, and the fleet has followed. What this one measures may be \
+        vec![Problem::of_gateway(
+            Code::FormerHub,
+            me,
+            format!(
+                "{me} was restored from a backup on another machine, and the fleet has followed. What this one measures may be \
              lost: switch it off, or set it up anew under another name"
-        ))]
+            ),
+        )]
     } else {
-        outside_cluster(node, view).map_or_else(|| of_cluster(node, roster, view, now), |text| vec![own(text)])
+        outside_cluster(node, view).map_or_else(|| of_cluster(node, roster, view, now), |problem| vec![problem])
     };
 
     // Links that keep breaking are the likely cause of the rest, so they come first.
     let at = if view.condition.breaking.is_empty() { problems.len() } else { 0 };
-    problems.splice(at..at, health.reasons(&view.condition, now).into_iter().map(own));
+    problems.splice(at..at, health.own_problems(&view.condition, now));
 
     for member in view.members.iter().filter(|member| member.node != *me && member.liveness != Liveness::Left) {
-        problems
-            .extend(member.ails.iter().map(|text| of_member(member, warning::of_gateway(member.node.as_str(), text))));
+        problems.extend(published_by(member).map(Problem::with_gateway_named));
     }
 
     problems.extend(of_old_versions(view));
@@ -83,19 +84,43 @@ pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &Vi
             "several gateways have joined as {name} while the network was split: `sensorctl remove {name}`, and let each join \
              again under a name of its own"
         );
-        Problem::of_gateway(name, text)
+        Problem::of_gateway(Code::DuplicateName, name, text)
     }));
+    completed(problems, node, view)
+}
+
+/// The problems that a member has published.
+pub(crate) fn published_by(member: &MemberView) -> impl Iterator<Item = Problem> {
+    member.problems.iter().map(|problem| health::reported(problem, &member.node, &member.region))
+}
+
+/// Adds the region of a problem's gateway, so that all gateways describe it alike. One without a subject is about the
+/// cluster.
+pub(crate) fn completed(mut problems: Vec<Problem>, node: &NodeHandle, view: &View) -> Vec<Problem> {
+    for problem in &mut problems {
+        if problem.subject.is_empty() {
+            problem.subject.clone_from(&node.params().cluster);
+        }
+        if problem.region.is_none()
+            && let Some(name) = problem.gateway()
+        {
+            let member = view.members.iter().find(|member| member.node.as_str() == name);
+            problem.region = member.map(|member| member.region.to_string());
+        }
+    }
     problems
 }
 
 /// The running gateways that are too old. This one refuses their links, but others may pass their entries on.
 fn of_old_versions(view: &View) -> impl Iterator<Item = Problem> {
     let running = view.members.iter().filter(|member| matches!(member.liveness, Liveness::Alive | Liveness::Suspect));
-    running.filter_map(|member| Some(of_member(member, upgrade_advice(member.node.as_str(), &member.version)?)))
+    running.filter_map(|member| {
+        Some(of_member(Code::VersionTooOld, member, upgrade_advice(member.node.as_str(), &member.version)?))
+    })
 }
 
-fn of_member(member: &MemberView, text: String) -> Problem {
-    Problem { region: Some(member.region.to_string()), ..Problem::of_gateway(&member.node, text) }
+fn of_member(code: Code, member: &MemberView, text: String) -> Problem {
+    Problem { region: Some(member.region.to_string()), ..Problem::of_gateway(code, &member.node, text) }
 }
 
 /// Whether this gateway has given way to its own backup. While the restored one is off, the sites let it in again.
@@ -123,18 +148,21 @@ fn without_closed(node: &NodeHandle, roster: &Roster, view: &View) -> View {
 }
 
 /// Why this node takes no part in the cluster. It then knows too little for advice about voters and regions.
-fn outside_cluster(node: &NodeHandle, view: &View) -> Option<String> {
+fn outside_cluster(node: &NodeHandle, view: &View) -> Option<Problem> {
     let params = node.params();
+    let me = &params.node;
     if view.cluster.is_none() {
-        return Some(warning::of_gateway(params.node.as_str(), &not_joined(node, view)));
+        return Some(Problem::of_gateway(Code::NotJoined, me, not_joined(node, view)).with_gateway_named());
     }
     if view.group.checkpoint.is_none() && node.storage().loss().is_some() {
-        return Some(format!("{} has not received the checkpoints of region {}", params.node, params.region));
+        let text = format!("{me} has not received the checkpoints of region {}", params.region);
+        return Some(Problem::of_gateway(Code::CheckpointsMissing, me, text));
     }
-    if view.members.iter().any(|other| other.node != params.node && other.liveness == Liveness::Alive) {
+    if view.members.iter().any(|other| other.node != *me && other.liveness == Liveness::Alive) {
         return None;
     }
-    view.refused.as_ref().map(|why| format!("the others refuse {}: {why}", params.node))
+    let why = view.refused.as_ref()?;
+    Some(Problem::of_gateway(Code::NotJoined, me, format!("the others refuse {me}: {why}")))
 }
 
 /// What is wrong with the cluster as this node sees it.
@@ -144,36 +172,38 @@ fn of_cluster(node: &NodeHandle, roster: &Roster, view: &View, now: Now) -> Vec<
     let mut problems = Vec::new();
 
     let own_region = view.regions.iter().find(|known| known.id == *region);
-    if let Some(why) = own_region.and_then(|region| lost_majority(&params.node, view, region)) {
-        problems.push(Problem::of_region(region, why));
+    if let Some(problem) = own_region.and_then(|region| lost_majority(&params.node, view, region)) {
+        problems.push(problem);
     } else if view.group.leader.is_none() {
-        problems.push(Problem::of_region(region, format!("region {region} has no leader; a new one is being elected")));
+        let text = format!("region {region} has no leader; a new one is being elected");
+        problems.push(Problem::of_region(Code::NoLeader, region, text));
     }
     problems.extend(of_members(node, view));
 
     if !view.in_region {
-        let text = if view.top.is_some() && own_region.is_some() {
-            format!(
-                "{} has not received the checkpoints of region {region}: start the region's other gateways{}",
-                params.node,
-                last_resort(view, format!(". If they are lost for good: `sensorctl regions recover {region}`"))
-            )
+        let me = &params.node;
+        problems.push(if view.top.is_some() && own_region.is_some() {
+            let text =
+                format!("{me} has not received the checkpoints of region {region}: start the region's other gateways");
+            let advice = format!(". If they are lost for good: `sensorctl regions recover {region}`");
+            with_last_resort(Problem::of_gateway(Code::CheckpointsMissing, me, text), view, advice)
         } else {
-            format!(
+            let text = format!(
                 "region {region} is not part of cluster {} (yet): `sensorctl cluster add-region {region}` adds it, or correct \
-                 `region` in the configuration of {}",
-                params.cluster, params.node
-            )
-        };
-        problems.push(Problem::of_gateway(&params.node, text));
+                 `region` in the configuration of {me}",
+                params.cluster
+            );
+            Problem::of_gateway(Code::RegionUnknown, me, text)
+        });
         return problems;
     }
 
     problems.extend(of_regions(node, roster, view, now));
+    let overdue = |text: String| Problem::of_region(Code::CheckpointOverdue, region, text);
     match view.group.checkpoint.as_ref().map(|checkpoint| age_of(checkpoint, now)) {
-        None => problems.push("no checkpoint has been committed yet".to_owned().into()),
+        None => problems.push(overdue("no checkpoint has been committed yet".to_owned())),
         Some(age) if age > stale_after(params.consensus.checkpoint_interval) => {
-            problems.push(format!("no checkpoint has been committed for {}{}", duration(age), caveat(view)).into());
+            problems.push(overdue(format!("no checkpoint has been committed for {}{}", duration(age), caveat(view))));
         }
         Some(_) => {}
     }
@@ -190,7 +220,10 @@ fn of_members(node: &NodeHandle, view: &View) -> Vec<Problem> {
             .members
             .iter()
             .filter(|member| member.region == params.region && member.voter && member.last_heard.is_none());
-        problems.extend(unlinked.filter_map(|voter| Some(of_member(voter, unanswered_address(node, view, voter)?))));
+        for voter in unlinked {
+            let text = unanswered_address(node, view, voter);
+            problems.extend(text.map(|text| of_member(Code::AddressUnanswered, voter, text)));
+        }
     }
 
     let is_cut_off = is_cut_off(params, view);
@@ -200,7 +233,8 @@ fn of_members(node: &NodeHandle, view: &View) -> Vec<Problem> {
         && view.members.iter().any(is_unseen)
         && let Some(why) = links::unattributed_refusals(node, view)
     {
-        problems.push(format!("{} has no link to a peer: {why}", params.node).into());
+        let me = &params.node;
+        problems.push(Problem::of_gateway(Code::NoLink, me, format!("{me} has no link to a peer: {why}")));
     }
 
     for member in view.members.iter().filter(|member| !is_cut_off || member.region == params.region) {
@@ -209,32 +243,36 @@ fn of_members(node: &NodeHandle, view: &View) -> Vec<Problem> {
         let last_seen =
             member.last_heard.map_or_else(String::new, |last_seen| format!(", last heard {} ago", duration(last_seen)));
         if let Some(why) = links::refusal(node, member) {
-            problems.push(of_member(member, format!("{voter}{name} is missing: {why}")));
+            problems.push(of_member(Code::GatewayRefuses, member, format!("{voter}{name} is missing: {why}")));
             continue;
         }
-        let offline = |text| Problem { offline: true, ..of_member(member, text) };
+        let lost = if member.voter { Code::VoterLost } else { Code::GatewayLost };
+        let offline = |code, text| Problem { offline: true, ..of_member(code, member, text) };
         problems.push(match member.liveness {
             Liveness::Dead if member.entries == 0 => {
-                let advice = last_resort(view, format!("; if it is gone for good: `sensorctl remove {name}`"));
-                of_member(member, format!("{voter}{name} has not been seen{advice}"))
+                let problem = of_member(lost, member, format!("{voter}{name} has not been seen"));
+                with_last_resort(problem, view, format!("; if it is gone for good: `sensorctl remove {name}`"))
             }
-            Liveness::Dead => offline(format!("{voter}{name} is {}{last_seen}", absence(&params.node, view, member))),
-            Liveness::Suspect => offline(format!("{voter}{name} is suspect{last_seen}")),
-            Liveness::Left if member.voter => of_member(member, format!("voter {name} has left")),
+            Liveness::Dead => {
+                offline(lost, format!("{voter}{name} is {}{last_seen}", absence(&params.node, view, member)))
+            }
+            Liveness::Suspect => offline(Code::GatewaySuspect, format!("{voter}{name} is suspect{last_seen}")),
+            Liveness::Left if member.voter => of_member(Code::VoterLeft, member, format!("voter {name} has left")),
             Liveness::Left | Liveness::Alive => continue,
         });
     }
 
     let member_named = |name: &NodeId| view.members.iter().find(|member| member.node == *name);
     for Voter { node: name, .. } in view.group.voters.iter().filter(|voter| member_named(&voter.node).is_none()) {
-        problems.push(Problem::of_gateway(name, format!("voter {name} has not been seen")));
+        let problem = Problem::of_gateway(Code::VoterLost, name, format!("voter {name} has not been seen"));
+        problems.push(Problem { region: Some(params.region.to_string()), ..problem });
     }
 
     let regions = view.regions.iter().filter(|region| !is_cut_off || region.id == params.region);
     for member in regions.flat_map(|region| &region.unreplaced).filter_map(member_named) {
         let name = &member.node;
         let text = format!("voter {name} lost its data directory: the leaders have not replaced its vote yet");
-        problems.push(of_member(member, text));
+        problems.push(of_member(Code::VoterDiskLost, member, text));
     }
 
     for member in view.members.iter().filter(|member| member.node != params.node) {
@@ -245,7 +283,7 @@ fn of_members(node: &NodeHandle, view: &View) -> Vec<Problem> {
                 "{node} is in region {region}, which is not a region of this cluster: correct `region` in the configuration of \
                  {node}, or add the region with `sensorctl cluster add-region {region}`"
             );
-            problems.push(of_member(member, text));
+            problems.push(of_member(Code::RegionUnknown, member, text));
         }
     }
     problems
@@ -295,29 +333,27 @@ fn of_regions(node: &NodeHandle, roster: &Roster, view: &View, now: Now) -> Vec<
     }
 
     let mut problems = Vec::new();
-    if let Some(why) = top_is_down(&node.params().node, &roster.removed_names(), view) {
-        problems.push(why.into());
+    if let Some(problem) = top_is_down(&node.params().node, &roster.removed_names(), view) {
+        problems.push(problem);
     } else if top.leader.is_none() {
-        problems.push("the regions have no common leader; a new one is being elected".to_owned().into());
+        let text = "the regions have no common leader; a new one is being elected";
+        problems.push(Problem::new(Code::NoTopLeader, "", text));
     }
 
     let params = node.params();
     let idle = params.top.checkpoint_interval * params.uplink.idle_factor;
     let interval = idle + if view.metered { METERED_DELAY } else { Duration::ZERO };
-    match &top.checkpoint {
-        None => problems.push("no global checkpoint has been committed yet".to_owned().into()),
-        Some(checkpoint) => {
-            problems.extend(
-                stale_age(checkpoint, interval, now)
-                    .map(|age| format!("no global checkpoint has been committed for {age}{}", caveat(view)).into()),
-            );
-        }
-    }
+    let overdue = match &top.checkpoint {
+        None => Some("no global checkpoint has been committed yet".to_owned()),
+        Some(checkpoint) => stale_age(checkpoint, interval, now)
+            .map(|age| format!("no global checkpoint has been committed for {age}{}", caveat(view))),
+    };
+    problems.extend(overdue.map(|text| Problem::new(Code::GlobalCheckpointOverdue, "", text)));
 
     for region in view.regions.iter().filter(|region| region.id != params.region) {
         let id = &region.id;
-        if let Some(why) = lost_majority(&params.node, view, region) {
-            problems.push(Problem::of_region(id, why));
+        if let Some(problem) = lost_majority(&params.node, view, region) {
+            problems.push(problem);
             continue;
         }
 
@@ -325,19 +361,22 @@ fn of_regions(node: &NodeHandle, roster: &Roster, view: &View, now: Now) -> Vec<
             // Only the top-level leader receives the region reports, so rely on its verdict of whether a region is
             // stale.
             _ if !region.stale => {}
-            None => problems.push(Problem::of_region(id, format!("nothing recent has been heard from region {id}"))),
+            None => {
+                let text = format!("nothing recent has been heard from region {id}");
+                problems.push(Problem::of_region(Code::RegionSilent, id, text));
+            }
             Some(checkpoint) => {
                 if let Some(age) = stale_age(checkpoint, params.consensus.checkpoint_interval_min(), now) {
                     let text = format!("region {id} has committed nothing new for {age}, as far as is known here");
-                    problems.push(Problem::of_region(id, text));
+                    problems.push(Problem::of_region(Code::RegionSilent, id, text));
                 }
             }
         }
     }
 
-    problems.extend(
-        view.regions.iter().filter_map(|region| Some(Problem::of_region(&region.id, not_metered(view, region)?))),
-    );
+    for region in &view.regions {
+        problems.extend(not_metered(view, region).map(|text| Problem::of_region(Code::NotMetered, &region.id, text)));
+    }
     problems
 }
 
@@ -348,7 +387,7 @@ fn stale_age(checkpoint: &CheckpointView, interval: Duration, now: Now) -> Optio
 }
 
 /// Reports that half or more of the voting regions lack a majority of their top voters, with the remedy.
-fn top_is_down(me: &NodeId, removed: &BTreeSet<&NodeId>, view: &View) -> Option<String> {
+fn top_is_down(me: &NodeId, removed: &BTreeSet<&NodeId>, view: &View) -> Option<Problem> {
     let voting = view.regions.iter().filter(|region| !region.top_voters.is_empty()).count();
     let is_removed = |voter: &Voter| removed.contains(&voter.node);
 
@@ -357,11 +396,12 @@ fn top_is_down(me: &NodeId, removed: &BTreeSet<&NodeId>, view: &View) -> Option<
         view.regions.iter().filter(|region| lacks_majority(region, is_removed)).collect();
     if !locked_out.is_empty() && 2 * locked_out.len() >= voting {
         let voters = locked_out.iter().flat_map(|region| &region.top_voters).filter(|voter| is_removed(voter));
-        return Some(format!(
+        let text = format!(
             "the top level has lost its majority for good, since it needs the votes of gateways that were removed ({}): \
              {RECOVER} of the hub",
             first_few(voters.map(|voter| &voter.node), 8)
-        ));
+        );
+        return Some(Problem::new(Code::NoTopMajority, "", text));
     }
 
     let is_lost = |region: &&RegionView| lacks_majority(region, |voter| is_removed(voter) || is_gone(view, voter));
@@ -372,17 +412,19 @@ fn top_is_down(me: &NodeId, removed: &BTreeSet<&NodeId>, view: &View) -> Option<
 
     let count = lost.len();
     let names = first_few(lost.iter().map(|region| &region.id), 8);
-    let advice = last_resort(view, format!("; if that is lost for good: {RECOVER}"));
-    if lost.iter().any(|region| is_any_unreachable(view, &region.top_voters)) {
-        return Some(format!(
+    let text = if lost.iter().any(|region| is_any_unreachable(view, &region.top_voters)) {
+        format!(
             "the top level has no reachable majority: in {count} of {voting} regions ({names}), too few voters are \
-             reachable from {me}. {CHECK_NETWORK}, start them again with their data{advice}"
-        ));
-    }
-    Some(format!(
-        "the top level is down and stays down: {count} of {voting} regions have lost most of their top voters ({names}); \
-         start those gateways again with their data{advice}"
-    ))
+             reachable from {me}. {CHECK_NETWORK}, start them again with their data"
+        )
+    } else {
+        format!(
+            "the top level is down and stays down: {count} of {voting} regions have lost most of their top voters ({names}); \
+             start those gateways again with their data"
+        )
+    };
+    let advice = format!("; if that is lost for good: {RECOVER}");
+    Some(with_last_resort(Problem::new(Code::NoTopMajority, "", text), view, advice))
 }
 
 /// Whether one of these voters counts as dead, although it may be running.
@@ -394,7 +436,7 @@ fn is_any_unreachable(view: &View, voters: &[Voter]) -> bool {
 }
 
 /// Reports that half or more of a region's voters are gone, with the remedy.
-fn lost_majority(me: &NodeId, view: &View, region: &RegionView) -> Option<String> {
+fn lost_majority(me: &NodeId, view: &View, region: &RegionView) -> Option<Problem> {
     let id = &region.id;
     let all = region.voters.len();
     let members = || view.members.iter().filter(|member| member.region == *id);
@@ -415,29 +457,34 @@ fn lost_majority(me: &NodeId, view: &View, region: &RegionView) -> Option<String
     } else {
         format!("replace them, or `sensorctl cluster remove-region {id}`")
     };
-    let advice = last_resort(view, format!(". If those are lost for good: {remedy}"));
 
     // Behind a network fault, the others may be the majority. A recovery would then found a second cluster.
-    if is_any_unreachable(view, &region.voters) {
-        return Some(format!(
+    let text = if is_any_unreachable(view, &region.voters) {
+        format!(
             "region {id} has no reachable majority: only {running} of {all} voters are reachable from {me}. \
-             {CHECK_NETWORK}, start them, and keep their data directories{advice}"
-        ));
-    }
-    Some(format!(
-        "region {id} has lost its majority: only {running} of {all} voters run, and nothing is checkpointed. Start the others, \
-         and keep their data directories{advice}"
-    ))
+             {CHECK_NETWORK}, start them, and keep their data directories"
+        )
+    } else {
+        format!(
+            "region {id} has lost its majority: only {running} of {all} voters run, and nothing is checkpointed. Start the others, \
+             and keep their data directories"
+        )
+    };
+    let advice = format!(". If those are lost for good: {remedy}");
+    Some(with_last_resort(Problem::of_region(Code::NoMajority, id, text), view, advice))
 }
 
-/// Advice to give up other gateways. There is none while this one's links keep breaking: the others may be well.
-fn last_resort(view: &View, advice: String) -> String {
-    if view.condition.breaking.is_empty() { advice } else { String::new() }
+/// Adds advice to give up other gateways. There is none while this one's links keep breaking: the others may be well.
+///
+/// The commands of version 0.2.0 find the advice by `; if ` or `. If `, and ` for good: `.
+fn with_last_resort(problem: Problem, view: &View, advice: String) -> Problem {
+    if view.condition.breaking.is_empty() { problem.with_last_resort(advice) } else { problem }
 }
 
 /// Reports that changes can be agreed on, but not after the loss of one more gateway or region.
 fn fragile_top(view: &View, first: &BTreeMap<RegionId, Vec<NodeId>>) -> Option<String> {
-    let warning = Warning::FragileTop;
+    // The commands of version 0.2.0 look for these words.
+    let warning = "one failure would block rules, silences and changes of regions";
     if let ([_], [only], [one, other]) = (&view.regions[..], &view.group.voters[..], &view.members[..])
         && one.region == other.region
     {
@@ -543,30 +590,40 @@ fn is_gone(view: &View, voter: &Voter) -> bool {
 }
 
 /// Notes on whether the region tolerates the loss of another voter, and on questionable rules.
-pub(crate) fn notes(node: &NodeHandle, view: &View) -> Vec<String> {
+pub(crate) fn notes(node: &NodeHandle, view: &View) -> Vec<Problem> {
     let voters = &view.group.voters;
     let alive: Vec<&str> =
         voters.iter().filter(|voter| !is_gone(view, voter)).map(|voter| voter.node.as_str()).collect();
     let is_last = voters.len() > 1 && alive.len() == voters.len() / 2 + 1;
 
-    is_last
-        .then(|| format!("checkpoints stop if one more voter fails: {}", alive.join(", ")))
-        .into_iter()
-        .chain(fragile_regions(view, &node.params().region))
-        .chain(fragile_top(view, &node.params().initial_voters))
-        .chain(view.regions.iter().filter_map(|region| not_filtered(view, region)))
-        .chain(Reports::of(view).findings().notes.into_iter().map(|note| note.text))
-        .collect()
+    let params = node.params();
+    let mut notes = Vec::new();
+    if is_last {
+        let text = format!("checkpoints stop if one more voter fails: {}", alive.join(", "));
+        notes.push(Problem::of_region(Code::FragileRegion, &params.region, text));
+    }
+    notes.extend(fragile_regions(view, &params.region));
+    notes.extend(fragile_top(view, &params.initial_voters).map(|text| Problem::new(Code::FragileTop, "", text)));
+    for region in &view.regions {
+        notes.extend(not_filtered(view, region).map(|text| Problem::of_region(Code::NotFiltered, &region.id, text)));
+    }
+    notes.extend(Reports::of(view).findings().notes);
+    notes
 }
 
 /// A note on the other regions that have lost voters, and cannot lose another.
-fn fragile_regions(view: &View, home: &RegionId) -> Option<String> {
+fn fragile_regions(view: &View, home: &RegionId) -> Option<Problem> {
     let is_fragile = |region: &&RegionView| {
         let running = region.voters.iter().filter(|voter| !is_gone(view, voter)).count();
         region.id != *home && running < region.voters.len() && running == region.voters.len() / 2 + 1
     };
     let names: Vec<&RegionId> = view.regions.iter().filter(is_fragile).map(|region| &region.id).collect();
-    (!names.is_empty()).then(|| format!("one more failed voter would stop the checkpoints of {}", first_few(names, 8)))
+    let text = format!("one more failed voter would stop the checkpoints of {}", first_few(&names, 8));
+    match names[..] {
+        [] => None,
+        [region] => Some(Problem::of_region(Code::FragileRegion, region, text)),
+        _ => Some(Problem::new(Code::FragileRegion, "", text)),
+    }
 }
 
 /// A warning with a remedy, if programs on other machines can change the cluster without authenticating.
@@ -600,6 +657,23 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn sentences_keep_the_words_that_version_0_2_0_looks_for() {
+        let closed = crate::testing::closed("").await;
+        let node = &closed.gateway.node;
+        let mut view = closed.view_as_member().await;
+        let other = MemberView { node: "gw-2".parse().unwrap(), liveness: Liveness::Dead, ..view.members[0].clone() };
+        view.members.push(MemberView { entries: 0, voter: false, ..other });
+
+        let unseen = of_members(node, &view).remove(0);
+        assert_eq!((&unseen.code, unseen.subject.as_str()), (&Code::GatewayLost, "gw-2"));
+        assert_eq!(unseen.text, "gw-2 has not been seen; if it is gone for good: `sensorctl remove gw-2`");
+        assert_eq!(unseen.last_resort.unwrap(), "; if it is gone for good: `sensorctl remove gw-2`");
+
+        let fragile = notes(node, &view).into_iter().find(|note| note.code == Code::FragileTop).unwrap();
+        assert!(fragile.text.starts_with("one failure would block rules, silences and changes of regions"));
+    }
+
+    #[tokio::test]
     async fn a_running_gateway_that_is_too_old_is_named() {
         let mut view = crate::testing::closed("").await.view_as_member().await;
         for (name, version, liveness) in [
@@ -624,7 +698,7 @@ mod tests {
         let other = NodeId::new("gw-2").unwrap();
         view.regions[0].voters = vec![Voter { node: other.clone(), store: StoreId(2) }];
         let me = &closed.gateway.node.params().node;
-        let advises_recovery = |view: &View| lost_majority(me, view, &view.regions[0]).unwrap().contains(RECOVER);
+        let advises_recovery = |view: &View| lost_majority(me, view, &view.regions[0]).unwrap().text.contains(RECOVER);
         assert!(advises_recovery(&view));
         view.condition.breaking.push(other);
         assert!(!advises_recovery(&view));
@@ -639,7 +713,7 @@ mod tests {
         view.regions[0].voters = vec![Voter { node: other.node.clone(), store: other.store }];
         view.members.push(MemberView { entries: 1, voter: true, last_heard: None, ..other });
         let texts = |view: &View| {
-            let of_region = lost_majority(&node.params().node, view, &view.regions[0]).unwrap();
+            let of_region = lost_majority(&node.params().node, view, &view.regions[0]).unwrap().text;
             (of_region, of_members(node, view).remove(0).text)
         };
 
@@ -663,7 +737,7 @@ mod tests {
         let removed = BTreeSet::from([&second.node]);
 
         view.regions[0].top_voters = vec![me.clone(), second.clone()];
-        let reason = top_is_down(&me.node, &removed, &view).unwrap();
+        let reason = top_is_down(&me.node, &removed, &view).unwrap().text;
         assert!(reason.contains("removed (gw-2)") && reason.contains(RECOVER), "{reason}");
         assert_eq!(top_is_down(&me.node, &BTreeSet::new(), &view), None, "it may only be starting");
 

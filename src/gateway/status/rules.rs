@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::overview::Problem;
+use crate::api::problem::{Code, Problem};
 use crate::text::first_few;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::ledger::rules::{ALARM, DERIVED, GROUP};
@@ -87,19 +87,23 @@ impl Reports {
                 all - behind.len(),
                 list_names(&behind)
             );
-            found.reasons.push(Problem { gateways: behind.iter().map(ToString::to_string).collect(), ..text.into() });
+            let gateways = behind.iter().map(ToString::to_string).collect();
+            found.reasons.push(Problem { gateways, ..Problem::new(Code::RulesBehind, "", text) });
         }
 
         for (Gateway { node, .. }, report) in self.reporting() {
-            let refused =
-                report.refused.iter().map(|why| format!("{node} cannot use the agreed rules; upgrade it: {why}"));
-            let failing = report.receivers.unreachable().map(|(name, why)| {
+            if let Some(why) = &report.refused {
+                let text = format!("{node} cannot use the agreed rules; upgrade it: {why}");
+                found.reasons.push(Problem::of_gateway(Code::RulesRefused, node, text));
+            }
+            for (name, why) in report.receivers.unreachable() {
                 let argument = name.replace('\'', r"'\''");
-                format!(
+                let text = format!(
                     "{node} cannot send alarms to {name:?}: {why}. `sensorctl alarms test '{argument}'` tries it again"
-                )
-            });
-            found.reasons.extend(refused.chain(failing).map(|text| Problem::of_gateway(node, text)));
+                );
+                let problem = Problem::of_gateway(Code::ReceiverFailing, node, text);
+                found.reasons.push(Problem { subject: name.clone(), ..problem });
+            }
         }
 
         self.add_warnings(&mut found);
@@ -131,16 +135,20 @@ impl Reports {
             }
             let is_overdue = known().all(|(_, warnings)| warnings.overdue.contains(rule));
             let list = if is_overdue { &mut found.reasons } else { &mut found.notes };
-            list.push(format!("the alarm {rule:?} matches nothing: {CHECK}").into());
+            list.push(Problem::new(Code::RuleUnmatched, rule, format!("the alarm {rule:?} matches nothing: {CHECK}")));
         }
 
         for (region, warnings) in known() {
             for rule in &warnings.unmatched_here {
                 let list = if warnings.overdue.contains(rule) { &mut found.reasons } else { &mut found.notes };
-                list.push(format!("the alarm {rule:?} matches nothing in {region}: {CHECK}").into());
+                let text = format!("the alarm {rule:?} matches nothing in {region}: {CHECK}");
+                list.push(Problem { subject: rule.clone(), ..Problem::of_region(Code::RuleUnmatched, region, text) });
             }
             found.reasons.extend(warnings.undelivered.iter().map(|(receiver, rule)| {
-                format!("the alarm {rule:?} rings in {region} and has not reached {receiver:?}: see `sensorctl alarms -o wide`").into()
+                let text = format!(
+                    "the alarm {rule:?} rings in {region} and has not reached {receiver:?}: see `sensorctl alarms -o wide`"
+                );
+                Problem { subject: receiver.clone(), ..Problem::of_region(Code::AlarmUndelivered, region, text) }
             }));
         }
 
@@ -150,14 +158,13 @@ impl Reports {
         }
         for (receiver, rules) in by_receiver {
             let rules = list_names(rules);
-            match receiver {
-                "" => {
-                    found.notes.push(format!("nobody is notified of {rules}: no running gateway has a receiver").into())
-                }
-                _ => found.reasons.push(
-                    format!("{receiver:?} is not notified of {rules}: no running gateway has a receiver of that name")
-                        .into(),
-                ),
+            if receiver.is_empty() {
+                let text = format!("nobody is notified of {rules}: no running gateway has a receiver");
+                found.notes.push(Problem::new(Code::NoReceiver, "", text));
+            } else {
+                let text =
+                    format!("{receiver:?} is not notified of {rules}: no running gateway has a receiver of that name");
+                found.reasons.push(Problem::new(Code::ReceiverMissing, receiver, text));
             }
         }
     }
@@ -195,13 +202,14 @@ impl Reports {
 
                 let must_be_equal = is_alarm || [GROUP, DERIVED].iter().any(|kind| name.starts_with(kind));
                 let list = if must_be_equal { &mut reasons } else { &mut notes };
-                list.push(Problem { gateways: gateways.collect(), ..text.into() });
+                list.push(Problem { gateways: gateways.collect(), ..Problem::new(Code::RulesDiffer, name, text) });
             }
         }
 
         for (mut list, to) in [(reasons, &mut found.reasons), (notes, &mut found.notes)] {
             if let Some(more) = list.len().checked_sub(LISTED_MAX).filter(|more| *more > 0) {
-                list.splice(LISTED_MAX.., [format!("the files of gateways differ in {more} more rules").into()]);
+                let text = format!("the files of gateways differ in {more} more rules");
+                list.splice(LISTED_MAX.., [Problem::new(Code::RulesDiffer, "", text)]);
             }
             if let Some(last) = list.last_mut() {
                 last.text.push_str(": make the files equal, or agree on one set with `sensorctl rules apply`");
@@ -240,7 +248,10 @@ mod tests {
     fn gateways_that_lag_are_named() {
         let all = [("a", json!({ "number": 2 })), ("a", json!({ "number": 1 })), ("a", json!({}))];
         let text = "version 2 of the rules is in use on 1 of 3 gateways; behind: gw-2, gw-3".to_owned();
-        assert_eq!(found(&all).reasons, [Problem { gateways: vec!["gw-2".into(), "gw-3".into()], ..text.into() }]);
+        assert_eq!(
+            found(&all).reasons,
+            [Problem { gateways: vec!["gw-2".into(), "gw-3".into()], ..Problem::new(Code::RulesBehind, "", text) }]
+        );
     }
 
     #[test]

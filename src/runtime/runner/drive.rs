@@ -26,6 +26,7 @@ use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::lateness::Lateness;
 use sensorctl_core::message::{GossipMessage, Message, SessionMessage};
 use sensorctl_core::node::Node;
+use sensorctl_core::system::Problem;
 use sensorctl_core::time::{Mono, Now};
 
 /// A node whose store has failed goes on sending for this long.
@@ -101,7 +102,7 @@ pub(super) async fn drive(driver: Arc<Mutex<Driver>>) -> Result<StopReason, Stop
     if let Err(StopError::Storage(error)) = &end {
         // The node must stop (C11). It announces the reason, which needs no disk. Messages that wait for a write are
         // never sent, since no more writes complete.
-        lock().handle(Event::Ailing { reasons: vec![format!("has stopped: {error}")] });
+        lock().handle(Event::Problems { problems: vec![Problem::stopped(error)] });
         let until = clock.now().mono + DRAIN_TIME;
         while lock().end.is_none() && clock.now().mono < until {
             let due = lock().node.deadline().min(until);

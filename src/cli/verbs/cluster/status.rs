@@ -8,6 +8,7 @@ use crate::local::process;
 use crate::verbs::cluster::ClusterName;
 use crate::verbs::status;
 use sensorctl_gateway::api::model::{NodeStatus, OwnStatus};
+use sensorctl_gateway::api::problem::{Code, Problem};
 
 #[derive(Args)]
 pub(super) struct StatusArgs {
@@ -44,13 +45,12 @@ pub(super) async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> 
             }),
         }
         if !runs {
-            status.reasons.push(format!(
-                "{}: its process is not running; `sensorctl cluster restart {}` starts it",
-                node.id, node.id
-            ));
+            let id = &node.id;
+            let text = format!("{id}: its process is not running; `sensorctl cluster restart {id}` starts it");
+            let problem = Problem::of_gateway(Code::ProcessNotRunning, id, text);
+            status.edit_problems(|problems| problems.push(Problem { region: Some(node.region.clone()), ..problem }));
         }
     }
-    status.healthy = status.reasons.is_empty();
 
     status::print(cx.format, &status)?;
     if status.healthy { Ok(()) } else { Err(CliError::silent(Kind::Unhealthy)) }

@@ -1,10 +1,9 @@
 //! The status of a cluster with many regions: a line for each region, and each cause once.
 
-use std::collections::BTreeSet;
-
 use crate::print::order::natural;
 use crate::print::output::{self, Column, duration_ms, number, or_dash, text};
 use sensorctl_gateway::api::model::{NodeStatus, RegionStatus, Status};
+use sensorctl_gateway::api::problem::{Code, Problem};
 use sensorctl_gateway::api::uplink::UplinkStatus;
 use sensorctl_gateway::text::first_few;
 
@@ -58,54 +57,77 @@ fn nodes_of<'a>(status: &'a Status, region: &'a RegionStatus) -> impl Iterator<I
 
 fn state(status: &Status, region: &RegionStatus, nodes: &[&NodeStatus]) -> String {
     let offline = nodes.iter().filter(|node| !node.is_alive()).count();
-    let is_named = |word: &str| word == region.id || nodes.iter().any(|node| node.id == word);
+    let is_about_region = |problem: &Problem| {
+        problem.region.as_ref() == Some(&region.id) || nodes.iter().any(|node| problem.gateways.contains(&node.id))
+    };
     match () {
         () if region.closed => "closed".to_owned(),
         () if region.alive == 0 => "unreachable".to_owned(),
         () if 2 * region.voters_alive <= region.voters => "no majority".to_owned(),
         () if region.leader.is_none() => "no leader".to_owned(),
         () if offline > 0 => format!("{offline} offline"),
-        () if status.reasons.iter().any(|reason| words(reason).any(is_named)) => "see below".to_owned(),
+        () if status.problems.iter().any(is_about_region) => "see below".to_owned(),
         () => OK.to_owned(),
     }
 }
 
-/// The reasons, merging those that differ only in names and numbers.
+/// The reasons, merging those that have one cause in different places.
 pub(super) fn grouped(status: &Status) -> Vec<String> {
-    let nodes = status.nodes.iter().map(|node| node.id.as_str());
-    group(&status.reasons, &nodes.chain(status.regions.iter().map(|region| region.id.as_str())).collect())
+    group(&status.problems, &status.nodes)
 }
 
-fn group(reasons: &[String], names: &BTreeSet<&str>) -> Vec<String> {
-    // For each cause: the words that its reasons share, its first reason, and the names in its other reasons.
-    let mut causes: Vec<(Vec<&str>, &String, Vec<&str>)> = Vec::new();
-    for reason in reasons {
-        let cause: Vec<&str> = words(reason).filter(|word| !names.contains(word) && !is_quantity(word)).collect();
-        let subject = words(reason).find(|word| names.contains(word));
-        match causes.iter_mut().find(|(known, ..)| *known == cause).zip(subject) {
-            Some(((.., others), subject)) => others.push(subject),
-            None => causes.push((cause, reason, Vec::new())),
+fn group(problems: &[Problem], nodes: &[NodeStatus]) -> Vec<String> {
+    // For each cause: its first problem, and the places of the others.
+    let mut causes: Vec<(Option<Cause<'_>>, &Problem, Vec<&String>)> = Vec::new();
+    for problem in problems {
+        let cause = Cause::of(problem, nodes);
+        match causes.iter_mut().find(|(known, ..)| known.is_some() && *known == cause) {
+            Some((.., others)) => others.extend(place(problem)),
+            None => causes.push((cause, problem, Vec::new())),
         }
     }
 
     let lines = causes.into_iter().map(|(_, first, mut others)| {
         others.sort_by(|a, b| natural(a, b));
+        others.dedup();
         if others.is_empty() {
-            first.clone()
+            first.text.clone()
         } else {
-            format!("{first}; the same for {}", first_few(others, LISTED_MAX))
+            format!("{}; the same for {}", first.text, first_few(others, LISTED_MAX))
         }
     });
     lines.collect()
 }
 
-/// Whether a word is a number or a unit of time.
-fn is_quantity(word: &str) -> bool {
-    word.parse::<f64>().is_ok() || ["ms", "s", "min", "h", "d"].contains(&word)
+/// What the problems of one line have in common.
+#[derive(PartialEq)]
+struct Cause<'a> {
+    code: &'a Code,
+    /// The subject, unless that is the place.
+    subject: Option<&'a String>,
+    /// Tells dead gateways from unreachable ones.
+    state: Option<&'a str>,
 }
 
-fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split_whitespace().map(|word| word.trim_matches([',', ':', ';', '.', '(', ')', '`']))
+impl<'a> Cause<'a> {
+    /// `None` if the problem needs a line of its own.
+    fn of(problem: &'a Problem, nodes: &'a [NodeStatus]) -> Option<Self> {
+        let place = place(problem)?;
+        if problem.code == Code::Unknown {
+            return None;
+        }
+
+        Some(Self {
+            code: &problem.code,
+            subject: (problem.subject != *place).then_some(&problem.subject),
+            state: nodes.iter().find(|node| problem.gateway() == Some(&node.id)).map(NodeStatus::state),
+        })
+    }
+}
+
+/// The gateway of a problem, or else its region.
+fn place(problem: &Problem) -> Option<&String> {
+    problem.gateway().or(problem.region.as_ref())
 }
 
 #[cfg(test)]
@@ -113,17 +135,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reasons_that_differ_in_names_and_times_become_one() {
-        let names: Vec<String> = (1..=12).map(|n| format!("gw-{n}")).collect();
-        let mut reasons: Vec<String> =
-            names.iter().enumerate().map(|(n, name)| format!("voter {name} is dead, last heard {n}.5 s ago")).collect();
-        reasons.push("gw-3: the disk is full".to_owned());
+    fn problems_of_one_code_become_one_whatever_their_words() {
+        let dead =
+            |n| Problem::of_gateway(Code::VoterLost, format!("gw-{n}"), format!("voter gw-{n} is dead for {n} s"));
+        let mut problems: Vec<Problem> = (1..=12).map(dead).collect();
+        problems.push(Problem::of_gateway(Code::DiskFull, "gw-3", "gw-3: the disk is full"));
         assert_eq!(
-            group(&reasons, &names.iter().map(String::as_str).collect()),
+            group(&problems, &[]),
             [
-                "voter gw-1 is dead, last heard 0.5 s ago; the same for gw-2, gw-3, gw-4, gw-5, gw-6, gw-7, gw-8, gw-9 and 3 more",
+                "voter gw-1 is dead for 1 s; the same for gw-2, gw-3, gw-4, gw-5, gw-6, gw-7, gw-8, gw-9 and 3 more",
                 "gw-3: the disk is full"
             ]
         );
+    }
+
+    #[test]
+    fn other_subjects_and_unknown_codes_keep_their_lines() {
+        let own = |code, subject, node| Problem::new(code, subject, "fails").reported_by(node, "eu");
+        let problems = [
+            own(Code::SourceFailing, "kühl", "gw-1"),
+            own(Code::SourceFailing, "door", "gw-2"),
+            own(Code::SourceFailing, "kühl", "gw-3"),
+            own(Code::Unknown, "", "gw-4"),
+            own(Code::Unknown, "", "gw-5"),
+        ];
+        assert_eq!(group(&problems, &[]), ["fails; the same for gw-3", "fails", "fails", "fails"]);
     }
 }

@@ -19,8 +19,8 @@ use crate::print::output::print_note;
 use crate::values::seconds;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::{NodeStatus, Status};
+use sensorctl_gateway::api::problem::{Code, Problem, texts};
 use sensorctl_gateway::api::request::Call;
-use sensorctl_gateway::api::warning::{self, Warning};
 
 pub use show::print;
 pub(crate) use show::{alarms_line, notes};
@@ -45,8 +45,8 @@ pub(crate) async fn refuse_lost_store(client: &Client) -> Result<(), CliError> {
     // A token may lack the right to ask.
     let Ok(status) = client.get(&endpoints::STATUS, TIMEOUT).await else { return Ok(()) };
     let own = status.nodes.iter().filter(|node| node.id == status.answered_by);
-    match own.flat_map(|node| &node.own.reasons).find(|reason| Warning::parse(reason) == Some(Warning::LostStore)) {
-        Some(reason) => Err(CliError::failed(format!("{}: {reason}", status.answered_by))),
+    match own.flat_map(|node| &node.own.problems).find(|problem| problem.code == Code::StoreLost) {
+        Some(problem) => Err(CliError::failed(format!("{}: {}", status.answered_by, problem.text))),
         None => Ok(()),
     }
 }
@@ -94,33 +94,36 @@ pub(crate) async fn until(
     limit: Duration,
     condition: impl Fn(&Status) -> bool,
 ) -> Result<Status, StillWrong> {
-    let mut reasons = Vec::new();
+    let mut problems = Vec::new();
     let attempt = async || {
         match ask(client).await {
             Ok(status) if condition(&status) => return Some(status),
-            Ok(status) => reasons = status.reasons,
-            Err(error) => reasons = vec![error.message],
+            Ok(status) => problems = status.problems,
+            Err(error) => problems = vec![Problem::new(Code::Unknown, "", error.message)],
         }
         None
     };
-    poll::until(limit, attempt).await.ok_or(StillWrong(reasons))
+    poll::until(limit, attempt).await.ok_or(StillWrong(problems))
 }
 
-/// The reasons in the last status, or why there was none.
+/// The problems in the last status, or why there was none.
 #[derive(Debug, thiserror::Error)]
-#[error("{}", .0.join("; "))]
-pub(crate) struct StillWrong(Vec<String>);
+#[error("{}", texts(.0).join("; "))]
+pub(crate) struct StillWrong(Vec<Problem>);
 
 impl StillWrong {
-    /// The first reason, without its advice. A gateway that has not heard from the others yet takes them for lost, so
-    /// its further reasons and their advice may be wrong.
-    pub(crate) fn first_cause(&self) -> Option<&str> {
-        self.0.first()?.split("; ").next()
+    /// The first reason, without the advice to give gateways up. A gateway that has not heard from the others yet takes
+    /// them for lost, so that advice and its further reasons may be wrong.
+    pub(crate) fn first_cause(&self) -> Option<String> {
+        let mut first = self.0.first()?.clone();
+        first.drop_last_resort();
+        Some(first.text)
     }
 }
 
 async fn ask_at(client: &Client, call: &Call<Status>) -> Result<Status, CliError> {
     let mut status = client.get(call, TIMEOUT).await?;
+    status.add_unknown_codes();
 
     let home = status.home();
     let is_asked = |node: &NodeStatus| {
@@ -130,11 +133,14 @@ async fn ask_at(client: &Client, call: &Call<Status>) -> Result<Status, CliError
 
     let mut parts: BTreeMap<String, NodeStatus> = survey.bodies().map(|part| (part.id.clone(), part)).collect();
     for node in status.nodes.iter_mut().filter(|node| node.id != status.answered_by) {
-        let Some(part) = parts.remove(&node.id) else { continue };
+        let Some(mut part) = parts.remove(&node.id) else { continue };
+        part.add_unknown_codes();
+
         // A node's own report replaces the queried gateway's view of it.
-        status.reasons.retain(|reason| !warning::is_of_gateway(reason, &node.id));
+        status.problems.retain(|problem| !(problem.self_reported && problem.gateway() == Some(&node.id)));
         if !status.regions.iter().any(|region| region.id == node.region && region.closed) {
-            status.reasons.extend(part.own.reasons.iter().map(|reason| warning::of_gateway(&node.id, reason)));
+            status.problems.extend(part.own.problems.iter().cloned().map(Problem::with_gateway_named));
+            status.warnings.extend(part.warnings());
         }
         node.own = part.own;
     }
@@ -145,11 +151,10 @@ async fn ask_at(client: &Client, call: &Call<Status>) -> Result<Status, CliError
     }
 
     clear_stale_leader(&mut status);
-    status.reasons.dedup();
+    status.edit_problems(|problems| problems.dedup_by(|a, b| a.text == b.text));
     if let Some(sentence) = partition::describe_for(client) {
         partition::explain(&mut status, sentence);
     }
-    status.healthy = status.reasons.is_empty();
     Ok(status)
 }
 
@@ -173,7 +178,11 @@ fn clear_stale_leader(status: &mut Status) {
 
     if !may_lead {
         let subject = if hierarchical { "the regions have" } else { "the cluster has" };
-        status.reasons.push(format!("{subject} no leader since {leader} stopped leading; a new one is being elected"));
+        let text = format!("{subject} no leader since {leader} stopped leading; a new one is being elected");
+        status.problems.push(match status.home() {
+            Some(region) if !hierarchical => Problem::of_region(Code::NoLeader, region, text),
+            _ => Problem::new(Code::NoTopLeader, &status.cluster.name, text),
+        });
         status.leader = None;
     }
 }

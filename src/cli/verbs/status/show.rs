@@ -333,6 +333,8 @@ mod tests {
             silenced: Default::default(),
             rejected: Vec::new(),
             notes: Vec::new(),
+            problems: Vec::new(),
+            warnings: Vec::new(),
             cluster: ClusterRef { name: "greenhouse".into(), id: Some("a".repeat(64)) },
             mode: mode.into(),
             leader: Some("gw-11".into()),

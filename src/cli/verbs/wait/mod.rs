@@ -252,6 +252,8 @@ mod tests {
             silenced: Default::default(),
             rejected: Vec::new(),
             notes: Vec::new(),
+            problems: Vec::new(),
+            warnings: Vec::new(),
             cluster: ClusterRef { name: "lab".into(), id: None },
             mode: "flat".into(),
             leader: None,

@@ -196,6 +196,6 @@ fn forward(answer: reqwest::Response) -> Response {
 }
 
 fn refuse(status: StatusCode, kind: &str, message: &str, hint: Option<String>) -> Response {
-    let error = ApiError { kind: kind.to_owned(), message: message.to_owned(), hint, api: None };
+    let error = ApiError { kind: kind.to_owned(), message: message.to_owned(), hint, api: None, cause: None };
     (status, Json(ApiErrorBody { error })).into_response()
 }

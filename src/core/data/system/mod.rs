@@ -1,5 +1,6 @@
 //! The values of the system's own channels, which begin with `@`. They spread like readings (S3).
 
+mod health;
 mod output;
 mod policy;
 mod typed;
@@ -23,6 +24,8 @@ use crate::id::{Channel, Hash, Index, NodeId, RegionId, StoreId, Term, Voter};
 use crate::reading::Reading;
 use crate::time::Wall;
 
+pub(crate) use health::text_hash;
+pub use health::{Health, Problem, ProblemDetails};
 pub use output::{ChainProgress, OutputProgress};
 pub use output::{OutputSettings, ProgressStep, SenderState};
 pub(crate) use policy::policy;
@@ -269,32 +272,6 @@ pub struct ForgetChannel {
     pub time: Option<Wall>,
 }
 
-/// `@health`: a node's self-reported problems. Absent if it has always been healthy.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Health {
-    /// One sentence for each thing that is wrong.
-    pub reasons: Vec<String>,
-    /// The key of each reason, in the same order.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub keys: Vec<u32>,
-}
-
-/// Something that is wrong with a gateway.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
-    /// A hash of its kind and subject. It stays the same while the problem lasts, whatever the text says.
-    pub key: u32,
-    pub text: String,
-}
-
-impl Problem {
-    /// `subject` tells problems of one kind apart, as the name of a source does. It may be empty.
-    pub fn new(kind: &str, subject: &str, text: impl Into<String>) -> Self {
-        let key = xxh3_64_with_seed(subject.as_bytes(), xxh3_64_with_seed(kind.as_bytes(), 0)) as u32;
-        Self { key, text: text.into() }
-    }
-}
-
 /// `@history`: the chains of sealed readings that the writer stores, above all its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chains {
@@ -342,14 +319,6 @@ pub struct Turn {
     /// As region leader, the writer grants the lease to this gateway's request with this number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub given: Option<(NodeId, u32)>,
-}
-
-/// A hash of a problem's words before the first number or explanation. Alarms store it beside the problem's key, and
-/// stored alarms may have only the hash.
-pub(crate) fn text_hash(problem: &str) -> u32 {
-    let words = problem.split([':', '(']).next().unwrap_or_default().split(' ');
-    let stable: String = words.take_while(|word| !word.starts_with(|c: char| c.is_ascii_digit())).collect();
-    xxhash_rust::xxh3::xxh3_64(stable.as_bytes()) as u32
 }
 
 /// `@upgrade`: an upgrade is finished, and no gateway will roll back to an older version.

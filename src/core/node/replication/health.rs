@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::data::replica::Replica;
 use crate::data::state::entry::{Key, Value};
 use crate::data::system;
-use crate::data::system::Health;
+use crate::data::system::{Health, Problem, ProblemDetails};
 use crate::id::NodeId;
 use crate::interface::cx::Cx;
 use crate::node::replication::Replication;
@@ -28,10 +28,14 @@ impl Replica {
 
 impl Replication {
     /// Publishes this node's problems, if they have changed.
-    pub(crate) fn publish_health(&mut self, cx: &mut Cx<'_>, reasons: Vec<String>, mut keys: Vec<u32>) {
-        let reasons = reasons.iter().take(REASONS_MAX).map(|reason| reason.chars().take(REASON_LENGTH_MAX).collect());
-        let reasons: Vec<String> = reasons.collect();
-        keys.truncate(REASONS_MAX);
+    pub(crate) fn publish_health(&mut self, cx: &mut Cx<'_>, problems: Vec<Problem>) {
+        let shortened = |text: &str| text.chars().take(REASON_LENGTH_MAX).collect::<String>();
+        let mut health = Health::default();
+        for Problem { key, text, details } in problems.into_iter().take(REASONS_MAX) {
+            health.reasons.push(shortened(&text));
+            health.keys.push(key);
+            health.details.push(ProblemDetails { subject: shortened(&details.subject), ..details });
+        }
 
         // Peers may have sent back the entry of an earlier incarnation.
         let key = Key::new(self.me.node.clone(), system::channel(system::HEALTH));
@@ -39,13 +43,14 @@ impl Replication {
         let published = stored.and_then(|entry| entry.value.read::<Health>().ok()).unwrap_or_default();
         let is_fresh =
             stored.is_some_and(|entry| cx.now.wall.millis_after(entry.stamp.wall()) < as_millis(NUMBERS_REFRESH));
-        let has_same_text = published.reasons == reasons
-            || (is_fresh && without_numbers(&published.reasons) == without_numbers(&reasons));
-        if has_same_text && published.keys == keys && self.replica.health_of(&self.me.node) == published {
+        let has_same_text = published.reasons == health.reasons
+            || (is_fresh && without_numbers(&published.reasons) == without_numbers(&health.reasons));
+        let has_same_problems = published.keys == health.keys && published.details == health.details;
+        if has_same_text && has_same_problems && self.replica.health_of(&self.me.node) == published {
             return;
         }
 
-        self.publish(cx, key.channel, Value::of(&Health { reasons, keys }));
+        self.publish(cx, key.channel, Value::of(&health));
     }
 }
 

@@ -4,12 +4,18 @@ use super::*;
 
 fn ails(world: &World, seen_by: &str, node: &str) -> Vec<String> {
     let view = world.nodes[seen_by].view(world.now);
-    view.members.into_iter().find(|member| member.node == name(node)).unwrap().ails
+    view.members
+        .into_iter()
+        .find(|member| member.node == name(node))
+        .unwrap()
+        .problems
+        .into_iter()
+        .map(|it| it.text)
+        .collect()
 }
 
 fn report(world: &mut World, reasons: &[&str]) {
-    let reasons = reasons.iter().map(ToString::to_string).collect();
-    world.queue.push_back(("gw-1".into(), Event::Ailing { reasons }));
+    world.queue.push_back(("gw-1".into(), problems_event(reasons)));
     world.drain();
 }
 

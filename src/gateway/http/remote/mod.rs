@@ -199,9 +199,7 @@ pub(super) async fn failure_of(node: &NodeId, response: Response) -> Failure {
     let status = response.status();
     let body = axum::body::to_bytes(response.into_body(), ANSWER_BYTES_MAX).await.unwrap_or_default();
     match serde_json::from_slice(&body) {
-        Ok(ApiErrorBody { error }) => {
-            error.hint.into_iter().fold(Failure::new(status, &error.kind, error.message), Failure::hint)
-        }
+        Ok(ApiErrorBody { error }) => Failure::passed_on(status, error),
         Err(_) => Failure::busy(format!("the answer of {node} broke off, and the request may have taken effect")),
     }
 }

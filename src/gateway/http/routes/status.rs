@@ -13,9 +13,9 @@ use crate::api::endpoints;
 use crate::api::model::{
     CheckpointAge, ClusterRef, ComparisonRow, FaultRow, NodeStatus, OwnStatus, RegionStatus, Sources, Status,
 };
+use crate::api::problem::{self, Code, Problem};
 use crate::api::rfc3339;
 use crate::api::uplink::UplinkStatus;
-use crate::api::warning::Warning;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::history::shortfalls;
@@ -79,19 +79,23 @@ pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQue
     let (ringing, silenced) = firing(&view, &roster);
 
     let history = disk::history(&api).await?;
-    let incomplete = history.iter().flat_map(|history| &history.incomplete).map(|node| shortfalls::advice(node));
-    let incomplete: Vec<String> = incomplete.collect();
+    let incomplete = history.iter().flat_map(|history| &history.incomplete);
+
+    let mut warnings = notes(&api, &view);
+    warnings.extend(single_senders(&view, &configs));
+    warnings.extend(history_lag::note(&nodes));
+    warnings
+        .extend(incomplete.map(|node| Problem::of_gateway(Code::HistoryIncomplete, node, shortfalls::advice(node))));
+    let notes = problem::texts(&warnings);
+    warnings.extend(nodes.iter().flat_map(NodeStatus::warnings));
 
     Ok(Json(Status {
         schema: Status::SCHEMA.into(),
         healthy: problems.is_empty(),
-        reasons: problems.into_iter().map(|problem| problem.text).collect(),
-        notes: notes(&api, &view)
-            .into_iter()
-            .chain(single_senders(&view, &configs))
-            .chain(history_lag::note(&nodes))
-            .chain(incomplete)
-            .collect(),
+        reasons: problem::texts(&problems),
+        notes,
+        problems,
+        warnings: reasons::completed(warnings, &api.node, &view),
         ringing,
         silenced,
         rejected: if query.rejected { rejected(&api).await? } else { Vec::new() },
@@ -153,33 +157,34 @@ async fn rejected(api: &Api) -> Result<Vec<String>, Failure> {
     Ok(rows.map(|row| format!("{}:{}", row.node, row.channel)).collect::<VecSet<_>>().into_iter().collect())
 }
 
-fn notes(api: &Api, view: &View) -> Vec<String> {
+fn notes(api: &Api, view: &View) -> Vec<Problem> {
     let params = api.node.params();
-    let openness = reasons::openness(api.keyring.roster().closed(), &params.addr, params.api.as_ref());
+    let me = &params.node;
+    let mut notes = reasons::notes(&api.node, view);
 
-    let is_older = api.door.program.as_ref().is_some_and(|program| program.is_replaced());
-    let outdated = is_older.then(|| {
-        let me = &params.node;
-        format!(
+    if let Some(text) = reasons::openness(api.keyring.roster().closed(), &params.addr, params.api.as_ref()) {
+        notes.push(Problem::of_gateway(Code::OpenCluster, me, text));
+    }
+    if api.door.program.as_ref().is_some_and(|program| program.is_replaced()) {
+        let text = format!(
             "{me} still runs the old program (sensorctl {}); to start the installed one: \
              `sensorctl restart --in-turn --node {me}`",
             params.software
-        )
-    });
-    let goes_back = api.node.storage().can_go_back().then(|| {
-        let me = &params.node;
-        format!(
+        );
+        notes.push(Problem::of_gateway(Code::OldProgram, me, text));
+    }
+    if api.node.storage().can_go_back() {
+        let text = format!(
             "{me} can still be rolled back to the previous version, which costs extra disk writes. To end that: \
              `sensorctl upgrade finish`"
-        )
-    });
-
-    let notes = reasons::notes(&api.node, view).into_iter().chain(openness.map(str::to_owned));
-    notes.chain(outdated).chain(goes_back).collect()
+        );
+        notes.push(Problem::of_gateway(Code::UpgradeUnfinished, me, text));
+    }
+    notes
 }
 
 /// A note on the receivers that only one of several gateways has.
-fn single_senders(view: &View, configs: &[(NodeId, AlarmConfig)]) -> Option<String> {
+fn single_senders(view: &View, configs: &[(NodeId, AlarmConfig)]) -> Option<Problem> {
     let mut senders = BTreeMap::<&str, Vec<&NodeId>>::new();
     for (node, config) in configs {
         for receiver in &config.sends {
@@ -191,7 +196,12 @@ fn single_senders(view: &View, configs: &[(NodeId, AlarmConfig)]) -> Option<Stri
     let single =
         first_few(senders.iter().map(|(receiver, nodes)| format!("only {} sends to {receiver:?}", nodes[0])), 5);
     (view.members.len() > 1 && !senders.is_empty()).then(|| {
-        format!("{}: {single}; add the receiver under the same name on a second gateway", Warning::SingleSender)
+        // The commands of version 0.2.0 look for the first words.
+        let text = format!(
+            "one failure would keep alarms from being sent: {single}; add the receiver under the same name on a second \
+             gateway"
+        );
+        Problem::new(Code::SingleSender, "", text)
     })
 }
 
@@ -318,6 +328,7 @@ fn age(checkpoint: &CheckpointView, now: Wall) -> CheckpointAge {
 }
 
 fn member_status(api: &Api, view: &View, member: &MemberView, now: Now) -> NodeStatus {
+    let problems: Vec<Problem> = reasons::published_by(member).collect();
     let seen = NodeStatus {
         id: member.node.to_string(),
         region: member.region.to_string(),
@@ -331,7 +342,8 @@ fn member_status(api: &Api, view: &View, member: &MemberView, now: Now) -> NodeS
         version: member.version.clone(),
         own: OwnStatus {
             checkpoint_index: member.holds.map(|position| position.index.get()),
-            reasons: member.ails.clone(),
+            reasons: problem::texts(&problems),
+            problems,
             ..OwnStatus::default()
         },
     };
@@ -370,6 +382,8 @@ fn own_status(api: &Api, view: &View, now: Now) -> OwnStatus {
         entries: comparison.entries,
     };
 
+    let problems = api.health.own_problems(&view.condition, now);
+
     OwnStatus {
         last_comparison: view.anti_entropy.compared.as_ref().map(comparison),
         last_repair: view.anti_entropy.repaired.as_ref().map(comparison),
@@ -386,7 +400,8 @@ fn own_status(api: &Api, view: &View, now: Now) -> OwnStatus {
         pid: Some(std::process::id()),
         neighbours: Some(neighbours(api, view)),
         border_links: view.border_links.iter().map(ToString::to_string).collect(),
-        reasons: api.health.reasons(&view.condition, now),
+        reasons: problem::texts(&problems),
+        problems,
         history_copy: view.condition.history_lag.as_ref().map(history_lag::copy),
         faults: faults(api),
     }

@@ -13,6 +13,7 @@ use crate::print::progress::{Progress, bar};
 use crate::verbs::status;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::Status;
+use sensorctl_gateway::api::problem::{Code, Problem};
 
 /// How long a cluster may take to become healthy, and how much longer for each gateway.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -53,7 +54,7 @@ pub(super) async fn settled(
 
         // No wait ends a partition, and the other reasons follow from it or from the start.
         if partition::named_in(&status).is_some() {
-            status.reasons.truncate(1);
+            status.edit_problems(|problems| problems.truncate(1));
             let is_overdue = started_at.get_or_insert_with(Instant::now).elapsed() >= TROUBLE_WAIT;
             return (is_overdue || all_answer(cluster).await).then_some(Ok(status));
         }
@@ -74,8 +75,8 @@ pub(super) async fn settled(
             return Some(Ok(status));
         }
         if status.healthy {
-            status.healthy = false;
-            status.reasons.push(format!("{alive} of {all} gateways are up"));
+            let problem = Problem::new(Code::Starting, &cluster.name, format!("{alive} of {all} gateways are up"));
+            status.edit_problems(|problems| problems.push(problem));
         }
 
         // Reasons that the gateways report about themselves, such as a failing source, are no part of the start.

@@ -146,8 +146,7 @@ fn a_further_problem_during_the_cut_is_sent_and_the_known_one_is_not() {
     for (problems, expected) in [(&["disk"][..], &[][..]), (&["disk", "clock"], &["boss Ringing", "duty Ringing"])] {
         let mut fleet = fleet(&SITES[..2], insistent(gateways(When::Unhealthy)));
         let report = |fleet: &mut Fleet, problems: &[&str]| {
-            let reasons = problems.iter().map(|problem| (*problem).to_owned()).collect();
-            fleet.world.queue.push_back(("shop-1".into(), Event::Ailing { reasons }));
+            fleet.world.queue.push_back(("shop-1".into(), problems_event(problems)));
         };
         report(&mut fleet, &["disk"]);
         assert_eq!(fleet.received(50), ["duty Ringing"]);

@@ -4,8 +4,7 @@ use super::*;
 use crate::reading::Quality;
 
 fn report(fleet: &mut Fleet, problems: &[&str]) {
-    let reasons = problems.iter().map(|problem| (*problem).to_owned()).collect();
-    fleet.world.queue.push_back(("gw-1".into(), Event::Ailing { reasons }));
+    fleet.world.queue.push_back(("gw-1".into(), problems_event(problems)));
 }
 
 fn failed(fleet: &Fleet, retry_s: Option<u32>) -> Reading {
@@ -15,7 +14,13 @@ fn failed(fleet: &Fleet, retry_s: Option<u32>) -> Reading {
 
 fn fail(fleet: &mut Fleet, retry_s: Option<u32>) {
     fleet.put_reading("gw-1", "temp", failed(fleet, retry_s));
-    report(fleet, &["source probe fails: checksum error"]);
+    fleet.world.queue.push_back(("gw-1".into(), Event::Problems { problems: vec![failed_poll(retry_s)] }));
+}
+
+fn failed_poll(retry_s: Option<u32>) -> system::Problem {
+    let mut problem = system::Problem::new("source", "probe", "source probe fails: checksum error");
+    problem.details.retry_s = retry_s;
+    problem.with_code("source_failing", "probe")
 }
 
 fn cold(rule: Rule) -> Fleet {
@@ -45,6 +50,38 @@ fn a_fault_is_sent_with_its_reason_only_if_it_outlasts_the_next_poll() {
             fleet.world.pass(SECONDS(seconds + 25));
             assert!(fleet.world.notified[0].1.alarm.observation.detail.as_ref().unwrap().ends_with("checksum error"));
         }
+    }
+}
+
+#[test]
+fn the_grace_of_a_problem_follows_from_its_retry_and_not_from_its_words() {
+    for (retry_s, text, due_s) in [(Some(60), "other words", 90), (None, "source probe fails: checksum error", 45)] {
+        let mut fleet = cold(gateways(When::Unhealthy));
+        fleet.put_reading("gw-1", "temp", failed(&fleet, Some(600)));
+        let problems = vec![system::Problem { text: text.into(), ..failed_poll(retry_s) }];
+        fleet.world.queue.push_back(("gw-1".into(), Event::Problems { problems }));
+
+        assert_eq!(fleet.states(due_s - 3), [], "{text}");
+        assert_eq!(fleet.states(7), [State::Ringing], "{text}");
+    }
+}
+
+#[test]
+fn an_alarm_rings_once_and_stays_acknowledged_through_an_upgrade_and_back() {
+    let new = failed_poll(None);
+    let old = system::Problem { details: system::ProblemDetails::default(), ..new.clone() };
+    let mut fleet = cold(gateways(When::Unhealthy));
+    fleet.world.queue.push_back(("gw-1".into(), Event::Problems { problems: vec![old.clone()] }));
+    assert_eq!(fleet.states(50), [State::Ringing]);
+    fleet.world.ask("gw-1", Command::SeeAlarm { number: 1 });
+    assert_eq!(fleet.states(5), []);
+
+    for problem in [new, old] {
+        fleet.restart("gw-1");
+        fleet.world.queue.push_back(("gw-1".into(), Event::Problems { problems: vec![problem] }));
+        assert_eq!(fleet.states(150), []);
+        let alarms = &fleet.world.nodes["gw-1"].alarms().unwrap().alarms;
+        assert!(matches!(&alarms[..], [alarm] if alarm.state == State::Ringing && alarm.seen.is_some()), "{alarms:?}");
     }
 }
 
@@ -128,7 +165,8 @@ fn a_doubted_value_has_a_grace_only_within_the_limit() {
 fn a_failed_poll_neither_delays_nor_repeats_the_alarm_about_another_problem() {
     let mut fleet = cold(gateways(When::Unhealthy));
     fail(&mut fleet, Some(600));
-    report(&mut fleet, &["source probe fails: checksum error", "its disk is full"]);
+    let problems = vec![failed_poll(Some(600)), system::Problem::from_text("its disk is full")];
+    fleet.world.queue.push_back(("gw-1".into(), Event::Problems { problems }));
     assert_eq!(fleet.states(50), [State::Ringing]);
     for problems in [&["its disk is full", "source broker fails"][..], &["its disk is full"]].repeat(2) {
         report(&mut fleet, problems);

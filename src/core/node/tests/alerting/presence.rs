@@ -113,8 +113,7 @@ fn a_further_problem_of_a_gateway_has_to_be_acknowledged_too() {
         (&["the disk has not answered for 3 min", "source w1 fails: no device"], 1),
     ];
     for (problems, messages) in steps {
-        let reasons = problems.iter().map(|problem| (*problem).to_owned()).collect();
-        fleet.world.queue.push_back(("gw-1".into(), Event::Ailing { reasons }));
+        fleet.world.queue.push_back(("gw-1".into(), problems_event(problems)));
         assert_eq!(fleet.states(50).len(), messages, "{problems:?}");
         assert_eq!(fleet.world.nodes["gw-1"].alarms().unwrap().alarms[0].seen.is_none(), messages == 1);
         fleet.world.ask("gw-1", Command::SeeAlarm { number: 1 });
@@ -150,7 +149,7 @@ fn the_sensors_of_a_dead_site_do_not_become_those_of_the_hub() {
 #[test]
 fn a_gateway_with_a_problem_fires_until_it_has_been_healthy_for_a_while() {
     let mut fleet = Fleet::new(SINGLE, gateways(When::Unhealthy));
-    fleet.world.queue.push_back(("gw-1".into(), Event::Ailing { reasons: vec!["its disk is full".into()] }));
+    fleet.world.queue.push_back(("gw-1".into(), problems_event(&["its disk is full"])));
     fleet.world.pass(SECONDS(50));
     let observation = fleet.world.notified.remove(0).1.alarm.observation;
     assert_eq!((observation.cause, observation.detail.as_deref()), (Some(Cause::Unhealthy), Some("its disk is full")));
@@ -164,7 +163,7 @@ fn a_problem_from_before_a_restart_fires_only_if_it_is_reported_again() {
     let mut fleet = Fleet::with(FLAT, gateways(When::Unhealthy), |params| params.retain = SECONDS(3600));
     let node = if fleet.world.leader().unwrap() == "gw-2" { "gw-3" } else { "gw-2" };
     let report = |fleet: &mut Fleet| {
-        fleet.world.queue.push_back((node.into(), Event::Ailing { reasons: vec!["source mq fails".into()] }));
+        fleet.world.queue.push_back((node.into(), problems_event(&["source mq fails"])));
         fleet.world.drain();
     };
     report(&mut fleet);

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::filter::RoomFilter;
-use crate::api::overview::{GatewayRow, Overview, Problem, RoomRow};
+use crate::api::overview::{GatewayRow, Overview, RoomRow};
+use crate::api::problem::{Code, Problem};
 use crate::api::request::Call;
 use crate::api::{endpoints, rfc3339};
 use crate::history::parse_time;
@@ -149,5 +150,5 @@ fn add_region(overview: &mut Overview, region: &RegionId, theirs: &Overview) {
 }
 
 fn missing(region: &RegionId, why: &str) -> Problem {
-    Problem::of_region(region, format!("the rooms of region {region} are missing: {why}"))
+    Problem::of_region(Code::RoomsMissing, region, format!("the rooms of region {region} are missing: {why}"))
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::age::{self, Age};
 use super::other_regions;
 use crate::api::events::Event;
-use crate::api::overview::Problem;
+use crate::api::problem::{Code, Problem};
 use crate::api::{endpoints, rfc3339};
 use crate::events::{ringing, standing};
 use crate::fusion::EstimateView;
@@ -78,24 +78,33 @@ pub(super) async fn alarms_elsewhere(api: &Api, known: &[Event], at: Wall) -> Re
     for (_, _, mut theirs) in survey.answers {
         theirs.events.reverse();
         let unlisted = ringing(&theirs.events).into_iter().filter(|event| listed.insert(event.alarm.clone()));
-        problems.extend(unlisted.map(|event| Problem::from(event.text.clone())));
+        problems.extend(unlisted.map(problem_of));
     }
 
     for (region, error) in survey.silent {
-        problems.push(Problem::of_region(&region, format!("the alarms of region {region} are missing: {}", error.why)));
+        problems.push(Problem::of_region(
+            Code::AlarmsMissing,
+            &region,
+            format!("the alarms of region {region} are missing: {}", error.why),
+        ));
     }
     Ok(problems)
 }
 
 /// The alarms and conditions that have begun and not ended in these events.
 pub(super) fn problems(events: &[Event]) -> Vec<Problem> {
-    let problems = ringing(events).into_iter().chain(standing(events.iter())).map(|event| Problem {
-        text: event.text.clone(),
+    ringing(events).into_iter().chain(standing(events.iter())).map(problem_of).collect()
+}
+
+fn problem_of(event: &Event) -> Problem {
+    let code = if event.alarm.is_some() { Code::AlarmRinging } else { Code::PastCondition };
+    let subject = [&event.alarm, &event.gateway, &event.region].into_iter().find_map(Option::as_deref);
+    Problem {
         gateways: event.gateway.iter().cloned().collect(),
         region: event.region.clone(),
         offline: event.kind == "gateway_lost",
-    });
-    problems.collect()
+        ..Problem::new(code, subject.unwrap_or_default(), &event.text)
+    }
 }
 
 /// Rewinds the gateways and leaders of the current view to `at`. Anything without an event is assumed unchanged.
