@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Time;
 use crate::rules::SilenceRow;
 use sensorctl_core::alarm::about::{About, Cause, Observation};
 use sensorctl_core::alarm::rule::Severity;
@@ -71,16 +72,16 @@ pub struct AlarmRow {
     #[serde(flatten)]
     pub observation: Observation,
     /// When the condition began.
-    pub since: String,
+    pub since: Time,
     /// For a pending alarm whose value is beyond a limit: when the `for` of its rule has passed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub due: Option<String>,
+    pub due: Option<Time>,
     /// When the alarm fired.
-    pub rang: Option<String>,
+    pub rang: Option<Time>,
     /// When the alarm ended.
-    pub over: Option<String>,
+    pub over: Option<Time>,
     /// When the alarm was acknowledged.
-    pub seen: Option<String>,
+    pub seen: Option<Time>,
     /// Whether it has lost its subject or its reliable value since then, so that a further acknowledgement may end it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub changed_since_seen: bool,
@@ -110,7 +111,7 @@ pub struct DeliveryRow {
     /// The gateway that sends the message. Null if none can.
     pub by: Option<String>,
     /// When a message was sent last.
-    pub at: Option<String>,
+    pub at: Option<Time>,
     /// Why no message could be sent.
     pub failed: Option<String>,
 }

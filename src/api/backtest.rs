@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::Time;
 use sensorctl_core::fusion::params::FusionParams;
 
 /// Which rules to evaluate on which part of the history.
@@ -25,8 +26,8 @@ pub struct BacktestRequest {
 pub struct BacktestReport {
     /// `sensorctl/alarms-try/v1`.
     pub schema: String,
-    pub since: String,
-    pub until: String,
+    pub since: Time,
+    pub until: Time,
     /// Each time that an alarm would have rung, cut to the period.
     pub rang: Vec<Excursion>,
     /// Alarms that cannot be evaluated from the history.
@@ -48,9 +49,9 @@ pub struct Excursion {
     pub about: String,
     pub region: String,
     /// When it would have begun to ring.
-    pub from: String,
+    pub from: Time,
     /// Null if it would still ring at the end of the period.
-    pub until: Option<String>,
+    pub until: Option<Time>,
     pub rang_ms: u64,
     pub cause: String,
     /// The value at `from`.
@@ -58,7 +59,7 @@ pub struct Excursion {
     pub sigma: Option<f64>,
     pub unit: Option<String>,
     /// When the condition began.
-    pub start: String,
+    pub start: Time,
     /// From `start` to the end.
     pub duration_ms: u64,
     /// The value that was furthest beyond the limit; for a room, of any of its sensors.
@@ -74,6 +75,6 @@ pub struct Excursion {
 pub struct Gap {
     /// `GATEWAY:CHANNEL`.
     pub sensor: String,
-    pub from: String,
-    pub until: String,
+    pub from: Time,
+    pub until: Time,
 }

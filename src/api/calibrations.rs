@@ -4,6 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::Time;
+
 /// `GET /v1/calibrations`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Calibrations {
@@ -50,7 +52,7 @@ pub struct SensorRecords {
     /// `sensorctl/sensor-records/v1`.
     pub schema: String,
     /// The time of the gateway that answered.
-    pub time: String,
+    pub time: Time,
     /// The calibration records that the sensor has had, oldest first, with the keys of `[[fusion.sensor]]`.
     pub records: Vec<Map<String, Value>>,
     /// The other rules that name it: its groups, and sensor settings.

@@ -8,6 +8,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Serialize};
 use serde_json::ser::Formatter;
 
+use crate::Time;
 use crate::backtest::Gap;
 use crate::model::{Outage, PastEstimate};
 
@@ -34,8 +35,8 @@ pub enum Part {
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 pub struct Head {
     pub schema: String,
-    pub since: String,
-    pub until: String,
+    pub since: Time,
+    pub until: Time,
     pub every_ms: u64,
 }
 

@@ -3,6 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Time;
+use crate::kinds::{EventKind, EventLevel};
+
 /// Something that happened.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Event {
@@ -11,11 +14,11 @@ pub struct Event {
     pub id: u64,
     /// The time of the event.
     #[serde(default)]
-    pub time: String,
+    pub time: Time,
     /// `bad`, `warn`, `good` or `info`.
-    pub level: String,
+    pub level: EventLevel,
     /// For programs: `gateway_lost`, `leader`, …
-    pub kind: String,
+    pub kind: EventKind,
     /// The region that it is about.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
@@ -37,7 +40,7 @@ pub struct Event {
     /// For an alarm: when its excursion began, when it was acknowledged, or when it ended. It is the same at all
     /// gateways, and distinguishes the events of one kind about one alarm.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub state_since: Option<String>,
+    pub state_since: Option<Time>,
     /// The term of an election.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
@@ -54,23 +57,38 @@ pub struct Event {
 impl Event {
     /// Whether it is about keys, tokens or who may administer.
     pub fn is_about_access(&self) -> bool {
-        self.is_from_roster() || self.kind == "access"
+        self.is_from_roster() || self.kind == EventKind::Access
     }
 
     /// Whether it follows from the roster, which all gateways have.
     pub fn is_from_roster(&self) -> bool {
-        ["token_made", "token_removed", "gateway_joined", "gateway_removed", "admin"].contains(&self.kind.as_str())
+        [
+            EventKind::TokenMade,
+            EventKind::TokenRemoved,
+            EventKind::GatewayJoined,
+            EventKind::GatewayRemoved,
+            EventKind::Admin,
+        ]
+        .contains(&self.kind)
     }
 
     /// Whether it begins or ends the loss of a gateway or a region.
     pub fn is_about_loss(&self) -> bool {
-        let kinds = ["gateway_lost", "gateway_back", "region_lost", "region_back", "region_removed", "unlisted"];
-        kinds.contains(&self.kind.as_str()) && self.room.is_none() && self.alarm.is_none()
+        let kinds = [
+            EventKind::GatewayLost,
+            EventKind::GatewayBack,
+            EventKind::RegionLost,
+            EventKind::RegionBack,
+            EventKind::RegionRemoved,
+            EventKind::Unlisted,
+        ];
+        kinds.contains(&self.kind) && self.room.is_none() && self.alarm.is_none()
     }
 
     /// Whether it begins or ends a loss or a stall. Such an event depends on whom its gateway could reach.
     pub fn is_about_outage(&self) -> bool {
-        self.is_about_loss() || ["no_leader", "leader_back", "not_saved", "saved"].contains(&self.kind.as_str())
+        self.is_about_loss()
+            || [EventKind::NoLeader, EventKind::LeaderBack, EventKind::NotSaved, EventKind::Saved].contains(&self.kind)
     }
 
     /// Adds to the text which gateway has seen it.
@@ -80,8 +98,15 @@ impl Event {
 
     /// Whether it is of a kind that a gateway records about itself, and that no other one may have.
     pub fn is_first_hand(&self) -> bool {
-        ["gateway_off", "gateway_stopped", "gateway_started", "store_lost", "history_full", "access"]
-            .contains(&self.kind.as_str())
+        [
+            EventKind::GatewayOff,
+            EventKind::GatewayStopped,
+            EventKind::GatewayStarted,
+            EventKind::StoreLost,
+            EventKind::HistoryFull,
+            EventKind::Access,
+        ]
+        .contains(&self.kind)
     }
 }
 

@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::history_page::{PageRow, TimeTexts};
+use crate::kinds::SummaryKind;
 use crate::model::PastEstimate;
 
 /// The columns that readings and summaries share.
@@ -39,13 +40,13 @@ pub const ESTIMATES_HEADER: &str = "time,quantity,group,label,region,unit,status
 
 fn write_estimate(csv: &mut Writer<'_>, past: &PastEstimate, digits: &mut Vec<u8>) -> csv::Result<()> {
     let row = &past.estimate;
-    for text in [&past.time, &row.quantity, &row.group] {
+    for text in [past.time.as_str(), &row.quantity, &row.group] {
         write_text(csv, Some(text))?;
     }
     for text in [&row.label, &row.region, &row.unit] {
         write_text(csv, text.as_deref())?;
     }
-    write_text(csv, Some(&row.status))?;
+    write_text(csv, Some(row.status.as_str()))?;
 
     let (low, high) = row.interval.unzip();
     for number in [row.value, row.sigma, low, high, past.sensors_min, past.sensors_max] {
@@ -70,7 +71,7 @@ fn write_row(
     write_number(csv, *value, digits)?;
     write_text(csv, row.unit.as_deref())?;
     write_number(csv, row.sigma, digits)?;
-    write_text(csv, Some(&row.quality))?;
+    write_text(csv, Some(row.quality.as_str()))?;
     write_text(csv, row.note.as_deref())?;
     for number in [row.min, row.max, row.last] {
         write_number(csv, number, digits)?;
@@ -79,7 +80,7 @@ fn write_row(
 
     let Some(zone) = zone else { return csv.serialize((row.interval_s, row.kind_by_rule.or(row.kind))) };
 
-    write_text(csv, row.summary.as_deref())?;
+    write_text(csv, row.summary.as_ref().map(SummaryKind::as_str))?;
     write_count(csv, row.excluded)?;
     write_count(csv, row.marked)?;
     write_number(csv, row.coverage, digits)?;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use serde::Deserialize;
 
+use crate::Time;
 use crate::model::{HistoryPage, HistoryRow};
 use crate::packed::{Entry, Packed};
 use crate::request::Call;
@@ -52,7 +53,7 @@ impl Page {
     pub fn into_plain(self) -> HistoryPage {
         let mut times = TimeTexts::default();
         let plain = |row: PageRow| HistoryRow {
-            time: times.of(row.time).to_owned(),
+            time: times.of(row.time).into(),
             value: row.value,
             ..Arc::unwrap_or_clone(row.template)
         };
@@ -97,7 +98,7 @@ impl TryFrom<HistoryPage> for Page {
 impl PageRow {
     /// A row at this time, with a template of its own.
     pub fn new(time: Wall, row: HistoryRow) -> Self {
-        Self { time, value: row.value, template: Arc::new(HistoryRow { time: String::new(), value: None, ..row }) }
+        Self { time, value: row.value, template: Arc::new(HistoryRow { time: Time::default(), value: None, ..row }) }
     }
 
     /// What rows are sorted by.
@@ -112,14 +113,14 @@ impl TryFrom<HistoryRow> for PageRow {
     fn try_from(row: HistoryRow) -> Result<Self, PageError> {
         match row.time.parse::<Timestamp>().map(|time| u64::try_from(time.as_millisecond())) {
             Ok(Ok(millis)) => Ok(Self::new(Wall::from_millis(millis), row)),
-            _ => Err(PageError::Time(row.time)),
+            _ => Err(PageError::Time(row.time.into())),
         }
     }
 }
 
 /// Formats a time once for neighbouring rows that share it.
 #[derive(Default)]
-pub(super) struct TimeTexts(Option<(Wall, String)>);
+pub(super) struct TimeTexts(Option<(Wall, Time)>);
 
 impl TimeTexts {
     pub(super) fn of(&mut self, time: Wall) -> &str {

@@ -15,6 +15,7 @@ pub mod gap;
 pub mod history_csv;
 pub mod history_page;
 pub mod import;
+pub mod kinds;
 pub mod model;
 pub mod monitor;
 mod open_enum;
@@ -24,25 +25,16 @@ pub mod packed;
 pub mod problem;
 pub mod test_entries;
 pub mod text;
+mod time;
 pub mod request;
 pub mod rules;
 pub mod stamps;
 pub mod uplink;
 
 use axum::http::HeaderName;
-use jiff::Timestamp;
-use jiff::fmt::temporal::DateTimePrinter;
 use sensorctl_core::id::{Hash, Index};
-use sensorctl_core::time::Wall;
 
-/// RFC 3339 in UTC, to the millisecond.
-pub fn rfc3339(wall: Wall) -> String {
-    let millis = i64::try_from(wall.as_millis()).unwrap_or(i64::MAX);
-    match Timestamp::from_millisecond(millis) {
-        Ok(time) => DateTimePrinter::new().precision(Some(3)).timestamp_to_string(&time),
-        Err(_) => format!("{millis}ms"),
-    }
-}
+pub use time::{Time, rfc3339};
 
 /// Reads the name of a checkpoint: its hash, or its index.
 pub fn hash_or_index(text: &str) -> Result<Result<Hash, Index>, String> {

@@ -3,11 +3,13 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Time;
+
 /// The event `message`: a message between two gateways.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MessageRow {
     /// When the gateway that reports it has sent or received it.
-    pub time: String,
+    pub time: Time,
     /// The sender.
     pub from: String,
     /// The recipient.
@@ -32,7 +34,7 @@ pub struct MessageRow {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NoteRow {
     /// When it happened.
-    pub time: String,
+    pub time: Time,
     /// Where it happened.
     pub gateway: String,
     /// What the gateway does, such as `leads in term 2`.

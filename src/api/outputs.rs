@@ -3,6 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Time;
+use crate::kinds::TargetKind;
+
 /// The answer to `GET /v1/outputs`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct OutputList {
@@ -18,7 +21,7 @@ pub struct OutputStatus {
     /// The output's name.
     pub name: String,
     /// `influx`, `prometheus`, `nats`, `parquet` or `mqtt`.
-    pub kind: String,
+    pub kind: TargetKind,
     /// The server, folder or bucket.
     pub address: String,
     /// The gateway.
@@ -43,7 +46,7 @@ pub struct OutputStatus {
     /// The last error, even if the output has recovered since.
     pub last_error: Option<String>,
     /// Its time, in RFC 3339.
-    pub last_error_at: Option<String>,
+    pub last_error_at: Option<Time>,
     /// What `status` reports of this output.
     pub problems: Vec<String>,
     /// The last time span that was sent again.

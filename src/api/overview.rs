@@ -3,7 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Time;
 use crate::events::Event;
+use crate::kinds::{EstimateKind, EstimateStatus, GatewayState, RegionState};
 use crate::model::ClusterRef;
 use crate::problem::Problem;
 
@@ -13,7 +15,7 @@ pub struct Overview {
     /// `sensorctl/overview/v1`.
     pub schema: String,
     /// The time that the overview shows.
-    pub time: String,
+    pub time: Time,
     /// Name and id of the cluster.
     pub cluster: ClusterRef,
     /// The node that answered.
@@ -24,7 +26,7 @@ pub struct Overview {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<Problem>,
     /// When the newest checkpoint was taken: that of the top level, if there is one. Null before the first.
-    pub saved: Option<String>,
+    pub saved: Option<Time>,
     /// The index of that checkpoint; absent in the past.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<u64>,
@@ -69,7 +71,7 @@ pub struct RegionRow {
     /// Voters alive. More than half of the voters must be, or nothing is checkpointed.
     pub voters_alive: u64,
     /// `ok`, `no_leader`, `no_majority`, or `unreachable` if none of its gateways answers.
-    pub state: String,
+    pub state: RegionState,
     /// True if its uplink is metered.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub metered: bool,
@@ -83,7 +85,7 @@ pub struct GatewayRow {
     /// Its region.
     pub region: String,
     /// `alive`, `suspect`, `dead` or `left`.
-    pub liveness: String,
+    pub liveness: GatewayState,
     /// True if it is `dead` but does not refuse connections, so it may be running behind a network fault.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unreachable: bool,
@@ -110,7 +112,7 @@ pub struct RoomRow {
     /// What is measured.
     pub quantity: String,
     /// `amount`, `direction`, `state`, `counter` or `alarm`.
-    pub kind: String,
+    pub kind: EstimateKind,
     /// Unit of all numbers.
     pub unit: Option<String>,
     /// The fused value: for states the number that are on, for alarms the highest value. Null if there is none.
@@ -120,7 +122,7 @@ pub struct RoomRow {
     /// Contains the true value while no more than `spare` further sensors are wrong.
     pub interval: Option<(f64, f64)>,
     /// `ok`, `inconsistent` or `insufficient`.
-    pub status: String,
+    pub status: EstimateStatus,
     /// Sensors with a fresh reading.
     pub n: u64,
     /// Number of sensors that contribute to `value`.
@@ -159,11 +161,11 @@ fn is_zero(count: &u64) -> bool {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct OldValue {
     /// When its newest reading was taken.
-    pub time: String,
+    pub time: Time,
     pub value: Option<f64>,
     pub sigma: Option<f64>,
     pub interval: Option<(f64, f64)>,
-    pub status: String,
+    pub status: EstimateStatus,
     pub used: u64,
 }
 
@@ -177,7 +179,7 @@ pub struct OfflineRow {
     /// Its last value, in the group's unit.
     pub value: Option<f64>,
     /// When that was read.
-    pub time: String,
+    pub time: Time,
 }
 
 /// The limits of one alarm.
@@ -195,7 +197,7 @@ pub struct LimitRow {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Line {
     /// When the first point begins.
-    pub from: String,
+    pub from: Time,
     /// The interval that each point covers.
     pub step_ms: u64,
     /// The value.

@@ -4,6 +4,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::Time;
+use crate::kinds::ChangeKind;
+
 /// `GET /v1/rules`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AgreedRules {
@@ -51,7 +54,7 @@ pub struct AdoptedUnits {
 pub struct RuleChange {
     /// The rules' version number after this change.
     pub number: u64,
-    pub time: String,
+    pub time: Time,
     /// Who made it, and on which gateway.
     pub by: String,
     pub what: String,
@@ -132,7 +135,7 @@ pub struct RulesApplied {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RuleDifference {
     /// `added`, `changed` or `removed`.
-    pub change: String,
+    pub change: ChangeKind,
     pub table: String,
     pub name: String,
     /// The rule as TOML.
@@ -168,8 +171,8 @@ pub struct SilenceRow {
     pub alarm: String,
     pub about: Option<String>,
     pub region: Option<String>,
-    pub from: String,
-    pub until: String,
+    pub from: Time,
+    pub until: Time,
     pub comment: String,
     pub by: String,
 }

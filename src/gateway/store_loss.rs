@@ -5,6 +5,7 @@ use std::time::Duration;
 use tracing::{info, warn};
 
 use crate::api::events::Event;
+use crate::api::kinds::{EventKind, EventLevel};
 use crate::events::Events;
 use crate::reload::Receivers;
 use crate::status::lost_store::{PROBLEM, Progress, reason, show};
@@ -25,8 +26,13 @@ pub(crate) async fn watch(node: NodeHandle, problems: Problems, receivers: Recei
     let started = node.clock().now();
 
     let text = format!("{name} has lost its store: {why}. Check its disk");
-    let event =
-        Event { level: "bad".into(), kind: "store_lost".into(), gateway: Some(name.clone()), text, ..Event::default() };
+    let event = Event {
+        level: EventLevel::Bad,
+        kind: EventKind::StoreLost,
+        gateway: Some(name.clone()),
+        text,
+        ..Event::default()
+    };
     events.note(event, started.wall);
 
     let mut next_notification = started.mono;

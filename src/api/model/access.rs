@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Time;
+use crate::kinds::{GatewayState, TokenRight};
 use sensorctl_core::id::Hash;
 
 /// `GET /v1/roster`: the gateways of a closed cluster.
@@ -34,7 +36,7 @@ pub struct GatewayKey {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub outpost: bool,
     /// When it was admitted.
-    pub since: String,
+    pub since: Time,
     /// The gateway that admitted it.
     pub by: String,
 }
@@ -44,7 +46,7 @@ pub struct GatewayKey {
 #[serde(deny_unknown_fields)]
 pub struct WantedToken {
     /// What its holder may do: `join` as a gateway, or `read`, `write` or `admin` as a client.
-    pub may: String,
+    pub may: TokenRight,
     /// The name of the token; with `join`, the one that the gateway has to take.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
@@ -80,7 +82,7 @@ pub struct MadeToken {
     /// The token itself. It cannot be retrieved again.
     pub token: String,
     /// What its holder may do.
-    pub may: String,
+    pub may: TokenRight,
     /// Its name, if it is a client's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
@@ -126,11 +128,11 @@ pub struct TokenRow {
     /// Its name.
     pub name: String,
     /// What its holder may do.
-    pub may: String,
+    pub may: TokenRight,
     /// The gateway that made it.
     pub by: String,
     /// When the token was made.
-    pub at: String,
+    pub at: Time,
     /// Who requested the token from that gateway: `the owner`, `token NAME`, … Older versions did not record this.
     #[serde(default)]
     pub actor: Option<String>,
@@ -139,10 +141,10 @@ pub struct TokenRow {
     pub by_removed: bool,
     /// When it expires, if it does.
     #[serde(default)]
-    pub until: Option<String>,
+    pub until: Option<Time>,
     /// When it was last used. For a client's token the API tells the last use at the gateway that answers.
     #[serde(default)]
-    pub last_used: Option<String>,
+    pub last_used: Option<Time>,
     /// With `join`, how many gateways may still use it.
     #[serde(default)]
     pub uses_left: Option<u32>,
@@ -191,7 +193,7 @@ pub struct KeyRow {
     /// Its region.
     pub region: String,
     /// `alive`, `suspect` or `dead`.
-    pub liveness: String,
+    pub liveness: GatewayState,
     /// The key that it advertises; none if its version is too old.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]

@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Time;
+
 /// `GET /v1/checkpoints`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Checkpoints {
@@ -24,7 +26,7 @@ pub struct CheckpointRow {
     /// SHA-256 of the one before.
     pub parent: Option<String>,
     /// When the checkpoint was taken.
-    pub taken_at: String,
+    pub taken_at: Time,
     /// The gateway that proposed the checkpoint.
     pub proposer: String,
     /// How many readings it covers.
@@ -56,7 +58,7 @@ pub struct CheckpointInfo {
     /// SHA-256 of the document.
     pub hash: String,
     /// When the checkpoint was taken.
-    pub taken_at: String,
+    pub taken_at: Time,
     /// Only for a global checkpoint: its regions, by name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<RegionPart>,

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::open_enum::open_enum;
+use crate::kinds::{ErrorCause, ErrorKind};
 
 /// Any answer that is not 2xx.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -16,7 +16,7 @@ pub struct ApiErrorBody {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ApiError {
     /// For programs: `not_found`, `bad_request`, `not_ready`, `redirect`, `gone`, `timeout`, …
-    pub kind: String,
+    pub kind: ErrorKind,
     /// For people.
     pub message: String,
     /// A suggested remedy, for people.
@@ -28,12 +28,4 @@ pub struct ApiError {
     /// For programs, where one `kind` has several causes and a retry may help: `no_leader` or `rules_changed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<ErrorCause>,
-}
-
-open_enum! {
-    /// Tells some errors of one kind apart.
-    ErrorCause {
-        NoLeader = "no_leader",
-        RulesChanged = "rules_changed",
-    }
 }

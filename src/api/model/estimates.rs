@@ -3,7 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Time;
 use crate::backtest::Gap;
+use crate::kinds::{Derivation, EstimateKind, EstimateStatus};
 use crate::model::checkpoints::CheckpointInfo;
 use crate::model::status::CheckpointAge;
 
@@ -19,7 +21,7 @@ pub struct Estimates {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointInfo>,
     /// The time of the estimates.
-    pub time: String,
+    pub time: Time,
     /// By quantity, unit and group.
     pub estimates: Vec<EstimateRow>,
     /// Regions whose estimates are missing, since no gateway there could be asked.
@@ -36,9 +38,9 @@ pub struct PastEstimates {
     /// `sensorctl/fuse-history/v1`.
     pub schema: String,
     /// The earliest time.
-    pub since: String,
+    pub since: Time,
     /// The end of the range, exclusive.
-    pub until: String,
+    pub until: Time,
     /// Length of the intervals whose means are fused.
     pub every_ms: u64,
     /// Ascending by time.
@@ -63,15 +65,15 @@ pub struct Outage {
     pub group: String,
     /// Null for an estimate across regions.
     pub region: Option<String>,
-    pub from: String,
-    pub until: String,
+    pub from: Time,
+    pub until: Time,
 }
 
 /// The estimate for one interval.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PastEstimate {
     /// The start of the interval.
-    pub time: String,
+    pub time: Time,
     /// The estimate.
     #[serde(flatten)]
     pub estimate: EstimateRow,
@@ -95,7 +97,7 @@ pub struct EstimateRow {
     pub label: Option<String>,
     /// `amount`, `direction`, `state`, `counter` or `alarm`.
     #[serde(default)]
-    pub kind: String,
+    pub kind: EstimateKind,
     /// The region whose sensors these are; null if there are several.
     pub region: Option<String>,
     /// The fused value: for states the number that are on, for alarms the highest value. Null if there is none.
@@ -120,7 +122,7 @@ pub struct EstimateRow {
     /// How many of the `n` sensors may be wrong with `interval` still containing the true value.
     pub tolerates: u64,
     /// `ok`, `inconsistent` or `insufficient`.
-    pub status: String,
+    pub status: EstimateStatus,
     /// Bound on the approximation error of `value`, if there were too many values to fuse individually.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub approximate: Option<f64>,
@@ -145,7 +147,7 @@ pub struct EstimateRow {
     /// The operation of a derived value: `sum`, `difference`, `minimum`, `maximum`, `dew-point`,
     /// `vapour-pressure-deficit` or `absolute-humidity`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub derived: Option<String>,
+    pub derived: Option<Derivation>,
     /// Sensors whose values count although they are outliers, or marked as `drift`, `spike` or `noise`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub marked: Vec<RejectedRow>,

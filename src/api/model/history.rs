@@ -6,10 +6,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::Time;
+use crate::kinds::{ReadingQuality, SummaryKind};
 use crate::packed::Packed;
 use sensorctl_core::ledger::document::Chain;
 use sensorctl_core::message::history::HistoryReturn;
-use sensorctl_core::reading::{Quality, SeriesKind};
+use sensorctl_core::reading::SeriesKind;
 use sensorctl_core::series::{Header, Quantity};
 use sensorctl_formats::parse_quality;
 
@@ -21,9 +23,9 @@ pub struct HistoryPage {
     /// The node that was asked.
     pub answered_by: String,
     /// The start of the requested range.
-    pub since: String,
+    pub since: Time,
     /// The end of the range, exclusive.
-    pub until: String,
+    pub until: Time,
     /// If readings are aggregated: the length of each row's interval.
     pub every_ms: Option<u64>,
     /// The readings or their aggregates.
@@ -33,15 +35,15 @@ pub struct HistoryPage {
     #[schemars(with = "Option<String>")]
     pub packed: Option<Packed>,
     /// Ask again with this as `since` for more; null if that is all.
-    pub next: Option<String>,
+    pub next: Option<Time>,
     /// Gateways for whose readings no replica could be reached.
     pub silent: Vec<String>,
     /// For each gateway in `silent`, the time from which readings may be missing.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub missing_since: BTreeMap<String, String>,
+    pub missing_since: BTreeMap<String, Time>,
     /// With `here`: until when this gateway is known to have the newest readings of others.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub covered_until: BTreeMap<String, String>,
+    pub covered_until: BTreeMap<String, Time>,
     /// Remarks for people that do not make the answer incomplete, such as a region that was removed since.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
@@ -57,17 +59,17 @@ pub struct HistoryPage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CopyWatermark {
     /// When the copy was last known to be complete.
-    pub time: String,
+    pub time: Time,
     /// If the gateway then shut down cleanly: when it had last started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stopped_start: Option<String>,
+    pub stopped_start: Option<Time>,
 }
 
 /// A past reading, or the aggregate of an interval.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HistoryRow {
     /// When the sensor was read, or the start of the aggregated interval.
-    pub time: String,
+    pub time: Time,
     /// Its gateway.
     pub node: String,
     /// The gateway's region.
@@ -81,7 +83,7 @@ pub struct HistoryRow {
     /// Standard uncertainty of a reading.
     pub sigma: Option<f64>,
     /// `good`, `uncertain` or `bad`.
-    pub quality: String,
+    pub quality: ReadingQuality,
     /// Why the quality is not good.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
@@ -109,10 +111,10 @@ pub struct HistoryRow {
     /// What `value` is: the `mean` by time, the mean `direction`, the `increase` of a counter, a `sum`, or the `share` of the time in
     /// which a switch was on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub summary: Option<String>,
+    pub summary: Option<SummaryKind>,
     /// Until when the last value holds if no reading follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub valid_until: Option<String>,
+    pub valid_until: Option<Time>,
     /// The number of readings that a correction has struck out: 1 in the row of such a reading.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub struck: Option<u64>,
@@ -205,20 +207,20 @@ pub struct BlockHeaders {
 
 impl HistoryRow {
     pub fn is_good(&self) -> bool {
-        self.quality == Quality::Good.as_str()
+        self.quality == ReadingQuality::Good
     }
 
-    /// Whether views show its value, by [`Quality::is_usable`]. A summary has only such readings.
+    /// Whether views show its value, by `Quality::is_usable`. A summary has only such readings.
     pub fn is_usable(&self) -> bool {
         match self.count {
             Some(_) => self.min.is_some(),
-            None => parse_quality(&self.quality).is_some_and(|quality| quality.is_usable(self.note.as_deref())),
+            None => parse_quality(self.quality.as_str()).is_some_and(|quality| quality.is_usable(self.note.as_deref())),
         }
     }
 
     /// The lowest and the highest reading behind a mean. Those of other summaries are not on the scale of their value.
     pub fn range(&self) -> Option<[f64; 2]> {
-        matches!(self.summary.as_deref(), None | Some("mean")).then_some([self.min?, self.max?])
+        matches!(self.summary, None | Some(SummaryKind::Mean)).then_some([self.min?, self.max?])
     }
 
     /// False for a struck reading, and for a span that has only struck readings or a value of an earlier span.

@@ -1,9 +1,10 @@
 //! Latest readings, and the answers to writes.
 
 use schemars::JsonSchema;
-use sensorctl_core::reading::Quality;
 use serde::{Deserialize, Serialize};
 
+use crate::Time;
+use crate::kinds::{GatewayState, ReadingQuality};
 use crate::model::checkpoints::CheckpointInfo;
 
 /// `GET /v1/readings`.
@@ -60,20 +61,20 @@ pub struct ReadingRow {
     /// Standard uncertainty.
     pub sigma: Option<f64>,
     /// `good`, `uncertain` or `bad`.
-    pub quality: String,
+    pub quality: ReadingQuality,
     /// Why the quality is not good.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
     /// Hybrid time of the write, `milliseconds.counter`.
     pub stamp: String,
     /// When the sensor was read.
-    pub time: String,
+    pub time: Time,
     /// Time since then.
     pub age_ms: u64,
     /// State of its gateway, as the node that answers sees it: `alive`, `suspect`, `dead` or `left`. Absent in checkpoints
     /// and in events of `watch`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub liveness: Option<String>,
+    pub liveness: Option<GatewayState>,
     /// Set if the reading is not current: it has outlasted its `ttl`, or its gateway is lost. Only in the latest readings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<Stopped>,
@@ -133,6 +134,6 @@ pub struct RefusedLines {
 
 impl ReadingRow {
     pub fn is_good(&self) -> bool {
-        self.quality == Quality::Good.as_str()
+        self.quality == ReadingQuality::Good
     }
 }

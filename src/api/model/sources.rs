@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Time;
+use crate::kinds::{FaultKind, SourceKind};
+
 /// `GET /v1/sensors`: the answering node's own sources.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Sources {
@@ -28,11 +31,11 @@ pub struct FaultRow {
     /// The sensor.
     pub channel: String,
     /// `range`, `stuck`, `spike`, `noise`, `drift`, `silent` or `battery`.
-    pub fault: String,
+    pub fault: FaultKind,
     /// Confidence in the diagnosis, 0 to 1.
     pub score: f64,
     /// When the fault began.
-    pub since: String,
+    pub since: Time,
     /// Why, in words.
     #[serde(default)]
     pub why: String,
@@ -44,7 +47,7 @@ pub struct SourceStatus {
     /// Its name in the configuration.
     pub name: String,
     /// `system`, `simulated`, …
-    pub kind: String,
+    pub kind: SourceKind,
     /// Whether its last attempt succeeded.
     pub ok: bool,
     /// Its last error.

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use schemars::JsonSchema;
-use sensorctl_core::view::Liveness;
 use serde::{Deserialize, Serialize};
 
+use crate::Time;
+use crate::kinds::{ClusterMode, GatewayRole, GatewayState};
 use crate::model::sources::FaultRow;
 use crate::problem::{self, Code, Problem};
 use crate::text::duration;
@@ -41,7 +42,7 @@ pub struct Status {
     /// Name and id of the cluster.
     pub cluster: ClusterRef,
     /// `flat` or `hierarchical`.
-    pub mode: String,
+    pub mode: ClusterMode,
     /// The flat or top-level leader.
     pub leader: Option<String>,
     /// Its term.
@@ -99,13 +100,13 @@ pub struct HistoryUse {
     /// Written within the last day, or since its process has been running.
     pub written_bytes: u64,
     /// The time since which no readings were deleted; absent until readings are sealed.
-    pub since: Option<String>,
+    pub since: Option<Time>,
     /// The same for per-minute rollups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub minutes_since: Option<String>,
+    pub minutes_since: Option<Time>,
     /// The same for per-hour rollups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub hours_since: Option<String>,
+    pub hours_since: Option<Time>,
     /// Days until the oldest readings are deleted, at the current growth rate; absent until it stores a day.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub full_in_days: Option<u64>,
@@ -176,7 +177,7 @@ pub struct NodeStatus {
     /// Its region.
     pub region: String,
     /// `alive`, `suspect`, `dead` or `left`.
-    pub liveness: String,
+    pub liveness: GatewayState,
     /// True if it is `suspect` or `dead` by silence alone, so the fault may be in the network. The machine of a gateway
     /// that is not running refuses connections instead.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -211,7 +212,7 @@ pub struct OwnStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub internal_error_note: Option<String>,
     /// `leader`, `follower`, `candidate` or `observer`.
-    pub role: Option<String>,
+    pub role: Option<GatewayRole>,
     /// True if it is the top-level leader.
     #[serde(default)]
     pub leads_top: bool,
@@ -361,16 +362,16 @@ impl NodeStatus {
     }
 
     pub fn is_alive(&self) -> bool {
-        self.liveness == Liveness::Alive.as_str()
+        self.liveness == GatewayState::Alive
     }
 
     /// Its liveness for people, which tells an unreachable gateway from a dead one.
     pub fn state(&self) -> &str {
-        if self.unreachable && self.liveness == Liveness::Dead.as_str() { "unreachable" } else { &self.liveness }
+        if self.unreachable && self.liveness == GatewayState::Dead { "unreachable" } else { self.liveness.as_str() }
     }
 
     pub fn has_left(&self) -> bool {
-        self.liveness == Liveness::Left.as_str()
+        self.liveness == GatewayState::Left
     }
 }
 

@@ -3,7 +3,8 @@
 use reqwest::{Response, StatusCode};
 
 use crate::error::{CliError, Kind};
-use sensorctl_gateway::api::model::{ApiError, ApiErrorBody, ErrorCause};
+use sensorctl_gateway::api::kinds::{ErrorCause, ErrorKind};
+use sensorctl_gateway::api::model::{ApiError, ApiErrorBody};
 
 /// Why a request failed.
 #[derive(Debug)]
@@ -16,7 +17,7 @@ pub(crate) enum RequestError {
 
 impl RequestError {
     /// Whether the gateway answered with this `kind` of error (see `http.md`).
-    pub(crate) fn is(&self, kind: &str) -> bool {
+    pub(crate) fn is(&self, kind: ErrorKind) -> bool {
         matches!(self, Self::Refused(error) if error.kind == kind)
     }
 
@@ -37,19 +38,21 @@ impl From<RequestError> for CliError {
             RequestError::Refused(error) => error,
             RequestError::Other(error) => return error,
         };
-        let hint = match (kind.as_str(), api) {
-            ("unauthorized", _) => Some(TOKEN_HINT.to_owned()),
+        let hint = match (&kind, api) {
+            (ErrorKind::Unauthorized, _) => Some(TOKEN_HINT.to_owned()),
             (_, Some(api)) => Some(format!("ask the leader at {api}")),
-            ("bad_request", _) if lacks_field(&message) => {
+            (ErrorKind::BadRequest, _) if lacks_field(&message) => {
                 Some("this gateway runs an older version: upgrade it first".to_owned())
             }
             (_, None) => hint,
         };
-        let kind = match kind.as_str() {
+        let kind = match kind {
             // A gateway that is shutting down still responds.
-            "timeout" | "stopped" | "unreachable" | "incomplete" => Kind::Unreachable,
-            "bad_request" => Kind::Usage,
-            "no_turn" => Kind::Unhealthy,
+            ErrorKind::Timeout | ErrorKind::Stopped | ErrorKind::Unreachable | ErrorKind::Incomplete => {
+                Kind::Unreachable
+            }
+            ErrorKind::BadRequest => Kind::Usage,
+            ErrorKind::NoTurn => Kind::Unhealthy,
             _ => Kind::Failed,
         };
         Self { hint, ..Self::new(kind, message) }
@@ -109,7 +112,7 @@ mod tests {
     fn only_an_unknown_field_of_the_request_is_blamed_on_an_older_gateway() {
         let hint = |message: &str| {
             let error = ApiError {
-                kind: "bad_request".to_owned(),
+                kind: ErrorKind::BadRequest,
                 message: message.to_owned(),
                 hint: None,
                 api: None,

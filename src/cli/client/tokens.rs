@@ -4,6 +4,7 @@ use crate::client::Client;
 use crate::error::CliError;
 use sensorctl_core::id::NodeId;
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::kinds::TokenRight;
 use sensorctl_gateway::api::model::{MadeToken, TokenRow, WantedToken};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A token for the gateway of this name.
 pub(crate) async fn bound_to(client: &Client, name: &NodeId) -> Result<String, CliError> {
-    let wanted = wanted("join", Some(name.to_string()));
+    let wanted = wanted(TokenRight::Join, Some(name.to_string()));
     make(client, &wanted).await.map(|made| made.token)
 }
 
@@ -20,9 +21,9 @@ pub(crate) async fn is_closed(client: &Client) -> Result<bool, CliError> {
     Ok(client.get(&endpoints::TOKENS, TIMEOUT).await?.closed)
 }
 
-pub(crate) fn wanted(may: &str, name: Option<String>) -> WantedToken {
+pub(crate) fn wanted(may: TokenRight, name: Option<String>) -> WantedToken {
     WantedToken {
-        may: may.to_owned(),
+        may,
         name,
         region: None,
         uses: None,

@@ -331,7 +331,7 @@ const NAMED_MAX: usize = 10;
 /// Which sensors are faulty, or contradict those that measure the same thing.
 fn sensors(status: &Status, fused: &Estimates) -> Finding {
     let faulty = status.nodes.iter().flat_map(|node| {
-        node.own.faults.iter().map(|fault| (format!("{}:{}", node.id, fault.channel), fault.fault.clone()))
+        node.own.faults.iter().map(|fault| (format!("{}:{}", node.id, fault.channel), fault.fault.to_string()))
     });
     // An estimate over all regions would judge a sensor by those of other sites.
     let of_regions = fused.estimates.iter().filter(|estimate| estimate.region.is_some());

@@ -8,8 +8,8 @@ use std::time::Duration;
 use crate::client::Client;
 use crate::error::CliError;
 use crate::poll::until;
-use sensorctl_core::view::Liveness;
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::kinds::{ClusterMode, GatewayState};
 use sensorctl_gateway::api::model::{NodeStatus, RegionStatus, Status};
 use sensorctl_gateway::text::first_few;
 
@@ -69,7 +69,7 @@ pub(super) async fn settled_status(client: &Client, id: &str) -> Result<Status, 
 }
 
 fn is_suspect(node: &NodeStatus) -> bool {
-    node.liveness == Liveness::Suspect.as_str()
+    node.liveness == GatewayState::Suspect
 }
 
 /// Whether the outcome of a change can depend on this gateway.
@@ -93,7 +93,7 @@ pub(super) fn region_named<'a>(status: &'a Status, name: &str) -> Option<&'a Reg
 
 /// The regions that vote at the top level. A flat cluster has none.
 pub(super) fn voting_regions(status: &Status) -> impl Iterator<Item = &RegionStatus> {
-    status.regions.iter().filter(|region| status.mode == "hierarchical" && !region.non_voting)
+    status.regions.iter().filter(|region| status.mode == ClusterMode::Hierarchical && !region.non_voting)
 }
 
 /// Whether more than half of a region's voters are alive.

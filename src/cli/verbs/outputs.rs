@@ -17,6 +17,7 @@ use crate::print::order::natural;
 use crate::print::output::{Column, duration_ms, number, or_dash, print_note, text, wide};
 use crate::print::{output, time};
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::kinds::TargetKind;
 use sensorctl_gateway::api::outputs::{
     CheckpointGap, OutputList, OutputState, OutputStatus, OutputTest, Resend, ResendRequest,
 };
@@ -209,7 +210,7 @@ async fn resend(cx: &Context, all: &Outputs, args: &ResendArgs) -> Result<(), Cl
 
     let document = json!({ "schema": "sensorctl/output-resend/v1", "gateways": rows, "silent": all.silent });
     output::print(cx.format, &document, &rows, RESEND_COLUMNS)?;
-    if outputs.iter().any(|(_, output)| output.kind == "parquet") {
+    if outputs.iter().any(|(_, output)| output.kind == TargetKind::Parquet) {
         print_note(
             "readings that arrived in the current hour are not included: their files are written when the hour is over",
         );
@@ -285,7 +286,7 @@ fn last_error(row: &OutputStatus) -> String {
 
 const COLUMNS: &[Column<OutputStatus>] = &[
     text("output", |row| row.name.clone()),
-    wide(text("kind", |row| row.kind.clone())),
+    wide(text("kind", |row| row.kind.to_string())),
     wide(text("address", |row| row.address.clone())),
     text("gateway", |row| row.gateway.clone()),
     text("state", state),

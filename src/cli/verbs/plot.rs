@@ -30,6 +30,7 @@ use crate::verbs::watch::{Events, WatchEvent};
 use sensorctl_core::fusion::units::Conversion;
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
+use sensorctl_gateway::api::Time;
 use sensorctl_gateway::api::backtest::Gap;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::estimate_parts::Part;
@@ -319,7 +320,7 @@ async fn history(
     let now = client.get(&readings, TIMEOUT).await?;
     let mut missing = Missing::new();
     // A region's checkpoints hold no readings of other regions. Their history covers the same time.
-    let oldest = stored.last().and_then(|oldest| Some((&oldest.group, oldest.taken_at.parse::<Timestamp>().ok()?)));
+    let oldest = stored.last().and_then(|oldest| Some((&oldest.group, oldest.taken_at.timestamp()?)));
     if let Some((own, since)) = oldest {
         let regions: VecSet<&String> = now.readings.iter().map(|row| &row.region).collect();
         for region in regions.into_iter().filter(|region| *region != own.trim_start_matches("region:")) {
@@ -402,7 +403,7 @@ fn add_selected(lines: &mut Lines, selection: &Selection, rows: &[ReadingRow]) {
 
 /// Adds a reading to its line. One without a usable value marks a gap; a duplicate adds nothing.
 fn add(lines: &mut Lines, row: &ReadingRow) {
-    let is_usable = parse_quality(&row.quality).is_some_and(|quality| quality.is_usable(row.note.as_deref()));
+    let is_usable = parse_quality(row.quality.as_str()).is_some_and(|quality| quality.is_usable(row.note.as_deref()));
     let value = if is_usable { row.value } else { None };
     add_point(
         lines,
@@ -494,7 +495,7 @@ const FIELDS: &[&str] = &["time", "node", "channel", "value", "unit", "min", "ma
 /// One point of a line, as a row.
 #[derive(Serialize)]
 struct Point<'a> {
-    time: String,
+    time: Time,
     node: &'a str,
     channel: &'a str,
     value: f64,

@@ -18,6 +18,7 @@ use crate::verbs::status;
 use sensorctl_core::id::RegionId;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::fleet::RegionSettings;
+use sensorctl_gateway::api::kinds::ClusterMode;
 use sensorctl_gateway::api::model::{RegionStatus, Status};
 
 /// Timeout for the top group to commit a change, including elections.
@@ -164,7 +165,7 @@ async fn list(cx: &Context, client: &Client) -> Result<(), CliError> {
         Regions { schema: "sensorctl/regions/v1", leader: status.leader.clone(), regions: status.regions.clone() };
     let rows = &regions.regions;
     output::print_all_fields(cx.format, &regions, (fields::REGION, rows), |wide| output::table(COLUMNS, rows, wide))?;
-    if !cx.format.is_for_people() || status.mode != "hierarchical" {
+    if !cx.format.is_for_people() || status.mode != ClusterMode::Hierarchical {
         return Ok(());
     }
 

@@ -10,6 +10,7 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{self, print_note, print_notes};
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::fleet::Reloaded;
+use sensorctl_gateway::api::kinds::ErrorKind;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -39,7 +40,7 @@ pub(super) async fn run(cx: &Context, _: ReloadArgs) -> Result<(), CliError> {
 
 /// A mistake in the gateway's file has the same exit code as at a start.
 pub(super) fn with_exit_code(error: RequestError) -> CliError {
-    if error.is("config") { CliError { kind: Kind::Config, ..error.into() } } else { error.into() }
+    if error.is(ErrorKind::Config) { CliError { kind: Kind::Config, ..error.into() } } else { error.into() }
 }
 
 fn print(cx: &Context, reloaded: &Reloaded) -> Result<(), CliError> {

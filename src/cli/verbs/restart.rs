@@ -18,6 +18,7 @@ use crate::verbs::reload::with_exit_code;
 use crate::verbs::wait::until_complete;
 use sensorctl_core::system::upgrade_advice;
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::kinds::{ErrorKind, GatewayState};
 use sensorctl_gateway::api::model::Status;
 use sensorctl_gateway::api::request::Call;
 
@@ -30,7 +31,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const LINK_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The kind of error with which a gateway reports that it has passed a request on in vain.
-const NOT_RELAYED: &str = "unreachable";
+const NOT_RELAYED: ErrorKind = ErrorKind::Unreachable;
 
 #[derive(Args)]
 pub struct RestartArgs {
@@ -129,8 +130,9 @@ async fn get_when_linked<A: DeserializeOwned>(client: &Client, call: &Call<A>) -
 /// [`Kind::Unhealthy`] if it would, and another kind if it does not answer.
 pub(super) async fn check_versions(client: &Client) -> Result<(), CliError> {
     let Status { answered_by, nodes, .. } = client.get(&endpoints::STATUS, TIMEOUT).await?;
-    let mut others =
-        nodes.iter().filter(|node| node.id != answered_by && ["alive", "suspect"].contains(&&*node.liveness));
+    let mut others = nodes
+        .iter()
+        .filter(|node| node.id != answered_by && matches!(node.liveness, GatewayState::Alive | GatewayState::Suspect));
 
     let Some(advice) = others.find_map(|node| upgrade_advice(&node.id, &node.version)) else { return Ok(()) };
     Err(CliError::new(Kind::Unhealthy, format!("{answered_by} was not restarted: {advice}")))

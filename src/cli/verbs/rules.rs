@@ -23,7 +23,7 @@ use sensorctl_core::ledger::rules::{ALARM, GROUP, SENSOR, Table};
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_gateway::api::effective_rules::{EffectiveRule, Watched};
 use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::ErrorCause;
+use sensorctl_gateway::api::kinds::ErrorCause;
 use sensorctl_gateway::api::request::Call;
 use sensorctl_gateway::api::rules::{
     AdoptedUnits, AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RuleDifference, RulesApplied,

@@ -71,7 +71,7 @@ struct Secured {
 const COLUMNS: &[Column<KeyRow>] = &[
     text("gateway", |row| row.id.clone()),
     text("region", |row| row.region.clone()),
-    text("state", |row| row.liveness.clone()),
+    text("state", |row| row.liveness.to_string()),
     text("key", |row| row.key.map_or_else(|| "none: it needs a token".to_owned(), |key| key.to_string())),
 ];
 

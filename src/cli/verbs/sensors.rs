@@ -114,7 +114,7 @@ fn columns<'a>() -> [Column<Row<'a>>; 9] {
     [
         text("node", |(node, _)| (*node).to_owned()),
         text("source", |(_, source)| source.name.clone()),
-        text("kind", |(_, source)| source.kind.clone()),
+        text("kind", |(_, source)| source.kind.to_string()),
         text("state", |(_, source)| if source.ok { "ok" } else { "failing" }.to_owned()),
         number("readings", |(_, source)| source.readings.to_string()),
         number("failures", |(_, source)| source.failures.to_string()),

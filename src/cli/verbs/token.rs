@@ -16,7 +16,9 @@ use crate::print::{output, time};
 use crate::verbs::{majority, status};
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::vec_map::VecSet;
+use sensorctl_gateway::api::Time;
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::kinds::TokenRight;
 use sensorctl_gateway::api::model::{NodeStatus, Status, TokenRow, WantedToken};
 use sensorctl_gateway::config::Span;
 use sensorctl_runtime::file;
@@ -100,7 +102,7 @@ pub(crate) struct ClientArgs {
 
 const COLUMNS: &[Column<TokenRow>] = &[
     text("name", |row| row.name.clone()),
-    text("may", |row| row.may.clone()),
+    text("may", |row| row.may.to_string()),
     text("made by", |row| if row.by_removed { format!("{} (removed)", row.by) } else { row.by.clone() }),
     text("at", |row| time::date_time(&row.at)),
     text("asked by", |row| or_dash(row.actor.clone())),
@@ -113,9 +115,9 @@ pub(crate) async fn run(cx: &Context, args: TokenArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     match args.verb {
         TokenVerb::Gateway(args) => for_gateway(&client, &args).await,
-        TokenVerb::Read(args) => for_client(&client, "read", args).await,
-        TokenVerb::Write(args) => for_client(&client, "write", args).await,
-        TokenVerb::Admin(args) => for_client(&client, "admin", args).await,
+        TokenVerb::Read(args) => for_client(&client, TokenRight::Read, args).await,
+        TokenVerb::Write(args) => for_client(&client, TokenRight::Write, args).await,
+        TokenVerb::Admin(args) => for_client(&client, TokenRight::Admin, args).await,
         TokenVerb::Ls => list(cx, &client).await,
         TokenVerb::Rm { made_by: Some(gateway), .. } => {
             let names: VecSet<String> =
@@ -145,7 +147,7 @@ async fn list(cx: &Context, client: &Client) -> Result<(), CliError> {
         let mut last = BTreeMap::new();
         for theirs in survey.bodies() {
             for row in theirs.tokens {
-                let known: &mut Option<String> = last.entry((row.name, row.at)).or_default();
+                let known: &mut Option<Time> = last.entry((row.name, row.at)).or_default();
                 *known = known.take().max(row.last_used);
             }
         }
@@ -169,7 +171,7 @@ async fn remove(client: &Client, name: &str) -> Result<(), CliError> {
 /// Prints the command that joins another gateway to the cluster.
 pub(crate) async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(), CliError> {
     let wanted = WantedToken {
-        may: "join".to_owned(),
+        may: TokenRight::Join,
         name: args.name.as_ref().map(ToString::to_string),
         region: args.region.as_ref().map(ToString::to_string),
         uses: args.uses,
@@ -230,7 +232,7 @@ fn replacement_warning(status: &Status, name: &str) -> Option<String> {
     ))
 }
 
-async fn for_client(client: &Client, may: &str, args: ClientArgs) -> Result<(), CliError> {
+async fn for_client(client: &Client, may: TokenRight, args: ClientArgs) -> Result<(), CliError> {
     let wanted = WantedToken { valid_ms: args.valid.map(|valid| valid.0.as_millis() as u64), ..wanted(may, args.name) };
     let issued = make(client, &wanted).await?;
     let name = issued.name.unwrap_or_default();

@@ -18,8 +18,8 @@ use crate::print::fields;
 use crate::print::output::{Format, json_line, or_dash, print_note, printable, value_text};
 use crate::print::{flat, time};
 use crate::verbs::selection::{self, suggestions};
-use sensorctl_core::reading::Quality;
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::kinds::ReadingQuality;
 use sensorctl_gateway::api::model::ReadingRow;
 
 /// Timeout for fetching the current readings.
@@ -143,7 +143,7 @@ fn line(format: Format, row: &ReadingRow) -> String {
             let clock = time::clock_or_date_time(&row.time);
             let note = match &row.note {
                 Some(note) => format!("  {}: {note}", row.quality),
-                None if row.quality == Quality::Good.as_str() => String::new(),
+                None if row.quality == ReadingQuality::Good => String::new(),
                 None => format!("  {}", row.quality),
             };
             let unit = row.unit.as_deref().unwrap_or_default();

@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::alarms::Names;
+use crate::api::Time;
 use crate::api::alarms::may_be_elsewhere;
 use crate::api::rfc3339;
 use sensorctl_core::alarm::about::{About, Cause, Observation};
@@ -123,15 +124,15 @@ struct Fields<'a> {
     /// The limit that was crossed.
     limit: Option<f64>,
     /// When the condition began.
-    since: String,
+    since: Time,
     /// When the alarm rang.
-    rang: Option<String>,
+    rang: Option<Time>,
     /// When the alarm ended.
-    over: Option<String>,
+    over: Option<Time>,
     /// The address of the gateway's page.
     page: Option<&'a str>,
     /// When this message became due.
-    time: String,
+    time: Time,
     /// More about the cause, such as the problems of an unhealthy gateway.
     #[serde(skip_serializing_if = "Option::is_none")]
     detail: Option<String>,

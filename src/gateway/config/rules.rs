@@ -9,6 +9,7 @@ use std::path::Path;
 
 use serde_json::{Map, Value};
 
+use crate::api::kinds::ChangeKind;
 use crate::config::alarms::RawAlarm;
 use crate::config::error::{self, ConfigError};
 use crate::config::findings::Findings;
@@ -256,12 +257,12 @@ pub(crate) struct Difference<'a> {
 }
 
 impl Difference<'_> {
-    /// `added`, `removed` or `changed`, and the rule.
-    pub(crate) fn describe(&self) -> (&'static str, &Table) {
+    /// What has happened, and the rule.
+    pub(crate) fn describe(&self) -> (ChangeKind, &Table) {
         match (self.before, self.after) {
-            (Some(_), Some(table)) => ("changed", table),
-            (None, Some(table)) => ("added", table),
-            (table, None) => ("removed", table.expect("a difference has a table")),
+            (Some(_), Some(table)) => (ChangeKind::Changed, table),
+            (None, Some(table)) => (ChangeKind::Added, table),
+            (table, None) => (ChangeKind::Removed, table.expect("a difference has a table")),
         }
     }
 }

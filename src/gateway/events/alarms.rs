@@ -5,16 +5,14 @@
 use std::collections::BTreeMap;
 
 use crate::alarms::{Names, sentence};
+use crate::api::Time;
 use crate::api::events::Event;
+use crate::api::kinds::{EventKind, EventLevel};
 use crate::api::rfc3339;
 use sensorctl_core::alarm::about::Cause;
 use sensorctl_core::alarm::state::{Alarm, Alarms, State};
 use sensorctl_core::spelling::written;
 use sensorctl_core::vec_map::VecMap;
-
-const FIRING: &str = "alarm_rings";
-const SEEN: &str = "alarm_seen";
-const RESOLVED: &str = "alarm_over";
 
 /// What the log has of each alarm, by its number.
 #[derive(Debug, Default)]
@@ -41,9 +39,9 @@ impl AlarmEvents {
             let Some(number) = event.alarm.as_deref().and_then(number) else { continue };
             // The log may have dropped the firing event.
             let logged = all.entry(number).or_insert_with(|| Logged::new(event.clone()));
-            match event.kind.as_str() {
-                SEEN => logged.seen = Some(event.clone()),
-                RESOLVED => logged.end = Some(event.clone()),
+            match event.kind {
+                EventKind::AlarmSeen => logged.seen = Some(event.clone()),
+                EventKind::AlarmOver => logged.end = Some(event.clone()),
                 _ => {
                     logged.firing = event.clone();
                     logged.end = None;
@@ -82,13 +80,17 @@ impl AlarmEvents {
         let unlisted = self.0.extract_if(.., |number, _| !fired.contains_key(number));
         for (number, logged) in unlisted.filter(|(_, logged)| logged.end.is_none()) {
             // The alarm is no longer listed, so the reason why it ended is unknown.
-            let mut event = logged.next("good", RESOLVED, format!("No longer ringing: {}", logged.firing.text));
+            let mut event = logged.next(
+                EventLevel::Good,
+                EventKind::AlarmOver,
+                format!("No longer ringing: {}", logged.firing.text),
+            );
             if !is_watched(logged.rule.as_deref(), &event) {
-                event.level = "warn".into();
+                event.level = EventLevel::Warn;
                 event.text += "; its rule or its subject was removed";
             } else if number > alarms.last {
                 // The region has never given this number, so its alarms have begun anew.
-                event.level = "warn".into();
+                event.level = EventLevel::Warn;
                 event.text += "; its state was lost in a restore or recovery";
             }
             new_events.push(event);
@@ -133,7 +135,8 @@ impl Logged {
         if let Some(time) = alarm.seen.map(rfc3339)
             && !self.has_acknowledgement(&time)
         {
-            let mut event = self.next("info", SEEN, format!("Acknowledged: {}", self.firing.text));
+            let mut event =
+                self.next(EventLevel::Info, EventKind::AlarmSeen, format!("Acknowledged: {}", self.firing.text));
             event.text.extend(alarm.seen_by.iter().map(|by| format!("; acknowledged by {by}")));
             event.state_since = Some(time);
             self.seen = Some(event.clone());
@@ -141,8 +144,8 @@ impl Logged {
         }
 
         if alarm.state == State::Over {
-            let level = if alarm.ended.is_some() { "warn" } else { "good" };
-            let mut event = self.next(level, RESOLVED, sentence(&id, region, alarm, names));
+            let level = if alarm.ended.is_some() { EventLevel::Warn } else { EventLevel::Good };
+            let mut event = self.next(level, EventKind::AlarmOver, sentence(&id, region, alarm, names));
             event.state_since = alarm.over.map(rfc3339);
             self.end = Some(event.clone());
             events.push(event);
@@ -151,25 +154,25 @@ impl Logged {
     }
 
     /// Whether the acknowledgement of this time is logged.
-    fn has_acknowledgement(&self, time: &str) -> bool {
+    fn has_acknowledgement(&self, time: &Time) -> bool {
         self.seen.as_ref().is_some_and(|seen| match &seen.state_since {
             Some(logged) => logged == time,
-            None => *time <= *seen.time,
+            None => *time <= seen.time,
         })
     }
 
     /// A further event with the alarm's subject.
-    fn next(&self, level: &str, kind: &str, text: String) -> Event {
-        Event { level: level.into(), kind: kind.into(), text, state_since: None, ..self.firing.clone() }
+    fn next(&self, level: EventLevel, kind: EventKind, text: String) -> Event {
+        Event { level, kind, text, state_since: None, ..self.firing.clone() }
     }
 }
 
 /// The last firing event of each alarm that has not ended in these events, which are given oldest first.
 pub(crate) fn ringing(events: &[Event]) -> Vec<&Event> {
     let mut ringing: Vec<&Event> = Vec::new();
-    for event in events.iter().filter(|event| [FIRING, RESOLVED].contains(&event.kind.as_str())) {
+    for event in events.iter().filter(|event| [EventKind::AlarmRings, EventKind::AlarmOver].contains(&event.kind)) {
         ringing.retain(|earlier| earlier.alarm != event.alarm);
-        ringing.extend((event.kind == FIRING).then_some(event));
+        ringing.extend((event.kind == EventKind::AlarmRings).then_some(event));
     }
     ringing
 }
@@ -184,8 +187,8 @@ fn firing_event(id: &str, region: &str, alarm: &Alarm, names: &Names) -> Event {
     let observation = alarm.violation().clone();
     let sensor = subject.sensor.as_ref().and_then(|sensor| sensor.split_once(':'));
     Event {
-        level: "bad".into(),
-        kind: FIRING.into(),
+        level: EventLevel::Bad,
+        kind: EventKind::AlarmRings,
         region: Some(subject.other_region.clone().unwrap_or_else(|| region.to_owned())),
         room: subject.group.clone(),
         quantity: subject.quantity.as_deref().map(|quantity| written(quantity).into_owned()),
@@ -252,7 +255,7 @@ mod tests {
         }
         assert_eq!(update(&mut tracker, &Alarms::default()), [""; 0]);
         let kinds: Vec<&str> = all.iter().map(|event| event.kind.as_str()).collect();
-        assert_eq!(kinds, [FIRING, SEEN, RESOLVED]);
+        assert_eq!(kinds, ["alarm_rings", "alarm_seen", "alarm_over"]);
         assert_eq!((all[0].gateway.as_deref(), all[0].channel.as_deref()), (Some("gw-1"), Some("cold/temp")));
     }
 
@@ -277,7 +280,7 @@ mod tests {
             tracker.update("main", "", &alarm(State::Ringing, false), &Names::default(), is_watched);
             tracker.update("main", "", &unlisted(), &Names::default(), is_watched).remove(0).level
         };
-        assert_eq!(["too warm", "too cold"].map(level_of_end), ["good", "warn"]);
+        assert_eq!(["too warm", "too cold"].map(level_of_end), [EventLevel::Good, EventLevel::Warn]);
     }
 
     /// Alarm 7, whose excursion began at `since` and was acknowledged at `seen`, after this many messages.
@@ -298,14 +301,14 @@ mod tests {
     #[test]
     fn each_further_excursion_and_acknowledgement_is_logged_once_and_no_repetition_is() {
         let steps: [(_, &[&str]); 8] = [
-            (ringing_alarm(10, None, 1), &[FIRING]),
+            (ringing_alarm(10, None, 1), &["alarm_rings"]),
             (ringing_alarm(10, None, 2), &[]),
-            (ringing_alarm(10, Some(20), 2), &[SEEN]),
-            (ringing_alarm(30, None, 3), &[FIRING]),
-            (ringing_alarm(40, Some(50), 4), &[FIRING, SEEN]),
+            (ringing_alarm(10, Some(20), 2), &["alarm_seen"]),
+            (ringing_alarm(30, None, 3), &["alarm_rings"]),
+            (ringing_alarm(40, Some(50), 4), &["alarm_rings", "alarm_seen"]),
             // The acknowledgement expires.
             (ringing_alarm(40, None, 5), &[]),
-            (ringing_alarm(40, Some(60), 5), &[SEEN]),
+            (ringing_alarm(40, Some(60), 5), &["alarm_seen"]),
             (ringing_alarm(40, Some(60), 5), &[]),
         ];
 
@@ -344,13 +347,13 @@ mod tests {
             [update(&mut tracker, &ringing_alarm(10, None, 1)), update(&mut tracker, &Alarms::default())].concat();
 
         let events = update(&mut AlarmEvents::after(log.iter()), &ringing_alarm(30, None, 1));
-        assert_eq!(Vec::from_iter(events.iter().map(|event| event.kind.as_str())), [FIRING]);
+        assert_eq!(Vec::from_iter(events.iter().map(|event| event.kind.as_str())), ["alarm_rings"]);
     }
 
     #[test]
     fn an_alarm_that_a_restore_has_dropped_is_no_good_news() {
         let log = update(&mut AlarmEvents::default(), &ringing_alarm(10, None, 1));
         let level_of_end = |alarms: Alarms| update(&mut AlarmEvents::after(log.iter()), &alarms).remove(0).level;
-        assert_eq!([unlisted(), Alarms::default()].map(level_of_end), ["good", "warn"]);
+        assert_eq!([unlisted(), Alarms::default()].map(level_of_end), [EventLevel::Good, EventLevel::Warn]);
     }
 }

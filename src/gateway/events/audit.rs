@@ -9,13 +9,15 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
+use crate::api::Time;
 use crate::api::events::Event;
+use crate::api::kinds::{EventKind, EventLevel, TokenRight};
 use crate::api::rfc3339;
 use crate::events::Events;
 use crate::events::log::EVENTS_MAX;
 use sensorctl_core::id::{Hash, NodeId};
 use sensorctl_core::ledger::rules::RuleSet;
-use sensorctl_core::roster::{Action, Closed, Grant, Line, Roster, RosterNote, Setting};
+use sensorctl_core::roster::{Action, Closed, Grant, Line, Role, Roster, RosterNote, Setting};
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecMap;
 
@@ -33,13 +35,13 @@ struct State {
     done: Option<Arc<Roster>>,
     noted: BTreeSet<ChangeId>,
     /// Changes before this time are skipped: they may have been logged already, and then evicted from the full log.
-    since: String,
+    since: Time,
 }
 
 /// What identifies a logged change. Its event has the actor too, and is stored as one text.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct ChangeId {
-    time: String,
+    time: Time,
     what: String,
 }
 
@@ -78,7 +80,7 @@ impl State {
 
 /// One change, in words.
 struct Change<'a> {
-    kind: &'static str,
+    kind: EventKind,
     what: String,
     at: Wall,
     /// The gateway that wrote it.
@@ -108,7 +110,7 @@ impl Audit {
         let mut changes = changes(roster);
         changes.sort_by_key(|change| change.at);
         for Change { kind, what, at, on, actor, gateway } in changes {
-            if kind == "access" && actor.is_none() && (at..at + ACTOR_TIMEOUT).contains(&now) {
+            if kind == EventKind::Access && actor.is_none() && (at..at + ACTOR_TIMEOUT).contains(&now) {
                 state.done = None;
                 continue;
             }
@@ -137,8 +139,8 @@ impl Audit {
                 rfc3339(restore.at)
             );
             warn!("{text}");
-            let kind = "access".into();
-            self.events.note(Event { level: "warn".into(), kind, gateway, text, ..Event::default() }, now);
+            let kind = EventKind::Access;
+            self.events.note(Event { level: EventLevel::Warn, kind, gateway, text, ..Event::default() }, now);
         }
     }
 
@@ -146,7 +148,7 @@ impl Audit {
     /// frequent backups would fill it.
     pub(crate) fn note_key_backup(&self, node: &NodeId, actor: &str, now: Wall) {
         let id = ChangeId { time: rfc3339(now), what: format!("a backup with the private key of {node} was made") };
-        self.log("access", Some(node), id.text(&format!("{actor} on {node}")), now);
+        self.log(EventKind::Access, Some(node), id.text(&format!("{actor} on {node}")), now);
     }
 
     /// Notes the changes that are new in the history of these rules.
@@ -155,15 +157,15 @@ impl Audit {
         for change in &rules.history {
             let id = ChangeId::new(change.at, &format!("rules {}: {}", change.number, change.what));
             if state.insert(&id) {
-                self.log("rules_changed", None, id.text(&change.by), change.at);
+                self.log(EventKind::RulesChanged, None, id.text(&change.by), change.at);
             }
         }
     }
 
-    fn log(&self, kind: &str, gateway: Option<&NodeId>, text: String, at: Wall) {
-        info!(kind, "{text}");
+    fn log(&self, kind: EventKind, gateway: Option<&NodeId>, text: String, at: Wall) {
+        info!(kind = kind.as_str(), "{text}");
         let gateway = gateway.map(ToString::to_string);
-        self.events.note(Event { level: "info".into(), kind: kind.into(), gateway, text, ..Event::default() }, at);
+        self.events.note(Event { level: EventLevel::Info, kind, gateway, text, ..Event::default() }, at);
     }
 }
 
@@ -177,10 +179,12 @@ pub(crate) fn token_name(id: &Hash, line: &Line) -> Option<String> {
 }
 
 /// What the holder of a token may do: `read`, `write`, `admin` or `join`.
-pub(crate) fn token_role(line: &Line) -> String {
+pub(crate) fn token_role(line: &Line) -> TokenRight {
     match &line.grant {
-        Grant::Client { role, .. } => format!("{role:?}").to_lowercase(),
-        _ => "join".to_owned(),
+        Grant::Client { role: Role::Read, .. } => TokenRight::Read,
+        Grant::Client { role: Role::Write, .. } => TokenRight::Write,
+        Grant::Client { role: Role::Admin, .. } => TokenRight::Admin,
+        _ => TokenRight::Join,
     }
 }
 
@@ -195,22 +199,22 @@ fn changes(roster: &Roster) -> Vec<Change<'_>> {
         let token = joined_with.get(id).and_then(|(id, line)| token_name(id, line)).map(|name| format!("token {name}"));
         let (created, removed) = match (token_name(id, line), gateway, line.note()) {
             (Some(name), ..) => (
-                ("token_made", format!("token {name} ({}) was made", token_role(line))),
-                Some(("token_removed", format!("token {name} was removed"))),
+                (EventKind::TokenMade, format!("token {name} ({}) was made", token_role(line))),
+                Some((EventKind::TokenRemoved, format!("token {name} was removed"))),
             ),
             (_, Some(node), _) => {
                 let verb = if token.is_some() { "joined" } else { "was put on the roster" };
                 let key = id.short();
                 (
-                    ("gateway_joined", format!("{node} {verb} with key {key}")),
-                    Some(("gateway_removed", format!("{node} with key {key} was removed"))),
+                    (EventKind::GatewayJoined, format!("{node} {verb} with key {key}")),
+                    Some((EventKind::GatewayRemoved, format!("{node} with key {key} was removed"))),
                 )
             }
             (.., Some(RosterNote::Admin { is_for_owner: true, .. })) => {
-                (("admin", "administration without a token was limited to the owner".to_owned()), None)
+                ((EventKind::Admin, "administration without a token was limited to the owner".to_owned()), None)
             }
             (.., Some(RosterNote::Admin { is_for_owner: false, .. })) => {
-                (("admin", "administration was opened to all local programs".to_owned()), None)
+                ((EventKind::Admin, "administration was opened to all local programs".to_owned()), None)
             }
             _ => continue,
         };
@@ -224,14 +228,14 @@ fn changes(roster: &Roster) -> Vec<Change<'_>> {
 
     for (cluster, line) in roster.lines().filter(|(id, _)| roster.restore_of(**id).is_some()) {
         let what = format!("the cluster was restored with the id {}", cluster.short());
-        changes.push(Change { kind: "restored", what, at: line.at, on: &line.by, actor: None, gateway: None });
+        changes.push(Change { kind: EventKind::Restored, what, at: line.at, on: &line.by, actor: None, gateway: None });
     }
 
     for (id, line, is_on) in roster.setting_changes(Setting::ServicesNeedToken) {
         let what =
             format!("access without a token was {} to service accounts", if is_on { "closed" } else { "opened" });
         let actor = actor(Action::Added(id));
-        changes.push(Change { kind: "admin", what, at: line.at, on: &line.by, actor, gateway: None });
+        changes.push(Change { kind: EventKind::Admin, what, at: line.at, on: &line.by, actor, gateway: None });
     }
 
     for (before, line) in roster.closings().into_iter().enumerate() {
@@ -239,7 +243,7 @@ fn changes(roster: &Roster) -> Vec<Change<'_>> {
         let [links, api] = [links, api].map(|is_closed| if is_closed { "closed" } else { "open" });
         let what = format!("links were set to {links} and the API to {api}");
         let actor = actor(Action::Closing(before));
-        changes.push(Change { kind: "access", what, at: line.at, on: &line.by, actor, gateway: None });
+        changes.push(Change { kind: EventKind::Access, what, at: line.at, on: &line.by, actor, gateway: None });
     }
     changes
 }
@@ -247,7 +251,6 @@ fn changes(roster: &Roster) -> Vec<Change<'_>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::roster::Role;
 
     #[test]
     fn each_change_of_rules_is_noted_once_also_after_a_restart() {

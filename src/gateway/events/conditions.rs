@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::api::events::Event;
-use crate::history::parse_time;
+use crate::api::kinds::{EventKind, EventLevel};
 use crate::text::duration;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::time::{Mono, Wall};
@@ -18,11 +18,8 @@ use sensorctl_core::time::{Mono, Wall};
 /// Time for a covered condition to clear once its cause is gone.
 const GRACE: Duration = Duration::from_secs(30);
 
-/// The kind of event that ends a condition without a recovery.
-pub(super) const UNLISTED: &str = "unlisted";
-
 /// What a condition is about: its kind, region, room, gateway and channel.
-type Key = (String, [Option<String>; 4]);
+type Key = (EventKind, [Option<String>; 4]);
 
 /// A currently active condition.
 #[derive(Clone, Debug)]
@@ -30,7 +27,7 @@ pub(super) struct Condition {
     /// The event to emit if it persists.
     pub start_event: Event,
     /// Kind and text of the event to emit when it ends.
-    pub end_event: (&'static str, String),
+    pub end_event: (EventKind, String),
     /// Debounce time for both its start and its end.
     pub delay: Duration,
     /// Whether a broader cause suppresses it.
@@ -59,7 +56,7 @@ struct State {
     is_active: bool,
     start_event: Event,
     /// `None` if it began before a restart, and has not been seen since.
-    end_event: Option<(&'static str, String)>,
+    end_event: Option<(EventKind, String)>,
     delay: Duration,
 }
 
@@ -126,8 +123,10 @@ impl State {
     /// The event that ends the condition, once its outcome has been known for its delay.
     fn end(&mut self, now: Mono, outcome: Outcome) -> Option<Event> {
         let (level, (kind, text)) = match outcome {
-            Outcome::Recovered => ("good", self.end_event.clone().unwrap_or_else(|| well_again(&self.start_event))),
-            Outcome::Unlisted(text) => ("info", (UNLISTED, text)),
+            Outcome::Recovered => {
+                (EventLevel::Good, self.end_event.clone().unwrap_or_else(|| well_again(&self.start_event)))
+            }
+            Outcome::Unlisted(text) => (EventLevel::Info, (EventKind::Unlisted, text)),
             Outcome::Unknown => {
                 self.is_active = true;
                 return None;
@@ -138,27 +137,29 @@ impl State {
             self.is_active = false;
             self.due = now + self.delay;
         }
-        (now >= self.due).then(|| Event { level: level.into(), kind: kind.into(), text, ..self.start_event.clone() })
+        (now >= self.due).then(|| Event { level, kind, text, ..self.start_event.clone() })
     }
 }
 
 /// Kinds of events that begin something, each with the one that ends it.
-const ENDS: &[(&str, &str)] = &[
-    ("region_lost", "region_back"),
-    ("gateway_lost", "gateway_back"),
-    ("gateway_off", "gateway_started"),
-    ("gateway_stopped", "gateway_started"),
-    ("no_leader", "leader_back"),
-    ("not_saved", "saved"),
-    ("sensors_disagree", "sensors_agree"),
-    ("sensor_doubted", "sensor_believed"),
-    ("sensor_silent", "sensor_back"),
+const ENDS: &[(EventKind, EventKind)] = &[
+    (EventKind::RegionLost, EventKind::RegionBack),
+    (EventKind::GatewayLost, EventKind::GatewayBack),
+    (EventKind::GatewayOff, EventKind::GatewayStarted),
+    (EventKind::GatewayStopped, EventKind::GatewayStarted),
+    (EventKind::NoLeader, EventKind::LeaderBack),
+    (EventKind::NotSaved, EventKind::Saved),
+    (EventKind::SensorsDisagree, EventKind::SensorsAgree),
+    (EventKind::SensorDoubted, EventKind::SensorBelieved),
+    (EventKind::SensorSilent, EventKind::SensorBack),
 ];
 
 /// The kind that ends the condition which an event of this kind begins or ends. `None` for other events.
-pub(super) fn end_of(kind: &str) -> Option<&'static str> {
-    let pair = ENDS.iter().find(|(begin, end)| *begin == kind || *end == kind);
-    pair.map(|(_, end)| *end).or((kind == UNLISTED).then_some(UNLISTED))
+pub(super) fn end_of(kind: &EventKind) -> Option<EventKind> {
+    if *kind == EventKind::Unlisted {
+        return Some(EventKind::Unlisted);
+    }
+    ENDS.iter().find(|(begin, end)| begin == kind || end == kind).map(|(_, end)| end.clone())
 }
 
 /// The events whose conditions are still active, oldest first.
@@ -171,8 +172,8 @@ pub fn standing<'a>(events: impl Iterator<Item = &'a Event>) -> Vec<&'a Event> {
             continue;
         }
 
-        let is_ended = |started: &Event| end == UNLISTED || end_of(&started.kind) == Some(end);
-        active.retain(|started| !is_ended(started) || key(end, started) != key(end, event));
+        let is_ended = |started: &Event| end == EventKind::Unlisted || end_of(&started.kind).as_ref() == Some(&end);
+        active.retain(|started| !is_ended(started) || key(&end, started) != key(&end, event));
     }
     active
 }
@@ -182,33 +183,41 @@ pub(super) fn start_of_outage<'a>(
     end: &Event,
     before: impl DoubleEndedIterator<Item = &'a Event>,
 ) -> Option<&'a Event> {
-    if !["region_back", "gateway_back", "gateway_started", "leader_back", "saved"].contains(&end.kind.as_str()) {
+    if ![
+        EventKind::RegionBack,
+        EventKind::GatewayBack,
+        EventKind::GatewayStarted,
+        EventKind::LeaderBack,
+        EventKind::Saved,
+    ]
+    .contains(&end.kind)
+    {
         return None;
     }
 
     let is_related = |event: &&Event| {
         (&event.gateway, &event.region, &event.room) == (&end.gateway, &end.region, &end.room)
-            && end_of(&event.kind).is_some_and(|kind| kind == end.kind || kind == UNLISTED)
+            && end_of(&event.kind).is_some_and(|kind| kind == end.kind || kind == EventKind::Unlisted)
     };
-    before.rev().find(is_related).filter(|last| last.kind != end.kind && last.kind != UNLISTED)
+    before.rev().find(is_related).filter(|last| last.kind != end.kind && last.kind != EventKind::Unlisted)
 }
 
 /// Gives the end of an outage the time since its start, in place of any that it has.
 pub(super) fn set_duration(end: &mut Event, start: &Event) {
-    if let Some(from) = parse_time(&start.time) {
+    if let Some(from) = start.time.wall() {
         // The end of a run without a stop is dated at its last write.
-        set_duration_since(end, from, start.kind == "gateway_off");
+        set_duration_since(end, from, start.kind == EventKind::GatewayOff);
     }
 }
 
 /// When an outage began, according to the duration of its end.
 pub(super) fn implied_start(end: &Event) -> Option<Wall> {
-    Some(parse_time(&end.time)? - Duration::from_millis(end.duration_ms?))
+    Some(end.time.wall()? - Duration::from_millis(end.duration_ms?))
 }
 
 pub(super) fn set_duration_since(end: &mut Event, from: Wall, is_upper_bound: bool) {
     // The clock may have been set back.
-    let Some(lasted_ms) = parse_time(&end.time).and_then(|to| u64::try_from(to.millis_after(from)).ok()) else {
+    let Some(lasted_ms) = end.time.wall().and_then(|to| u64::try_from(to.millis_after(from)).ok()) else {
         return;
     };
 
@@ -223,8 +232,8 @@ pub(super) fn set_duration_since(end: &mut Event, from: Wall, is_upper_bound: bo
 /// The event of an orderly stop, as the gateway and its peers record it.
 pub(super) fn stopped(node: &NodeId, region: &RegionId) -> Event {
     Event {
-        level: "info".into(),
-        kind: "gateway_stopped".into(),
+        level: EventLevel::Info,
+        kind: EventKind::GatewayStopped,
         region: Some(region.to_string()),
         gateway: Some(node.to_string()),
         text: format!("{node} was stopped"),
@@ -232,13 +241,13 @@ pub(super) fn stopped(node: &NodeId, region: &RegionId) -> Event {
     }
 }
 
-fn key(kind: &str, event: &Event) -> Key {
+fn key(kind: &EventKind, event: &Event) -> Key {
     let subject = [&event.region, &event.room, &event.gateway, &event.channel].map(Clone::clone);
-    (kind.to_owned(), subject)
+    (kind.clone(), subject)
 }
 
 /// Kind and text of the recovery from a condition that began before a restart and has not been seen since.
-fn well_again(Event { kind, region, room, gateway, channel, .. }: &Event) -> (&'static str, String) {
+fn well_again(Event { kind, region, room, gateway, channel, .. }: &Event) -> (EventKind, String) {
     let subject = channel.as_ref().or(gateway.as_ref()).or(room.as_ref()).or(region.as_ref());
     (end_of(kind).unwrap_or_default(), format!("{} is well again", subject.map_or("the cluster", String::as_str)))
 }
@@ -259,7 +268,7 @@ mod tests {
         };
         Condition {
             start_event,
-            end_event: ("gateway_back", format!("{gateway} is back")),
+            end_event: (EventKind::GatewayBack, format!("{gateway} is back")),
             delay: Duration::from_secs(4),
             covered,
         }

@@ -9,10 +9,10 @@ use std::path::Path;
 use tracing::warn;
 
 use crate::api::events::Event;
+use crate::api::kinds::{EventKind, EventLevel};
 use crate::events::conditions::{standing, stopped};
 use crate::events::{Events, log};
 use crate::file_times::{last_written, wall};
-use crate::history::parse_time;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::time::Wall;
 
@@ -52,17 +52,20 @@ impl Events {
         if !was_stopped {
             let Some(last_write) = last_run.last_write else { return };
             // Peers date a loss when they notice it. The last sign of life comes before all that the end has caused.
-            let last_event = self.newest(1, |_| true).first().and_then(|event| parse_time(&event.time));
+            let last_event = self.newest(1, |_| true).first().and_then(|event| event.time.wall());
             let ended = last_write.max(last_event.unwrap_or_default()).min(now);
 
             let (level, text) = if last_run.is_unfinished {
-                ("bad", format!("{node} has crashed, was killed or lost power after this time, its last sign of life"))
+                (
+                    EventLevel::Bad,
+                    format!("{node} has crashed, was killed or lost power after this time, its last sign of life"),
+                )
             } else {
-                ("info", format!("{node} is not running, and records no events"))
+                (EventLevel::Info, format!("{node} is not running, and records no events"))
             };
-            self.note(Event { level: level.into(), kind: "gateway_off".into(), text, ..stop.clone() }, ended);
+            self.note(Event { level, kind: EventKind::GatewayOff, text, ..stop.clone() }, ended);
         }
-        self.note(Event { kind: "gateway_started".into(), text: format!("{node} has started"), ..stop }, now);
+        self.note(Event { kind: EventKind::GatewayStarted, text: format!("{node} has started"), ..stop }, now);
     }
 
     /// Notes that this gateway stops in good order.
@@ -117,7 +120,7 @@ mod tests {
         run(dir.path(), crash);
         run(dir.path(), stop);
 
-        let crashes = Events::open(Some(dir.path())).list(|event| event.kind == "gateway_off");
+        let crashes = Events::open(Some(dir.path())).list(|event| event.kind == EventKind::GatewayOff);
         assert!(crashes[0].text.contains("after this time"), "{}", crashes[0].text);
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::api::events::Event;
+use crate::api::kinds::{EventKind, EventLevel};
 use crate::api::rfc3339;
 use sensorctl_core::id::{GroupId, NodeId, RegionId, Term};
 use sensorctl_core::notice::Notice;
@@ -32,8 +33,9 @@ impl Elections {
     /// out, and so logged again.
     pub(super) fn after(events: &[Event], now: Wall) -> Self {
         let since = rfc3339(now - LISTED_FOR);
-        let elections =
-            events.iter().filter(|event| event.kind == "top_leader" || (event.kind == "leader" && event.time >= since));
+        let elections = events.iter().filter(|event| {
+            event.kind == EventKind::TopLeader || (event.kind == EventKind::Leader && event.time >= since)
+        });
         let last = elections.filter_map(|it| Some((it.region.clone(), vec![(it.gateway.clone()?, it.term)])));
         Self { logged: last.collect(), labels: BTreeMap::new() }
     }
@@ -100,8 +102,8 @@ impl Elections {
         };
 
         Some(Event {
-            level: "info".into(),
-            kind: if region.is_some() { "leader" } else { "top_leader" }.into(),
+            level: EventLevel::Info,
+            kind: if region.is_some() { EventKind::Leader } else { EventKind::TopLeader }.into(),
             region,
             gateway: Some(leader.to_string()),
             term: Some(term),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::api::events::Event;
+use crate::api::kinds::EventKind;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::notice::Notice;
 use sensorctl_core::time::Wall;
@@ -39,9 +40,9 @@ impl LivenessChanges {
         let times = |wanted: Liveness| changes.filter(move |(state, _)| *state == wanted).map(|(_, time)| *time);
 
         // A region is lost with its last gateway, and back with its first.
-        match event.kind.as_str() {
-            "gateway_lost" | "region_lost" => times(Liveness::Dead).max(),
-            "gateway_back" | "region_back" => times(Liveness::Alive).min(),
+        match event.kind {
+            EventKind::GatewayLost | EventKind::RegionLost => times(Liveness::Dead).max(),
+            EventKind::GatewayBack | EventKind::RegionBack => times(Liveness::Alive).min(),
             _ => None,
         }
     }

@@ -6,9 +6,9 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use crate::api::events::Event;
+use crate::api::kinds::EventKind;
 use crate::events::audit::without_actor;
 use crate::events::conditions::{end_of, implied_start, set_duration, set_duration_since, start_of_outage};
-use crate::history::parse_time;
 use sensorctl_core::time::Wall;
 
 /// Gateways that run report the same condition within this time.
@@ -84,7 +84,7 @@ pub(crate) fn merge(own: &str, lists: &[(String, Vec<Event>)]) -> Vec<Event> {
 
         // The outage may have begun before the period of the lists. Only a gateway itself records its own runs.
         if let Some(&start) = implied_starts.get(&position)
-            && end.kind != "gateway_started"
+            && end.kind != EventKind::GatewayStarted
             && implied_start(end).is_none_or(|listed| start < listed)
         {
             set_duration_since(end, start, false);
@@ -102,8 +102,8 @@ impl Occurrences {
 
     /// Adds an event, and returns the number of its occurrence. They count from 0.
     fn number_of(&mut self, gateway: &str, event: &Event) -> usize {
-        let time = parse_time(&event.time).unwrap_or_default();
-        if event.kind == "gateway_started" && event.gateway.as_deref() == Some(gateway) {
+        let time = event.time.wall().unwrap_or_default();
+        if event.kind == EventKind::GatewayStarted && event.gateway.as_deref() == Some(gateway) {
             self.starts.insert(gateway.to_owned(), time);
         }
 
@@ -190,7 +190,7 @@ impl Record<'_> {
 }
 
 fn is_election(event: &Event) -> bool {
-    matches!(event.kind.as_str(), "leader" | "top_leader")
+    matches!(event.kind, EventKind::Leader | EventKind::TopLeader)
 }
 
 fn topic(event: &Event) -> Topic {
@@ -199,10 +199,10 @@ fn topic(event: &Event) -> Topic {
         // A gateway names the region in an alarm's id only once it knows of several.
         let (home, number) = alarm.rsplit_once(':').unwrap_or((region.as_deref().unwrap_or_default(), alarm));
         (format!("{kind} {home}:{number}"), [None, room.clone(), gateway.clone(), channel.clone()])
-    } else if is_election(event) || kind == "region_removed" {
-        (kind.clone(), [region.clone(), None, None, None])
+    } else if is_election(event) || *kind == EventKind::RegionRemoved {
+        (kind.to_string(), [region.clone(), None, None, None])
     } else if let Some(end) = end_of(kind) {
-        (end.to_owned(), [region, room, gateway, channel].map(Clone::clone))
+        (end.to_string(), [region, room, gateway, channel].map(Clone::clone))
     } else {
         // Changes of the roster and of the rules have the same time in every list.
         (format!("{kind} {time} {}", without_actor(text)), [None, None, gateway.clone(), None])
@@ -310,7 +310,7 @@ mod tests {
     #[test]
     fn gateways_that_have_each_missed_an_acknowledgement_list_all_of_them_once() {
         let seen = |second: u64, since: Option<&str>| Event {
-            state_since: since.map(str::to_owned),
+            state_since: since.map(Into::into),
             ..event(&format!("{second} alarm_seen 1"))
         };
         let lists = [

@@ -49,7 +49,7 @@ impl Events {
     /// Notes an event, and gives it its number and time. The end of an outage gets its duration. Writes a line to a
     /// file.
     pub fn note(&self, event: Event, now: Wall) -> u64 {
-        tracing::debug!(kind = event.kind, "{}", event.text);
+        tracing::debug!(kind = event.kind.as_str(), "{}", event.text);
         let mut event = Event { time: rfc3339(now), ..event };
         let mut log = self.0.lock();
         if let Some(start) = conditions::start_of_outage(&event, log.events()) {

@@ -11,8 +11,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::api::events::Event;
-use crate::events::conditions::{UNLISTED, end_of};
-use crate::history::parse_time;
+use crate::api::kinds::EventKind;
+use crate::events::conditions::end_of;
 use sensorctl_core::time::Wall;
 
 /// The end of an outage that still lasts.
@@ -96,17 +96,17 @@ fn outages_of((number, witness): (usize, &Witness)) -> Vec<Outage<'_>> {
 
     let mut outages: Vec<Outage<'_>> = Vec::new();
     // By subject and the kind of the end, the index of each outage that has not ended.
-    let mut open: BTreeMap<(Party<'_>, &str), usize> = BTreeMap::new();
+    let mut open: BTreeMap<(Party<'_>, EventKind), usize> = BTreeMap::new();
     for (position, event) in events {
         let (Some(end), Some(region), None) = (end_of(&event.kind), &event.region, &event.room) else { continue };
-        let Some(time) = parse_time(&event.time) else { continue };
+        let Some(time) = event.time.wall() else { continue };
         let subject = Party { region, gateway: event.gateway.as_deref() };
 
         let fault = match end {
-            "gateway_back" | "region_back" => Fault::Lost,
-            "leader_back" | "saved" => Fault::Stalled,
-            "gateway_started" => Fault::Off,
-            UNLISTED => {
+            EventKind::GatewayBack | EventKind::RegionBack => Fault::Lost,
+            EventKind::LeaderBack | EventKind::Saved => Fault::Stalled,
+            EventKind::GatewayStarted => Fault::Off,
+            EventKind::Unlisted => {
                 for (_, index) in open.extract_if(.., |(party, _), _| *party == subject) {
                     outages[index].span = *outages[index].span.start()..=time;
                 }

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::events::Event;
+use crate::api::kinds::EventKind;
 use crate::events::conditions::Outcome;
 use crate::fusion::EstimateView;
 use crate::status::rooms::is_automatic;
@@ -56,12 +57,12 @@ impl Evidence<'_> {
             }
         }
 
-        match (start.kind.as_str(), &start.gateway, &start.channel) {
-            ("region_lost", ..) => self.of_region(start.region.as_deref().unwrap_or_default()),
-            ("no_leader", ..) => recovered_if(self.view.group.leader.is_some()),
-            ("not_saved", ..) => recovered_if(self.view.in_region && self.view.group.checkpoint.is_some()),
-            ("sensors_disagree", ..) => self.of_contradiction(start),
-            ("sensor_silent", Some(gateway), None) => self.of_silent_sensors(gateway),
+        match (&start.kind, &start.gateway, &start.channel) {
+            (EventKind::RegionLost, ..) => self.of_region(start.region.as_deref().unwrap_or_default()),
+            (EventKind::NoLeader, ..) => recovered_if(self.view.group.leader.is_some()),
+            (EventKind::NotSaved, ..) => recovered_if(self.view.in_region && self.view.group.checkpoint.is_some()),
+            (EventKind::SensorsDisagree, ..) => self.of_contradiction(start),
+            (EventKind::SensorSilent, Some(gateway), None) => self.of_silent_sensors(gateway),
             (_, Some(gateway), Some(channel)) => self.of_sensor(start, gateway, channel),
             _ => Outcome::Recovered,
         }
@@ -116,7 +117,7 @@ impl Evidence<'_> {
             let room = start.room.as_deref().unwrap_or_default();
             return Outcome::Unlisted(format!("{room}: {gateway} {channel} is no longer listed"));
         };
-        recovered_if(if start.kind == "sensor_silent" { is_online(part) } else { part.rejection().is_none() })
+        recovered_if(if start.kind == EventKind::SensorSilent { is_online(part) } else { part.rejection().is_none() })
     }
 
     /// Sensors that stay silent are reported one by one from now on.

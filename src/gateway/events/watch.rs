@@ -9,6 +9,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::alarms::Names;
 use crate::api::events::Event;
+use crate::api::kinds::{EventKind, EventLevel, RegionState};
 use crate::events::alarms::AlarmEvents;
 use crate::events::checkpoints::CheckpointCursor;
 use crate::events::conditions::{Condition, Debouncer, stopped};
@@ -17,10 +18,9 @@ use crate::events::liveness::LivenessChanges;
 use crate::events::recovery::{Evidence, Membership, room_name};
 use crate::events::{Audit, Events};
 use crate::fusion::{EstimateView, Fuser};
-use crate::history::parse_time;
 use crate::offload::offload;
 use crate::status::reasons::stale_after;
-use crate::status::regions::RegionState;
+use crate::status::regions::region_state;
 use crate::status::rooms::{by_region, candidates, is_automatic};
 use sensorctl_core::fusion::estimate::{Contribution, Status};
 use sensorctl_core::fusion::params::Rules;
@@ -55,8 +55,7 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
     let before = events.list(|_| true);
     let mut detector = Debouncer::after(before.iter());
     let mut alarm_events = AlarmEvents::after(before.iter());
-    let last_alarm =
-        before.iter().filter(|event| event.alarm.is_some()).filter_map(|event| parse_time(&event.time)).max();
+    let last_alarm = before.iter().filter(|event| event.alarm.is_some()).filter_map(|event| event.time.wall()).max();
     let mut cursor = CheckpointCursor::after(last_alarm.unwrap_or_default());
     let names = Names::of(node.params());
     let audit = Arc::new(Audit::new(events.clone()));
@@ -120,7 +119,11 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
         changed.extend(of_deletions(&node));
         if let Some(agreed) = agreed {
             let removed = regions.difference(&agreed);
-            changed.extend(removed.map(|id| event("info", "region_removed", id, format!("region {id} was removed"))));
+            changed.extend(
+                removed.map(|id| {
+                    event(EventLevel::Info, EventKind::RegionRemoved, id, format!("region {id} was removed"))
+                }),
+            );
             regions = agreed;
         }
         if let Some(newest) = newest {
@@ -199,8 +202,8 @@ async fn await_leader(node: &NodeHandle) {
     }
 }
 
-fn event(level: &str, kind: &str, region: &RegionId, text: String) -> Event {
-    Event { level: level.into(), kind: kind.into(), region: Some(region.to_string()), text, ..Event::default() }
+fn event(level: EventLevel, kind: EventKind, region: &RegionId, text: String) -> Event {
+    Event { level, kind, region: Some(region.to_string()), text, ..Event::default() }
 }
 
 fn of_deletions(node: &NodeHandle) -> Option<Event> {
@@ -210,7 +213,10 @@ fn of_deletions(node: &NodeHandle) -> Option<Event> {
     let since = crate::api::rfc3339(node.history().usage().earliest?);
     let name = &node.params().node;
     let text = format!("the history of {name} is full and has deleted old data; it has all readings since {since}");
-    Some(Event { gateway: Some(name.to_string()), ..event("info", "history_full", &node.params().region, text) })
+    Some(Event {
+        gateway: Some(name.to_string()),
+        ..event(EventLevel::Info, EventKind::HistoryFull, &node.params().region, text)
+    })
 }
 
 /// A region's display name.
@@ -223,12 +229,17 @@ fn of_gateways(view: &View) -> Vec<Condition> {
     let unreachable: VecSet<&RegionId> = view
         .regions
         .iter()
-        .filter(|region| RegionState::of(view, region) == RegionState::Unreachable)
+        .filter(|region| region_state(view, region) == RegionState::Unreachable)
         .map(|region| &region.id)
         .collect();
     let regions = unreachable.iter().map(|region| Condition {
-        start_event: event("bad", "region_lost", region, format!("{} cannot be reached", region_name(view, region))),
-        end_event: ("region_back", format!("{} is back", region_name(view, region))),
+        start_event: event(
+            EventLevel::Bad,
+            EventKind::RegionLost,
+            region,
+            format!("{} cannot be reached", region_name(view, region)),
+        ),
+        end_event: (EventKind::RegionBack, format!("{} is back", region_name(view, region))),
         delay: REGION_LOST_AFTER,
         covered: false,
     });
@@ -236,10 +247,10 @@ fn of_gateways(view: &View) -> Vec<Condition> {
     let lost = view.members.iter().filter(|member| member.liveness == Liveness::Dead);
     let gateways = lost.map(|member| {
         let node = &member.node;
-        let start_event = event("bad", "gateway_lost", &member.region, format!("{node} is offline"));
+        let start_event = event(EventLevel::Bad, EventKind::GatewayLost, &member.region, format!("{node} is offline"));
         Condition {
             start_event: Event { gateway: Some(node.to_string()), ..start_event },
-            end_event: ("gateway_back", format!("{node} is back")),
+            end_event: (EventKind::GatewayBack, format!("{node} is back")),
             delay: LOST_AFTER,
             covered: unreachable.contains(&member.region),
         }
@@ -248,7 +259,7 @@ fn of_gateways(view: &View) -> Vec<Condition> {
     let left = view.members.iter().filter(|member| member.liveness == Liveness::Left);
     let stops = left.map(|member| Condition {
         start_event: stopped(&member.node, &member.region),
-        end_event: ("gateway_started", format!("{} has started", member.node)),
+        end_event: (EventKind::GatewayStarted, format!("{} has started", member.node)),
         delay: STOPPED_AFTER,
         covered: false,
     });
@@ -268,14 +279,19 @@ fn of_saving(node: &NodeHandle, view: &View, now: Now) -> Vec<Condition> {
     let is_saved = view.group.checkpoint.as_ref().is_none_or(|saved| now.wall.millis_after(saved.taken_at) <= late);
 
     let leader = (!has_leader).then(|| Condition {
-        start_event: event("bad", "no_leader", region, format!("{name} has no leader, and commits no checkpoints")),
-        end_event: ("leader_back", format!("{name} has a leader again")),
+        start_event: event(
+            EventLevel::Bad,
+            EventKind::NoLeader,
+            region,
+            format!("{name} has no leader, and commits no checkpoints"),
+        ),
+        end_event: (EventKind::LeaderBack, format!("{name} has a leader again")),
         delay: LOST_AFTER,
         covered: false,
     });
     let saved = (!is_saved).then(|| Condition {
-        start_event: event("bad", "not_saved", region, format!("{name} commits no checkpoints")),
-        end_event: ("saved", format!("{name} commits checkpoints again")),
+        start_event: event(EventLevel::Bad, EventKind::NotSaved, region, format!("{name} commits no checkpoints")),
+        end_event: (EventKind::Saved, format!("{name} commits checkpoints again")),
         // A gateway that has just started learns of the newest checkpoint a moment later.
         delay: SUSPECT_AFTER,
         covered: !has_leader,
@@ -303,9 +319,9 @@ fn of_sensors(
         let subject = &room.estimate.subject;
         let group = room_name(room);
         let name = room.label(rules).unwrap_or_else(|| group.clone());
-        let room_event = |level: &str, kind: &str, text: String| Event {
-            level: level.into(),
-            kind: kind.into(),
+        let room_event = |level: EventLevel, kind: EventKind, text: String| Event {
+            level,
+            kind,
             region: subject.region.as_ref().map(ToString::to_string),
             room: Some(group.clone()),
             text,
@@ -315,11 +331,14 @@ fn of_sensors(
         let is_contradiction = room.estimate.status == Status::Inconsistent;
         // Automatic groups may mix unrelated sensors, so their inconsistency is not reported.
         if is_contradiction && !is_automatic(room) {
-            let start_event =
-                room_event("bad", "sensors_disagree", format!("{name}: the sensors contradict each other"));
+            let start_event = room_event(
+                EventLevel::Bad,
+                EventKind::SensorsDisagree,
+                format!("{name}: the sensors contradict each other"),
+            );
             active.push(Condition {
                 start_event: Event { quantity: Some(written(&subject.quantity).into_owned()), ..start_event },
-                end_event: ("sensors_agree", format!("{name}: the sensors agree again")),
+                end_event: (EventKind::SensorsAgree, format!("{name}: the sensors agree again")),
                 delay: SUSPECT_AFTER,
                 covered: false,
             });
@@ -344,8 +363,12 @@ fn of_sensors(
 
             if reason == Rejection::Stale {
                 silent.entry(node).or_default().push(Condition {
-                    start_event: of_sensor(room_event("warn", "sensor_silent", format!("{name}: {sensor} is offline"))),
-                    end_event: ("sensor_back", format!("{name}: {sensor} is back online")),
+                    start_event: of_sensor(room_event(
+                        EventLevel::Warn,
+                        EventKind::SensorSilent,
+                        format!("{name}: {sensor} is offline"),
+                    )),
+                    end_event: (EventKind::SensorBack, format!("{name}: {sensor} is back online")),
                     delay: SUSPECT_AFTER,
                     covered: is_lost,
                 });
@@ -355,11 +378,11 @@ fn of_sensors(
             let is_in_contradiction = is_contradiction && reason == Rejection::Outlier;
             active.push(Condition {
                 start_event: of_sensor(room_event(
-                    "warn",
-                    "sensor_doubted",
+                    EventLevel::Warn,
+                    EventKind::SensorDoubted,
                     format!("{name}: {sensor} is rejected, {why}"),
                 )),
-                end_event: ("sensor_believed", format!("{name}: {sensor} is accepted again")),
+                end_event: (EventKind::SensorBelieved, format!("{name}: {sensor} is accepted again")),
                 delay: SUSPECT_AFTER,
                 // A sensor that goes stale neither starts nor ends a rejection event.
                 covered: is_lost || reason == Rejection::Stale || is_in_contradiction,
@@ -401,8 +424,8 @@ fn together(node: &NodeId, all: &[Condition]) -> Condition {
     let covered = all.iter().all(|one| one.covered);
     let region = all.iter().find_map(|one| one.start_event.region.clone());
     let start_event = Event {
-        level: "warn".into(),
-        kind: "sensor_silent".into(),
+        level: EventLevel::Warn,
+        kind: EventKind::SensorSilent,
         region,
         gateway: Some(node.to_string()),
         text: format!("several sensors of {node} are offline"),
@@ -410,7 +433,7 @@ fn together(node: &NodeId, all: &[Condition]) -> Condition {
     };
     Condition {
         start_event,
-        end_event: ("sensor_back", format!("the sensors of {node} are back online")),
+        end_event: (EventKind::SensorBack, format!("the sensors of {node} are back online")),
         delay: SUSPECT_AFTER,
         covered,
     }

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
+use crate::api::Time;
 use crate::api::history_page::PageRow;
 use crate::history::cursor::{Cursor, PageSource};
 use crate::history::gaps::Gaps;
 use crate::history::local::Rows;
 use crate::history::members::Members;
-use crate::history::parse_time;
 use crate::spans::Spans;
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::pattern::Pattern;
@@ -183,7 +183,7 @@ impl<'a> GapSearch<'a> {
 
             // The last value may hold for some hours of a span, and yet not for long enough to give it a row.
             let following = end.max(period.start);
-            let valid_until = template.valid_until.as_deref().and_then(parse_time);
+            let valid_until = template.valid_until.as_ref().and_then(Time::wall);
             if following < next && valid_until.is_some_and(|valid_until| valid_until > following) {
                 let (start, end) = self.spans.around(following);
                 incomplete.push(start..end);

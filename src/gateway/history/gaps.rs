@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
+use crate::api::Time;
 use crate::api::backtest::Gap;
 use crate::api::history_page::PageRow;
 use crate::api::rfc3339;
-use crate::history::parse_time;
 use crate::history::spacing::IN_A_ROW;
 use crate::spans::Spans;
 use sensorctl_core::fusion::partial::Sensor;
@@ -95,7 +95,7 @@ impl Gaps {
         if *time > progress.due.max(progress.end + pause) {
             progress.gaps.push(progress.end..*time);
         }
-        let valid_until = row.valid_until.as_deref().and_then(parse_time);
+        let valid_until = row.valid_until.as_ref().and_then(Time::wall);
         progress.end = progress.end.max(end);
         progress.due = valid_until.unwrap_or_default().max(end + pause);
     }

@@ -16,4 +16,3 @@ mod record;
 pub(crate) mod replay;
 
 pub(crate) use record::Record;
-pub(crate) use record::parse_time;

@@ -1,8 +1,8 @@
 //! A row of the history in the types of the core. This is the one place that turns rows back into readings.
 
-use jiff::Timestamp;
-
+use crate::api::Time;
 use crate::api::history_page::PageRow;
+use crate::api::kinds::SummaryKind;
 use crate::api::model::HistoryRow;
 use crate::formats::parse_quality;
 use sensorctl_core::fusion::estimate::negligible_shift;
@@ -38,9 +38,10 @@ impl Record {
 
         // A summary covers only usable readings, unless an older gateway made it. It is marked if most readings are.
         let is_marked = row.marked.zip(row.count).is_some_and(|(marked, count)| marked > count / 2);
-        let value = if matches!(row.summary.as_deref(), Some("increase" | "sum")) { row.last } else { *value };
+        let value =
+            if matches!(row.summary, Some(SummaryKind::Increase | SummaryKind::Sum)) { row.last } else { *value };
         let spikes = value.and_then(|mean| spikes_in_mean(row, mean));
-        let quality = match parse_quality(&row.quality) {
+        let quality = match parse_quality(row.quality.as_str()) {
             Some(Quality::Bad) => Quality::Bad,
             _ if spikes.is_some() => Quality::Uncertain,
             Some(Quality::Uncertain) if is_marked || row.excluded.is_none() => Quality::Uncertain,
@@ -64,7 +65,7 @@ impl Record {
             },
             extremes: [row.min, row.max],
             last: row.last.or(value),
-            valid_until: row.valid_until.as_deref().and_then(parse_time),
+            valid_until: row.valid_until.as_ref().and_then(Time::wall),
         })
     }
 
@@ -114,11 +115,6 @@ fn spikes_in_mean(row: &HistoryRow, mean: f64) -> Option<String> {
         return None;
     }
     Note::parts(row.note.as_deref()?).find(|part| part.fault() == Some(Fault::Spike)).map(|part| part.to_string())
-}
-
-/// Reads a time of the API.
-pub(crate) fn parse_time(text: &str) -> Option<Wall> {
-    Some(Wall::from_millis(text.parse::<Timestamp>().ok()?.as_millisecond().try_into().ok()?))
 }
 
 #[cfg(test)]

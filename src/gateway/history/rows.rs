@@ -62,7 +62,7 @@ fn reading_template(source: &Source, region: &str, sample: &Sample) -> HistoryRo
         unit: sample.unit.as_deref().map(str::to_owned),
         // The sigma of a tombstone is a flag.
         sigma: if sample.is_struck() { None } else { sample.sigma },
-        quality: sample.quality.as_str().to_owned(),
+        quality: sample.quality.into(),
         note: sample.note.as_deref().map(str::to_owned),
         struck: sample.is_struck().then_some(1),
         interval_s: sample.declared.interval_s,

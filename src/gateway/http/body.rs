@@ -8,6 +8,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use futures_util::{FutureExt, StreamExt};
 use hyper::body::Body as _;
 
+use crate::api::kinds::ErrorKind;
 use crate::config::rules;
 use crate::http::budget::{Budget, SHORT_BYTES_MAX};
 use crate::http::error::Failure;
@@ -53,7 +54,7 @@ pub(super) async fn bytes_of(
 
     let Ok(outcome) = outcome else {
         let why = format!("the request body did not arrive within {} s", TIMEOUT.as_secs());
-        return Err(Failure::new(StatusCode::REQUEST_TIMEOUT, "timeout", why));
+        return Err(Failure::new(StatusCode::REQUEST_TIMEOUT, ErrorKind::Timeout, why));
     };
     outcome.inspect_err(|_| discard(headers.contains_key(header::EXPECT), Body::from_stream(parts)))
 }
@@ -61,7 +62,7 @@ pub(super) async fn bytes_of(
 async fn read(budget: &Budget, bytes_max: usize, announced: u64, parts: &mut BodyDataStream) -> Result<Bytes, Failure> {
     let too_long = || {
         let why = format!("a request body has at most {bytes_max} bytes; send several");
-        Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", why)
+        Failure::new(StatusCode::PAYLOAD_TOO_LARGE, ErrorKind::TooLarge, why)
     };
     let announced = usize::try_from(announced).ok().filter(|length| *length <= bytes_max).ok_or_else(too_long)?;
     let mut all = budget.buffer();

@@ -5,7 +5,8 @@ use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use tokio::task::JoinError;
 
-use crate::api::model::{ApiError, ApiErrorBody, ErrorCause};
+use crate::api::kinds::{ErrorCause, ErrorKind};
+use crate::api::model::{ApiError, ApiErrorBody};
 use axum::http::header::RETRY_AFTER;
 use sensorctl_core::event::RefusedCommand;
 use sensorctl_core::roster::NotAdmitted;
@@ -21,8 +22,6 @@ pub(super) const NO_LEADER: HeaderName = HeaderName::from_static("sensorctl-no-l
 pub(super) const NOT_BEGUN: &str = "not-begun";
 /// The leader was lost while it had the request.
 const INTERRUPTED: &str = "interrupted";
-
-const BUSY: &str = "busy";
 
 /// An answer that is not 2xx.
 #[derive(Debug)]
@@ -42,10 +41,10 @@ pub(super) enum NoLeader {
 }
 
 impl Failure {
-    pub(super) fn new(status: StatusCode, kind: &str, message: impl Into<String>) -> Self {
+    pub(super) fn new(status: StatusCode, kind: ErrorKind, message: impl Into<String>) -> Self {
         Self {
             status,
-            error: ApiError { kind: kind.to_owned(), message: message.into(), hint: None, api: None, cause: None },
+            error: ApiError { kind, message: message.into(), hint: None, api: None, cause: None },
             leader: None,
             no_leader: None,
         }
@@ -57,25 +56,25 @@ impl Failure {
     }
 
     pub(super) fn bad_request(why: impl ToString) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, "bad_request", why.to_string())
+        Self::new(StatusCode::BAD_REQUEST, ErrorKind::BadRequest, why.to_string())
     }
 
     pub(super) fn not_found(message: impl Into<String>) -> Self {
-        Self::new(StatusCode::NOT_FOUND, "not_found", message)
+        Self::new(StatusCode::NOT_FOUND, ErrorKind::NotFound, message)
     }
 
     pub(super) fn gone(message: impl Into<String>) -> Self {
-        Self::new(StatusCode::GONE, "gone", message)
+        Self::new(StatusCode::GONE, ErrorKind::Gone, message)
     }
 
     /// The request is understood, but the present state does not allow it.
     pub(super) fn refused(message: impl Into<String>) -> Self {
-        Self::new(StatusCode::CONFLICT, "refused", message)
+        Self::new(StatusCode::CONFLICT, ErrorKind::Refused, message)
     }
 
     /// A limit is reached, and the same request may work a moment later.
     pub(super) fn busy(message: impl Into<String>) -> Self {
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, BUSY, message)
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, ErrorKind::Busy, message)
     }
 
     pub(super) fn into_message(self) -> String {
@@ -102,7 +101,7 @@ impl Failure {
     /// Ask the leader instead, at this address if it is known.
     pub(super) fn redirect(leader: &str, api: Option<String>) -> Self {
         let mut failure =
-            Self::new(StatusCode::CONFLICT, "redirect", format!("only the leader can do this: ask {leader}"));
+            Self::new(StatusCode::CONFLICT, ErrorKind::Redirect, format!("only the leader can do this: ask {leader}"));
         failure.error.api = api;
         failure.leader = leader.parse().ok().map(Box::new);
         failure
@@ -112,7 +111,7 @@ impl Failure {
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
         let leader = self.leader.map(|leader| [(LEADER, *leader)]);
-        let retry = (self.error.kind == BUSY).then_some([(RETRY_AFTER, "1")]);
+        let retry = (self.error.kind == ErrorKind::Busy).then_some([(RETRY_AFTER, "1")]);
         let no_leader = self.no_leader.map(|progress| match progress {
             NoLeader::NotBegun => [(NO_LEADER, NOT_BEGUN)],
             NoLeader::Interrupted => [(NO_LEADER, INTERRUPTED)],
@@ -124,8 +123,8 @@ impl IntoResponse for Failure {
 impl From<AskError> for Failure {
     fn from(error: AskError) -> Self {
         match error {
-            AskError::Stopped => Self::new(StatusCode::SERVICE_UNAVAILABLE, "stopped", error.to_string()),
-            AskError::TimedOut(_) => Self::new(StatusCode::GATEWAY_TIMEOUT, "timeout", error.to_string()),
+            AskError::Stopped => Self::new(StatusCode::SERVICE_UNAVAILABLE, ErrorKind::Stopped, error.to_string()),
+            AskError::TimedOut(_) => Self::new(StatusCode::GATEWAY_TIMEOUT, ErrorKind::Timeout, error.to_string()),
         }
     }
 }
@@ -135,7 +134,7 @@ impl From<JoinError> for Failure {
         let why = error.to_string();
         match error.try_into_panic().ok().and_then(|payload| payload.downcast::<Panic>().ok()) {
             Some(panic) => Self::from(*panic),
-            None => Self::new(StatusCode::INTERNAL_SERVER_ERROR, "store", why),
+            None => Self::new(StatusCode::INTERNAL_SERVER_ERROR, ErrorKind::Store, why),
         }
     }
 }
@@ -144,7 +143,7 @@ impl From<Panic> for Failure {
     fn from(panic: Panic) -> Self {
         Self::new(
             StatusCode::INTERNAL_SERVER_ERROR,
-            "internal",
+            ErrorKind::Internal,
             format!("the request has met an internal error: {panic}"),
         )
         .hint("the gateway goes on running. Please report this, with the request and the gateway's log")
@@ -153,7 +152,7 @@ impl From<Panic> for Failure {
 
 impl From<ReadError> for Failure {
     fn from(error: ReadError) -> Self {
-        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "store", error.to_string())
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, ErrorKind::Store, error.to_string())
     }
 }
 
@@ -163,12 +162,12 @@ impl From<RefusedCommand> for Failure {
             RefusedCommand::Reading { .. }
             | RefusedCommand::SystemChannel(_)
             | RefusedCommand::Token(_)
-            | RefusedCommand::Rules(_) => (StatusCode::BAD_REQUEST, "bad_request"),
-            RefusedCommand::NotAdmitted(_) => (StatusCode::FORBIDDEN, "forbidden"),
+            | RefusedCommand::Rules(_) => (StatusCode::BAD_REQUEST, ErrorKind::BadRequest),
+            RefusedCommand::NotAdmitted(_) => (StatusCode::FORBIDDEN, ErrorKind::Forbidden),
             RefusedCommand::UnknownNode(_)
             | RefusedCommand::UnknownRegion(_)
             | RefusedCommand::UnknownChannel(_)
-            | RefusedCommand::UnknownAlarm(_) => (StatusCode::NOT_FOUND, "not_found"),
+            | RefusedCommand::UnknownAlarm(_) => (StatusCode::NOT_FOUND, ErrorKind::NotFound),
             RefusedCommand::IsVoter(_)
             | RefusedCommand::IsAlive(_)
             | RefusedCommand::NotGone(_)
@@ -187,18 +186,18 @@ impl From<RefusedCommand> for Failure {
             | RefusedCommand::HasMajority(_)
             | RefusedCommand::NoCandidate(_)
             | RefusedCommand::NotOfRegion(..)
-            | RefusedCommand::LastRegion(_) => (StatusCode::CONFLICT, "refused"),
+            | RefusedCommand::LastRegion(_) => (StatusCode::CONFLICT, ErrorKind::Refused),
             RefusedCommand::TooManyTestEntries | RefusedCommand::HistoryBehind => {
-                (StatusCode::SERVICE_UNAVAILABLE, BUSY)
+                (StatusCode::SERVICE_UNAVAILABLE, ErrorKind::Busy)
             }
-            RefusedCommand::NoTurn => (StatusCode::SERVICE_UNAVAILABLE, "no_turn"),
+            RefusedCommand::NoTurn => (StatusCode::SERVICE_UNAVAILABLE, ErrorKind::NoTurn),
             RefusedCommand::DiskBehind
             | RefusedCommand::NotStored(_)
             | RefusedCommand::ClockSetBack
             | RefusedCommand::NoLeader
             | RefusedCommand::NotJoined(_)
             | RefusedCommand::TooFewPeers { .. }
-            | RefusedCommand::Deposed => (StatusCode::SERVICE_UNAVAILABLE, "not_ready"),
+            | RefusedCommand::Deposed => (StatusCode::SERVICE_UNAVAILABLE, ErrorKind::NotReady),
         };
 
         let mut failure = Self::new(status, kind, why.to_string());
@@ -252,5 +251,5 @@ pub(super) async fn no_such_path() -> Failure {
 }
 
 pub(super) async fn no_such_method() -> Failure {
-    Failure::new(StatusCode::METHOD_NOT_ALLOWED, "bad_request", "this path does not take that method")
+    Failure::new(StatusCode::METHOD_NOT_ALLOWED, ErrorKind::BadRequest, "this path does not take that method")
 }

@@ -6,6 +6,7 @@ use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
 
+use crate::api::kinds::ErrorKind;
 use crate::api::request;
 use crate::http::error::Failure;
 use crate::http::leader_requests::{self, TIMEOUT};
@@ -75,7 +76,7 @@ pub(super) async fn via(
     if body.len() > PART_BYTES_MAX {
         let why = format!("a request that is passed on to another gateway has at most {PART_BYTES_MAX} bytes");
         let hint = format!("send it to the API of {node} itself");
-        return Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", why).hint(hint).into_response();
+        return Failure::new(StatusCode::PAYLOAD_TOO_LARGE, ErrorKind::TooLarge, why).hint(hint).into_response();
     }
     let request = request::Request { method: head.method.clone(), path: path.into(), body, role };
 

@@ -162,7 +162,7 @@ async fn the_overview_shows_a_room_now_and_as_it_was() {
     let line = answer.rooms[0].past.as_ref().unwrap();
     assert_eq!((line.step_ms, line.values.len()), (10_000, 90));
     assert!(line.values.contains(&Some(21.5)), "{line:?}");
-    assert_eq!((answer.gateways[0].sensors, &*answer.gateways[0].liveness), (1, "alive"));
+    assert_eq!((answer.gateways[0].sensors, answer.gateways[0].liveness.as_str()), (1, "alive"));
     let then = shown("/v1/overview?at=0s").await;
     assert!(then.time >= answer.time);
     for wrong in ["span=x", "span=1s", "at=2999-01-01T00:00:00Z", "at=yes", "wrong=1"] {

@@ -89,7 +89,7 @@ pub(crate) fn start(
     let monitor = |name: &str, kind: &str, address| {
         let status = OutputStatus {
             name: name.to_owned(),
-            kind: kind.to_owned(),
+            kind: kind.into(),
             address,
             gateway: node.params().node.to_string(),
             region: node.params().region.to_string(),

@@ -509,7 +509,7 @@ impl Feed {
         SourceStatus {
             retry_s: if awaits_retry { self.retry_s } else { None },
             name: self.name.clone(),
-            kind: self.kind.to_owned(),
+            kind: self.kind.into(),
             ok,
             error,
             readings: state.readings,

@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::api::kinds::RegionState;
 use crate::api::model::Stopped;
 use crate::membership::regions::Regions;
 use crate::status::members::is_cut_off;
-use crate::status::regions::RegionState;
+use crate::status::regions::region_state;
 use sensorctl_core::alarm::scene::Scene;
 use sensorctl_core::alarm::{RESTART_MAX, has_stopped, replaced_sensors};
 use sensorctl_core::fusion::estimate::Contribution;
@@ -158,7 +159,7 @@ fn lost_gateways(node: &Node, view: &View, now: Now) -> BTreeSet<NodeId> {
 
     let is_alone = is_cut_off(params, view);
     let others = view.regions.iter().filter(|region| region.id != params.region && !restarting.contains(&region.id));
-    let cut_off = others.filter(|region| is_alone || RegionState::of(view, region) == RegionState::Unreachable);
+    let cut_off = others.filter(|region| is_alone || region_state(view, region) == RegionState::Unreachable);
     let cut_off: BTreeSet<&RegionId> = cut_off.map(|region| &region.id).collect();
 
     let lost = view.members.iter().filter(|member| {

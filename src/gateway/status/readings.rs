@@ -83,7 +83,7 @@ impl Matching {
             let Origin { region, liveness } = &origins[&key.origin];
             let reading = entry.value.reading()?;
             let stopped = judge(region, key, &reading);
-            let liveness = liveness.map(|liveness| liveness.as_str().to_owned());
+            let liveness = liveness.map(|liveness| liveness.into());
             Some(ReadingRow { liveness, stopped, ..row(key, entry, reading, region.as_str(), *now) })
         })
     }
@@ -105,7 +105,7 @@ fn row(key: &Key, entry: &Entry, reading: Reading, region: &str, now: Wall) -> R
         value: reading.value,
         unit: reading.unit,
         sigma: reading.sigma,
-        quality: reading.quality.as_str().to_owned(),
+        quality: reading.quality.into(),
         note: reading.note,
         stamp: entry.stamp.to_string(),
         time: rfc3339(reading.time),

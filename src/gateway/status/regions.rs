@@ -1,43 +1,19 @@
 //! The state of a region, in one word.
 
+use crate::api::kinds::RegionState;
 use sensorctl_core::view::{Liveness, MemberView, RegionView, View};
 
 /// The health of a region.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RegionState {
-    Ok,
-    NoLeader,
-    NoMajority,
-    Unreachable,
-}
-
-impl RegionState {
-    pub(crate) fn of(view: &View, region: &RegionView) -> Self {
-        if is_unreachable(view, region) {
-            Self::Unreachable
-        } else if 2 * voters_alive(view, region) <= region.voters.len() as u64 {
-            Self::NoMajority
-        } else if region.leader.is_none() {
-            Self::NoLeader
-        } else {
-            Self::Ok
-        }
+pub(crate) fn region_state(view: &View, region: &RegionView) -> RegionState {
+    if is_unreachable(view, region) {
+        RegionState::Unreachable
+    } else if 2 * voters_alive(view, region) <= region.voters.len() as u64 {
+        RegionState::NoMajority
+    } else if region.leader.is_none() {
+        RegionState::NoLeader
+    } else {
+        RegionState::Ok
     }
-
-    /// The spelling in the API.
-    pub(crate) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::NoLeader => "no_leader",
-            Self::NoMajority => "no_majority",
-            Self::Unreachable => "unreachable",
-        }
-    }
-}
-
-/// The health of a region, as the API spells it.
-pub(crate) fn region_state(view: &View, region: &RegionView) -> &'static str {
-    RegionState::of(view, region).as_str()
 }
 
 pub(crate) fn voters_alive(view: &View, region: &RegionView) -> u64 {

@@ -174,7 +174,7 @@ async fn history_values(client: &Client) -> Result<Vec<(String, String, u64)>, C
             endpoints::HISTORY.with("pattern", format!("*:{CHANNELS}*")).with("since", since).with("limit", 100000);
         let page = client.get(&call, 12 * TIMEOUT).await?;
         values.extend(page.rows.into_iter().filter_map(|row| Some((row.node, row.channel, row.value? as u64))));
-        next = page.next;
+        next = page.next.map(String::from);
     }
     Ok(values)
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sensorctl_core::reading::Quality;
+use sensorctl_gateway::api::kinds::ReadingQuality;
 use sensorctl_gateway::api::model::ReadingRow;
 
 /// The latest reading of one channel of one gateway.
@@ -32,7 +32,7 @@ pub struct Reading {
 impl Reading {
     pub(crate) fn of(row: ReadingRow) -> Self {
         let ReadingRow { node, region, channel, value, unit, sigma, quality, note, age_ms, .. } = row;
-        let is_good = quality == Quality::Good.as_str();
+        let is_good = quality == ReadingQuality::Good;
         Self { gateway: node, region, channel, value, unit, sigma, is_good, note, age: Duration::from_millis(age_ms) }
     }
 }

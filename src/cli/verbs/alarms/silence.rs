@@ -13,6 +13,7 @@ use crate::verbs::alarms::list::is_number;
 use crate::verbs::selection;
 use sensorctl_core::spelling::written;
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::kinds::ErrorKind;
 use sensorctl_gateway::api::rules::{NewSilence, RulesApplied};
 use sensorctl_gateway::config::Span;
 
@@ -71,7 +72,7 @@ pub(super) async fn begin(cx: &Context, args: SilenceArgs) -> Result<(), CliErro
 
     let applied = match client.try_command(&endpoints::BEGIN_SILENCE.body(&wanted), TIMEOUT).await {
         // A rule with a numeric name takes precedence.
-        Err(error) if error.is("not_found") && is_number(&wanted.alarm) => {
+        Err(error) if error.is(ErrorKind::NotFound) && is_number(&wanted.alarm) => {
             let wanted = for_number(&client, wanted).await?;
             client.command(&endpoints::BEGIN_SILENCE.body(&wanted), TIMEOUT).await?
         }

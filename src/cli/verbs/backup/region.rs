@@ -3,8 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
-use jiff::Timestamp;
-
 use crate::backup_file::BackupTime;
 use crate::client::Client;
 use crate::error::{CliError, Kind};
@@ -20,6 +18,7 @@ use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::series::Header;
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
+use sensorctl_gateway::api::Time;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::gap::Gap;
 use sensorctl_gateway::api::model::{BlockChains, DamagedBlock, MissingBlocks, Status};
@@ -285,13 +284,8 @@ async fn missing_since(
     let Some(page) = client.get_if_known(&call, TIMEOUT).await? else { return Ok(BTreeMap::new()) };
 
     let missing = page.silent.iter().map(|name| {
-        let start = page.missing_since.get(name).and_then(|time| parse_time(time));
+        let start = page.missing_since.get(name).and_then(Time::wall);
         (name.clone(), start.unwrap_or(since))
     });
     Ok(missing.collect())
-}
-
-fn parse_time(text: &str) -> Option<Wall> {
-    let time: Timestamp = text.parse().ok()?;
-    Some(Wall::from_millis(time.as_millisecond().try_into().ok()?))
 }

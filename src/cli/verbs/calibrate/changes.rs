@@ -30,7 +30,7 @@ pub(super) async fn declare(cx: &Context, args: &CalibrateArgs) -> Result<(), Cl
     let mut ends = Vec::new();
     for sensor in matching(&client, &args.group).await? {
         let known = records(&client, &sensor).await?;
-        let from = args.from.or(known.time.parse().ok()).unwrap_or_else(Timestamp::now);
+        let from = args.from.or(known.time.timestamp()).unwrap_or_else(Timestamp::now);
         // An earlier time backdates a replacement that was already declared.
         let is_backdated = args.from.is_some() && !known.records.is_empty();
         let has_record = is_calibrated(&known) || is_backdated;

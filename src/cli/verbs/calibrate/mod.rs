@@ -32,6 +32,7 @@ use sensorctl_core::fusion::rejection::Rejection;
 use sensorctl_core::fusion::units::Conversion;
 use sensorctl_gateway::api::calibrations::CalibrationRow;
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::kinds::{EstimateKind, EstimateStatus};
 use sensorctl_gateway::api::model::{EstimateRow, Estimates};
 use sensorctl_gateway::config::Span;
 
@@ -102,10 +103,10 @@ pub(crate) async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliErro
     let mut groups = current.estimates.clone();
     let mut reference = None;
     if let Some(pattern) = &args.against {
-        let is_angle = groups.iter().all(|group| group.kind == "direction");
+        let is_angle = groups.iter().all(|group| group.kind == EstimateKind::Direction);
         let mut found = read_reference(&client, &period, pattern, is_angle).await?;
         groups = vec![group_matching_reference(groups, &found)?];
-        if groups[0].kind == "direction" && !is_angle {
+        if groups[0].kind == EstimateKind::Direction && !is_angle {
             found = read_reference(&client, &period, pattern, true).await?;
         }
         reference = Some(found);
@@ -165,7 +166,7 @@ async fn read_sensors(
         // Ignore the readings of an earlier sensor with the same name.
         let since = changes::replaced_at(client, &name).await?.map_or(period.since, |at| at.max(period.since));
         let series = if since < period.until {
-            Period { since, ..period }.read(client, &name, group.kind == "direction").await?.remove(&name)
+            Period { since, ..period }.read(client, &name, group.kind == EstimateKind::Direction).await?.remove(&name)
         } else {
             None
         };
@@ -196,7 +197,7 @@ fn date_text(time: Timestamp) -> String {
 
 /// Sets when the records take effect. Without `from` that is each sensor's current reading, so the past is unchanged.
 fn set_dates(report: &mut Report, current: &Estimates, before: &[CalibrationRow], from: Option<Timestamp>) {
-    let now = current.time.parse().unwrap_or_else(|_| Timestamp::now());
+    let now = current.time.timestamp().unwrap_or_else(Timestamp::now);
     for rule in report.sensors.iter_mut().filter_map(|row| row.record.as_mut()) {
         let is_match = |node: &str, channel: &str| rule.sensors.split_once(':') == Some((node, channel));
         let part = current.estimates.iter().flat_map(|group| &group.contributions).find(|part| {
@@ -288,7 +289,11 @@ async fn groups(client: &Client, args: &CalibrateArgs) -> Result<Estimates, CliE
         return Err(CliError::failed(why).hint("`sensorctl fuse` lists the groups with their quantities and regions"));
     }
 
-    found.retain(|row| row.region.is_some() && row.derived.is_none() && matches!(&*row.kind, "amount" | "direction"));
+    found.retain(|row| {
+        row.region.is_some()
+            && row.derived.is_none()
+            && matches!(row.kind, EstimateKind::Amount | EstimateKind::Direction)
+    });
     if found.is_empty() {
         let why = format!("{} is a derived value, or has only states, counters and alarms", args.group);
         return Err(
@@ -378,7 +383,7 @@ fn fit_group(
     let reference_sigma =
         reference.and_then(|Reference { series, .. }| Some(conversions(series, unit)?.0.sigma(series.sigma?)));
 
-    let is_contradictory = reference.is_none() && group.status == "inconsistent";
+    let is_contradictory = reference.is_none() && group.status == EstimateStatus::Inconsistent;
     if is_contradictory {
         print_note(&format!(
             "the sensors of {} contradict each other: their mean may be wrong. Check it with --against",
@@ -392,7 +397,7 @@ fn fit_group(
         records: &sensors.iter().map(|(name, series)| current_record(before, name, series, unit)).collect::<Vec<_>>(),
         reference: truth.as_deref(),
         unit,
-        turn: if group.kind == "direction" { Measure::of(Some(Kind::Direction), unit).turn } else { None },
+        turn: if group.kind == EstimateKind::Direction { Measure::of(Some(Kind::Direction), unit).turn } else { None },
     });
     report.mean =
         fitted.mean.map(|mean| Errors { raw: mean.raw, cross_validated: mean.corrected, unit: group.unit.clone() });

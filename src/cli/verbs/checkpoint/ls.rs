@@ -58,7 +58,7 @@ mod tests {
                 index: 1,
                 hash: hash.to_owned(),
                 parent: None,
-                taken_at: "2026-01-31T12:00:00Z".to_owned(),
+                taken_at: "2026-01-31T12:00:00Z".into(),
                 proposer: "gw-1".to_owned(),
                 readings: 0,
                 body_held: true,

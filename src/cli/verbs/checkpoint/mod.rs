@@ -24,6 +24,7 @@ use crate::print::output::{NONE, printable};
 use crate::print::time;
 use sensorctl_core::ledger::document::Document;
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::kinds::ClusterMode;
 use sensorctl_gateway::api::model::{CheckpointRow, Status};
 use sensorctl_gateway::api::request::Call;
 
@@ -96,7 +97,7 @@ impl Group {
 
         // The checkpoints are worth showing also if this fails.
         let status = client.get(&endpoints::STATUS, TIMEOUT).await.ok();
-        if status.as_ref().is_some_and(|status| status.mode == "flat") {
+        if status.as_ref().is_some_and(|status| status.mode == ClusterMode::Flat) {
             return String::new();
         }
 

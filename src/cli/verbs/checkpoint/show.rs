@@ -9,6 +9,7 @@ use crate::print::output::{Column, duration_ms, or_dash, text};
 use crate::print::{output, time};
 use crate::verbs::checkpoint::{Group, document, taken_at};
 use sensorctl_core::ledger::document::Header;
+use sensorctl_gateway::api::Time;
 use sensorctl_gateway::api::rfc3339;
 
 #[derive(Args)]
@@ -26,7 +27,7 @@ struct CheckpointDetails<'a> {
     index: u64,
     hash: String,
     parent: Option<String>,
-    taken_at: String,
+    taken_at: Time,
     proposer: String,
     readings: u64,
     /// The document's header, verbatim.

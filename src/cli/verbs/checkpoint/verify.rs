@@ -19,6 +19,7 @@ use sensorctl_core::fusion::document::verify_global;
 use sensorctl_core::id::{GroupId, Hash, Index, RegionId};
 use sensorctl_core::ledger::document;
 use sensorctl_core::ledger::document::{Document, DocumentError};
+use sensorctl_gateway::api::Time;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::CheckpointRow;
 use sensorctl_gateway::api::rfc3339;
@@ -73,7 +74,7 @@ pub(crate) struct CheckpointId {
     /// SHA-256 of its document.
     pub hash: String,
     /// When the checkpoint was taken.
-    pub taken_at: String,
+    pub taken_at: Time,
 }
 
 /// A ledger whose hash chain is intact.

@@ -22,6 +22,7 @@ use crate::verbs::status;
 use sensorctl_core::id::RegionId;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::fleet::AddRegion;
+use sensorctl_gateway::api::kinds::{ClusterMode, ErrorKind};
 use sensorctl_gateway::api::model::Status;
 
 /// How long a document of the top or of a region may take to be committed, elections included.
@@ -88,7 +89,7 @@ pub(super) async fn grow(cx: &Context, args: GrowArgs) -> Result<(), CliError> {
     client.command(&endpoints::GROW, COMMIT_TIMEOUT).await?;
 
     // The first election can take longer than the next command, such as `add-region`, would wait for a leader.
-    let has_leader = |status: &Status| status.mode == "hierarchical" && status.leader.is_some();
+    let has_leader = |status: &Status| status.mode == ClusterMode::Hierarchical && status.leader.is_some();
     if let Err(reasons) = status::until(&client, MAJORITY_TIMEOUT, has_leader).await {
         print_note(&format!("the top level has no leader yet: {reasons}"));
     }
@@ -137,7 +138,7 @@ fn print_added(status: &Status, region: &str, gateways: &[String]) {
 
 /// Fails early on problems that waiting cannot fix.
 async fn may_be_added(client: &Client, known: &Status, region: &str) -> Result<(), CliError> {
-    if known.mode != "hierarchical" {
+    if known.mode != ClusterMode::Hierarchical {
         return Err(CliError::failed(format!(
             "cluster {} is flat: it has a single region and no top level",
             known.cluster.name
@@ -233,7 +234,7 @@ async fn remove_with_retries(client: &Client, region: &str) -> Result<(), CliErr
             Ok(_) => return Some(Ok(())),
             Err(error) => error,
         };
-        let lacks_leader = error.is("not_ready") || error.is("redirect");
+        let lacks_leader = error.is(ErrorKind::NotReady) || error.is(ErrorKind::Redirect);
         let error = CliError::from(error);
         if !lacks_leader && !is_transient(&error) {
             return Some(Err(error));
@@ -242,7 +243,7 @@ async fn remove_with_retries(client: &Client, region: &str) -> Result<(), CliErr
         last = error.message;
         let status = client.get(&endpoints::STATUS, COMMIT_TIMEOUT).await.ok()?;
         // A gateway that has just started knows no region but its own.
-        (status.mode == "hierarchical" && !has_region(&status, region)).then_some(Ok(()))
+        (status.mode == ClusterMode::Hierarchical && !has_region(&status, region)).then_some(Ok(()))
     };
 
     until_every(RETRY_INTERVAL, COMMIT_TIMEOUT, attempt).await.unwrap_or_else(|| {

@@ -14,6 +14,7 @@ use crate::error::CliError;
 use crate::print::output::print_note;
 use crate::verbs::majority::{is_majority, settled_status};
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::kinds::ErrorKind;
 use sensorctl_gateway::api::model::{NodeStatus, Status};
 use sensorctl_gateway::membership::removal_turn::EXPIRES_AFTER;
 use sensorctl_runtime::entropy;
@@ -126,7 +127,7 @@ impl Turn {
     async fn request(&self, granter: &Client) -> Result<(), Obstacle> {
         match granter.try_command(&endpoints::TAKE_REMOVAL_TURN.at(&self.id), REQUEST_TIMEOUT).await {
             Ok(_) => Ok(()),
-            Err(error) if error.is("no_turn") => Err(Obstacle::Taken),
+            Err(error) if error.is(ErrorKind::NoTurn) => Err(Obstacle::Taken),
             Err(error) => Err(Obstacle::Failed(error.into())),
         }
     }

@@ -23,6 +23,7 @@ use crate::verbs::cluster::{ClusterName, handover};
 use crate::verbs::majority::{self, Change, FORCE_TIMEOUT};
 use crate::verbs::status;
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::kinds::{ErrorKind, TokenRight};
 use sensorctl_gateway::api::model::{GatewayKey, NodeStatus, Status};
 
 /// How long the others may take to notice that a gateway is gone.
@@ -247,14 +248,17 @@ pub(super) async fn revoke_key(client: &Client, id: &str) -> Result<(), CliError
     // List the tokens first, since the responding gateway may be the one being removed.
     let issued = tokens::made_by(client, id).await?;
     if let Err(error) = client.try_command(&endpoints::REVOKE_GATEWAY.at(id), VOTERS_TIMEOUT).await
-        && !error.is("not_found")
+        && !error.is(ErrorKind::NotFound)
     {
         return Err(error.into());
     }
 
     // The gateway's join tokens are invalidated with it. Its other tokens stay, since programs may depend on them.
-    let retained: Vec<String> =
-        issued.iter().filter(|row| row.may != "join").map(|row| format!("{} ({})", row.name, row.may)).collect();
+    let retained: Vec<String> = issued
+        .iter()
+        .filter(|row| row.may != TokenRight::Join)
+        .map(|row| format!("{} ({})", row.name, row.may))
+        .collect();
     if !retained.is_empty() {
         eprintln!("these tokens issued by {id} are still valid: {}", printable(&retained.join(", ")));
         eprintln!("if {id} may be in the wrong hands, revoke them: sensorctl token rm --made-by {id}");
@@ -266,9 +270,9 @@ pub(super) async fn revoke_key(client: &Client, id: &str) -> Result<(), CliError
 pub(crate) async fn forget(client: &Client, id: &str) -> Result<(), CliError> {
     let attempt = async || match client.try_command(&endpoints::FORGET.at(id), GONE_TIMEOUT).await {
         // The queried gateway still considers it alive.
-        Err(error) if error.is("refused") => None,
+        Err(error) if error.is(ErrorKind::Refused) => None,
         // Its readings have expired.
-        Err(error) if error.is("not_found") => Some(Ok(())),
+        Err(error) if error.is(ErrorKind::NotFound) => Some(Ok(())),
         other => Some(other.map(drop).map_err(CliError::from)),
     };
     let Some(outcome) = until(GONE_TIMEOUT, attempt).await else {

@@ -7,6 +7,7 @@ use crate::error::{CliError, Kind};
 use crate::local::process;
 use crate::verbs::cluster::ClusterName;
 use crate::verbs::status;
+use sensorctl_gateway::api::kinds::GatewayState;
 use sensorctl_gateway::api::model::{NodeStatus, OwnStatus};
 use sensorctl_gateway::api::problem::{Code, Problem};
 
@@ -37,7 +38,7 @@ pub(super) async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> 
             None => status.nodes.push(NodeStatus {
                 id: node.id.clone(),
                 region: node.region.clone(),
-                liveness: if runs { "alive".into() } else { "dead".into() },
+                liveness: if runs { GatewayState::Alive } else { GatewayState::Dead },
                 addr: node.listen.clone(),
                 api: Some(node.api.clone()),
                 own: OwnStatus { pid, ..OwnStatus::default() },

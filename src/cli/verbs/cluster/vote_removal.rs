@@ -11,8 +11,8 @@ use crate::error::CliError;
 use crate::poll::until_every;
 use crate::verbs::cluster::global_checkpoint::newest_global;
 use crate::verbs::majority::{has_majority, is_majority, is_top_majority, region_named, voting_regions};
-use sensorctl_core::view::Liveness;
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::kinds::{ErrorKind, GatewayState};
 use sensorctl_gateway::api::model::{NodeStatus, RegionStatus, Status};
 
 /// How long a change of voters may take.
@@ -130,7 +130,7 @@ impl<'a> VoteRemoval<'a> {
 
 /// False once the gateway is dead, or if it is an observer in a region that can change no voters.
 fn is_worth_waiting(status: &Status, removed: &NodeStatus) -> bool {
-    let may_run = |node: &NodeStatus| node.is_alive() || node.liveness == Liveness::Suspect.as_str();
+    let may_run = |node: &NodeStatus| node.is_alive() || node.liveness == GatewayState::Suspect;
     let is_running = status.nodes.iter().any(|node| node.id == removed.id && may_run(node));
     is_running && (removed.voter || region_named(status, &removed.region).is_some_and(has_majority))
 }
@@ -148,7 +148,7 @@ pub(super) async fn drop_in_region(client: &Client, status: &Status, node: &Node
         let Err(error) = region.try_command(&endpoints::REMOVE_VOTER.at(&node.id), VOTERS_TIMEOUT).await else {
             return Ok(());
         };
-        let lacks_leader = error.is("not_ready") || error.is("redirect");
+        let lacks_leader = error.is(ErrorKind::NotReady) || error.is(ErrorKind::Redirect);
         let error = CliError::from(error);
         if !lacks_leader && !is_transient(&error) {
             return Err(error);

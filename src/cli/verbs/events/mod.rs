@@ -15,8 +15,10 @@ use crate::error::CliError;
 use crate::print::order::natural;
 use crate::print::output::{Column, Format, json_line, or_dash, print_notes, printable, text, wide};
 use crate::print::{fields, flat, output, time, wrap};
+use sensorctl_gateway::api::Time;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::events::{Event, EventList};
+use sensorctl_gateway::api::kinds::EventKind;
 use sensorctl_gateway::text::first_few;
 
 use printed::Printed;
@@ -68,7 +70,7 @@ async fn watch(format: Format, client: &Client, mut list: EventList, mut from: T
     let mut is_first = true;
     loop {
         // A gateway that returns brings events of the time in which it was silent.
-        let newest = list.events.last().and_then(|event| event.time.parse::<Timestamp>().ok());
+        let newest = list.events.last().and_then(|event| event.time.timestamp());
         if (is_first || list.silent.is_empty())
             && let Some(newest) = newest
         {
@@ -111,8 +113,9 @@ fn rows(format: Format, mut events: Vec<Event>) -> Vec<Event> {
     }
 
     // Only a new roster gets its first keys together with the setting of who may administer.
-    let is_joining = |event: &Event, time: &str| event.kind == "gateway_joined" && event.time == time;
-    let is_founding = |event: &Event| event.kind == "admin" && events.iter().any(|key| is_joining(key, &event.time));
+    let is_joining = |event: &Event, time: &Time| event.kind == EventKind::GatewayJoined && event.time == *time;
+    let is_founding =
+        |event: &Event| event.kind == EventKind::Admin && events.iter().any(|key| is_joining(key, &event.time));
     let Some(position) = events.iter().position(is_founding) else { return events };
 
     let time = events[position].time.clone();
@@ -121,15 +124,15 @@ fn rows(format: Format, mut events: Vec<Event>) -> Vec<Event> {
     founders.sort_by(|a, b| natural(a, b));
     let text = format!("the cluster was founded with {}", first_few(founders, FOUNDERS_LISTED));
     events[position].text.clone_from(&text);
-    let is_first_setting = |event: &Event| event.kind == "admin" && event.time == time && event.text != text;
+    let is_first_setting = |event: &Event| event.kind == EventKind::Admin && event.time == time && event.text != text;
     events.retain(|event| !is_joining(event, &time) && !is_first_setting(event));
     events
 }
 
 const COLUMNS: &[Column<Event>] = &[
     text("time", |event| time::date_time(&event.time)),
-    text("level", |event| event.level.clone()),
-    wide(text("kind", |event| event.kind.clone())),
+    text("level", |event| event.level.to_string()),
+    wide(text("kind", |event| event.kind.to_string())),
     text("region", |event| or_dash(event.region.clone())),
     text("what", |event| event.text.clone()),
 ];

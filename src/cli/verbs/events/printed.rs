@@ -133,7 +133,7 @@ mod tests {
     fn list(gateway: &str, events: &[(u32, &str, &str)]) -> EventList {
         let events = events.iter().map(|(second, kind, subject)| Event {
             id: 1,
-            time: format!("2026-01-01T00:00:{second:02}.000Z"),
+            time: format!("2026-01-01T00:00:{second:02}.000Z").as_str().into(),
             kind: (*kind).into(),
             gateway: Some((*subject).into()),
             text: format!("{kind} {subject}"),

@@ -30,6 +30,7 @@ use sensorctl_core::fusion::rejection::Rejection;
 use sensorctl_core::spelling::encode;
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::kinds::{EstimateKind, EstimateStatus};
 use sensorctl_gateway::api::model::{ContributionRow, EstimateRow, Estimates};
 use sensorctl_gateway::text::{and_more, first_few};
 
@@ -117,7 +118,7 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
         hint(&estimates.estimates, args.explain);
     }
 
-    let contradicts = estimates.estimates.iter().any(|row| row.status == INCONSISTENT);
+    let contradicts = estimates.estimates.iter().any(|row| row.status == EstimateStatus::Inconsistent);
     if contradicts { Err(CliError::silent(Kind::Unhealthy)) } else { Ok(()) }
 }
 
@@ -216,7 +217,8 @@ const SHARED_ERROR_NOTE: &str = "without a calibration against a reference, ± o
 
 /// Whether the estimate is a mean whose uncertainty excludes the error common to its sensors.
 fn lacks_shared_error(row: &EstimateRow) -> bool {
-    let is_mean = matches!(row.kind.as_str(), "amount" | "direction") && row.used > 1 && row.sigma.is_some();
+    let is_mean =
+        matches!(row.kind, EstimateKind::Amount | EstimateKind::Direction) && row.used > 1 && row.sigma.is_some();
     is_mean && row.shared_sigma.is_none() && !row.reference
 }
 
@@ -224,8 +226,6 @@ fn lacks_shared_error(row: &EstimateRow) -> bool {
 fn rests_on_agreement(row: &EstimateRow) -> bool {
     lacks_shared_error(row) && !row.stated_sigmas && row.derived.is_none()
 }
-
-const INCONSISTENT: &str = "inconsistent";
 
 fn query(args: &FuseArgs, subject: &Subject) -> String {
     let parts = [
@@ -270,7 +270,7 @@ const COLUMNS: &[Column<EstimateRow>] = &[
     number("safe interval", |row| or_dash(interval(row))),
     text("used", |row| format!("{} of {}", row.used, row.n)),
     wide(number("faulty allowed", |row| row.tolerates.to_string())),
-    wide(text("status", |row| row.status.clone())),
+    wide(text("status", |row| row.status.to_string())),
     wide(number("smoothed", |row| or_dash(row.smoothed.as_ref().map(|s| value_text(s.value, Some(s.sigma)))))),
     text("notes", notes),
 ];
@@ -283,7 +283,7 @@ pub fn interval(row: &EstimateRow) -> Option<String> {
 /// Formats the estimate; for states, how many are on.
 pub(crate) fn estimate_text(row: &EstimateRow) -> Option<String> {
     let value = row.value?;
-    if row.kind != "state" {
+    if row.kind != EstimateKind::State {
         return Some(value_text(value, row.sigma));
     }
     Some(match row.used {
@@ -295,17 +295,17 @@ pub(crate) fn estimate_text(row: &EstimateRow) -> Option<String> {
 /// Describes an estimate's problems; empty if there are none.
 pub fn notes(row: &EstimateRow) -> String {
     let mut notes = Vec::new();
-    match row.status.as_str() {
-        INCONSISTENT => {
+    match row.status {
+        EstimateStatus::Inconsistent => {
             notes.push("INCONSISTENT: the sensors contradict each other, and it is unclear which are right".to_owned())
         }
-        "insufficient" => notes.push(no_estimate_reason(row).to_owned()),
+        EstimateStatus::Insufficient => notes.push(no_estimate_reason(row).to_owned()),
         _ => {}
     }
 
     // Where the value comes from.
     if row.value.is_some() {
-        notes.extend(row.derived.clone());
+        notes.extend(row.derived.as_ref().map(ToString::to_string));
     }
     if let Some(checkpoint) = &row.checkpoint {
         // Its readings are older than the checkpoint, by up to the interval of their region's checkpoints.
@@ -352,10 +352,10 @@ const LISTED_MAX: usize = 4;
 
 /// Why there is no estimate.
 fn no_estimate_reason(row: &EstimateRow) -> &'static str {
-    match (row.kind.as_str(), row.n) {
+    match (&row.kind, row.n) {
         (_, 0) => "no fresh reading",
         _ if row.derived.is_some() => "an input is missing or ambiguous, has no value, or has a unit that does not fit",
-        ("counter", _) => "each sensor is a separate counter, so there is no mean",
+        (EstimateKind::Counter, _) => "each sensor is a separate counter, so there is no mean",
         (_, n) if n > row.rejected.len() as u64 => "one sensor of unknown accuracy",
         _ => "every sensor is rejected",
     }
@@ -525,7 +525,7 @@ mod tests {
     #[test]
     fn states_are_counted_and_an_alarm_names_who_raised_it() {
         let doors = |quantity: &str, used: u64| {
-            let kind = "state".to_owned();
+            let kind = EstimateKind::State;
             estimate_text(&EstimateRow {
                 quantity: quantity.into(),
                 kind,

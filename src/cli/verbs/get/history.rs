@@ -13,7 +13,9 @@ use crate::verbs::get::json_document::JsonDocument;
 use crate::verbs::get::pages::PastArgs;
 use crate::verbs::get::view::{View, print_notes};
 use crate::verbs::selection::Selection;
+use sensorctl_gateway::api::Time;
 use sensorctl_gateway::api::history_csv;
+use sensorctl_gateway::api::kinds::SummaryKind;
 use sensorctl_gateway::api::model::{HistoryPage, HistoryRow};
 
 /// Prints the readings since a time.
@@ -78,7 +80,7 @@ pub(super) async fn run(
 /// Puts the times as people read them, once for all rows that share one.
 fn show_times(rows: &mut [HistoryRow]) {
     for same_time in rows.chunk_by_mut(|a, b| a.time == b.time) {
-        let shown = time::date_time(&same_time[0].time);
+        let shown = Time::from(time::date_time(&same_time[0].time).as_str());
         for row in same_time {
             row.time.clone_from(&shown);
         }
@@ -93,9 +95,9 @@ fn columns_of(first: &HistoryPage) -> Vec<Column<HistoryRow>> {
 
     let may_have = |has: fn(&HistoryRow) -> bool| first.next.is_some() || first.rows.iter().any(has);
     let mut columns = ROLLUP_COLUMNS.to_vec();
-    if may_have(|row| row.summary.as_deref().is_some_and(|summary| summary != "mean")) {
+    if may_have(|row| row.summary.as_ref().is_some_and(|summary| *summary != SummaryKind::Mean)) {
         columns[3] = number("value", mean);
-        columns.insert(4, text("is", |row| row.summary.clone().unwrap_or_default()));
+        columns.insert(4, text("is", |row| row.summary.clone().unwrap_or_default().to_string()));
     }
     if may_have(|row| row.note.is_some()) {
         columns.push(text("note", |row| row.note.clone().unwrap_or_default()));
@@ -104,12 +106,12 @@ fn columns_of(first: &HistoryPage) -> Vec<Column<HistoryRow>> {
 }
 
 const COLUMNS: &[Column<HistoryRow>] = &[
-    text("time", |row| row.time.clone()),
+    text("time", |row| row.time.to_string()),
     text("node", |row| row.node.clone()),
     text("channel", |row| row.channel.clone()),
     number("value", |row| or_dash(row.value.map(|value| value_text(value, row.sigma)))),
     text("unit", |row| row.unit.clone().unwrap_or_default()),
-    text("quality", |row| row.quality.clone()),
+    text("quality", |row| row.quality.to_string()),
     wide(text("region", |row| row.region.clone())),
     text("note", |row| row.note.clone().unwrap_or_default()),
 ];
@@ -119,7 +121,7 @@ fn mean(row: &HistoryRow) -> String {
 }
 
 const ROLLUP_COLUMNS: &[Column<HistoryRow>] = &[
-    text("from", |row| row.time.clone()),
+    text("from", |row| row.time.to_string()),
     text("node", |row| row.node.clone()),
     text("channel", |row| row.channel.clone()),
     number("mean", mean),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::print::escape;
+use sensorctl_gateway::api::Time;
 use sensorctl_gateway::api::model::HistoryPage;
 
 /// Where the rows begin in an indented page. Strings cannot contain it, since their line breaks are escaped.
@@ -44,7 +45,7 @@ impl JsonDocument {
     pub(super) fn end(
         self,
         silent: &[String],
-        missing_since: &BTreeMap<String, String>,
+        missing_since: &BTreeMap<String, Time>,
         notes: &[String],
     ) -> Option<String> {
         let all = HistoryPage {

@@ -23,6 +23,7 @@ use crate::verbs::get::pages::PastArgs;
 use crate::verbs::selection::{self, suggestions};
 use sensorctl_core::vec_map::VecMap;
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::kinds::GatewayState;
 use sensorctl_gateway::api::model::{ReadingRow, Readings};
 
 /// Maximum other regions listed with their reading counts.
@@ -99,7 +100,7 @@ async fn fetch(client: &Client, args: &GetArgs) -> Result<Readings, CliError> {
 
 /// Replaces `dead` by the word of `status`, which tells an unreachable gateway from a dead one.
 async fn mark_unreachable(client: &Client, rows: &mut [ReadingRow]) {
-    let is_dead = |row: &ReadingRow| row.liveness.as_deref() == Some("dead");
+    let is_dead = |row: &ReadingRow| row.liveness == Some(GatewayState::Dead);
     if !rows.iter().any(is_dead) {
         return;
     }
@@ -108,7 +109,7 @@ async fn mark_unreachable(client: &Client, rows: &mut [ReadingRow]) {
     let states: VecMap<&str, &str> = status.nodes.iter().map(|node| (node.id.as_str(), node.state())).collect();
     for row in rows.iter_mut().filter(|row| is_dead(row)) {
         if let Some(state) = states.get(row.node.as_str()) {
-            row.liveness = Some((*state).to_owned());
+            row.liveness = Some((*state).into());
         }
     }
 }
@@ -147,7 +148,7 @@ pub(crate) const COLUMNS: &[Column<ReadingRow>] = &[
     number("value", |row| or_dash(row.value.map(|value| value_text(value, row.sigma)))),
     text("unit", |row| row.unit.clone().unwrap_or_default()),
     number("age", |row| duration_ms(row.age_ms)),
-    text("quality", |row| row.quality.clone()),
+    text("quality", |row| row.quality.to_string()),
     wide(text("region", |row| row.region.clone())),
     wide(number("sigma", |row| or_dash(row.sigma))),
     wide(text("time", |row| time::date_time(&row.time))),
@@ -157,8 +158,8 @@ pub(crate) const COLUMNS: &[Column<ReadingRow>] = &[
 
 /// The gateway's name, with its state in brackets unless it is alive: its readings may look good but be stale.
 fn gateway_label(reading: &ReadingRow) -> String {
-    match reading.liveness.as_deref() {
-        None | Some("alive") => reading.node.clone(),
+    match &reading.liveness {
+        None | Some(GatewayState::Alive) => reading.node.clone(),
         Some(other) => format!("{} ({other})", reading.node),
     }
 }

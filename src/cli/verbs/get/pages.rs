@@ -13,6 +13,7 @@ use crate::error::CliError;
 use crate::print::output::print_note;
 use crate::print::time::{self, Since};
 use sensorctl_core::pattern::Pattern;
+use sensorctl_gateway::api::Time;
 use sensorctl_gateway::api::history_page::{Page, PageRow};
 use sensorctl_gateway::api::model::HistoryPage;
 use sensorctl_gateway::api::request::Call;
@@ -47,7 +48,7 @@ pub(crate) struct Pages<'a> {
     calibrated: BTreeSet<String>,
     /// Gateways whose readings could not be fetched.
     pub silent: Vec<String>,
-    pub(super) missing_since: BTreeMap<String, String>,
+    pub(super) missing_since: BTreeMap<String, Time>,
     /// The notes that were printed.
     pub(super) notes: Vec<String>,
     /// Whether rows without readings are kept.

@@ -15,6 +15,7 @@ use crate::print::time::Since;
 use crate::verbs::get::pages::PastArgs;
 use crate::verbs::get::view::View;
 use crate::verbs::selection::Selection;
+use sensorctl_gateway::api::kinds::SummaryKind;
 use sensorctl_gateway::api::model::HistoryRow;
 
 /// All values are held in memory, since the last one may add a column.
@@ -88,7 +89,8 @@ fn columns(all: BTreeMap<String, Series>) -> Vec<(String, Column)> {
 
 /// A sensor that changes its unit has a column for each.
 fn heading(row: &HistoryRow) -> String {
-    let summary = row.summary.iter().filter(|summary| *summary != "mean").map(|summary| format!(" {summary}"));
+    let summary =
+        row.summary.iter().filter(|summary| **summary != SummaryKind::Mean).map(|summary| format!(" {summary}"));
     let details: String = summary.chain(row.unit.iter().map(|unit| format!(" ({unit})"))).collect();
     escape::cell(format!("{}:{}{details}", row.node, row.channel))
 }

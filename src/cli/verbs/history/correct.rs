@@ -19,9 +19,11 @@ use crate::verbs::selection::suggestions;
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::series::Declared;
 use sensorctl_core::vec_map::VecMap;
+use sensorctl_gateway::api::Time;
 use sensorctl_gateway::api::corrections::Correction;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::gap::Gap;
+use sensorctl_gateway::api::kinds::GatewayState;
 use sensorctl_gateway::api::model::HistoryRow;
 use sensorctl_gateway::formats::json::PushReading;
 
@@ -72,8 +74,8 @@ struct Affected {
     node: String,
     channel: String,
     readings: u64,
-    first: String,
-    last: String,
+    first: Time,
+    last: Time,
 }
 
 #[derive(Serialize)]
@@ -161,7 +163,7 @@ impl Selection<'_> {
                     channel,
                     readings: 0,
                     first: time.clone(),
-                    last: String::new(),
+                    last: Time::default(),
                 });
                 affected.readings += 1;
                 affected.last = time;
@@ -211,7 +213,8 @@ impl Corrector<'_> {
             let HistoryRow { node, region, .. } = &of_node[0];
             let is_near = status.home() == Some(region);
             let gateway = status.nodes.iter().find(|known| known.id == *node);
-            let is_offline = gateway.is_none_or(|gateway| matches!(gateway.liveness.as_str(), "dead" | "left"));
+            let is_offline =
+                gateway.is_none_or(|gateway| matches!(gateway.liveness, GatewayState::Dead | GatewayState::Left));
             let gone = (is_near && is_offline).then(|| node.clone());
 
             let mut strike = Vec::<(String, Vec<u64>)>::new();
@@ -244,8 +247,8 @@ impl Corrector<'_> {
             let HistoryRow { time, value, unit, sigma, quality, note, interval_s, kind, quantity, .. } = row.clone();
             let channel = channel.to_owned();
             let value = value.map(Into::into);
-            let time = Some(time);
-            let quality = Some(quality);
+            let time = Some(time.into());
+            let quality = Some(quality.to_string());
             let reading =
                 PushReading { channel, value, unit, sigma, quality, note, time, device: None, recorded: false };
             let declared = Declared { interval_s, kind, quantity };
@@ -265,7 +268,7 @@ impl Corrector<'_> {
 
 /// The time of a row, in milliseconds since 1970.
 pub(crate) fn millis(row: &HistoryRow) -> Option<i64> {
-    row.time.parse().ok().map(Timestamp::as_millisecond)
+    row.time.timestamp().map(Timestamp::as_millisecond)
 }
 
 pub(crate) async fn strike(cx: &Context, args: StrikeArgs) -> Result<(), CliError> {
@@ -387,7 +390,7 @@ pub(crate) async fn rename(cx: &Context, args: RenameArgs) -> Result<(), CliErro
 
 /// Fails if `target` has other readings at the timestamps of `rows`.
 async fn refuse_clashes(client: &Client, target: &str, rows: &[HistoryRow]) -> Result<(), CliError> {
-    let [since, last] = [rows.first(), rows.last()].map(|row| row?.time.parse::<Timestamp>().ok());
+    let [since, last] = [rows.first(), rows.last()].map(|row| row?.time.timestamp());
     let (Some(since), Some(last)) = (since, last) else { return Ok(()) };
 
     let values: VecMap<&str, Option<f64>> = rows.iter().map(|row| (row.time.as_str(), row.value)).collect();

@@ -9,6 +9,7 @@ use crate::verbs::checkpoint::CheckpointId;
 use sensorctl_core::id::{ChainId, Hash};
 use sensorctl_core::series::Header;
 use sensorctl_core::vec_map::VecSet;
+use sensorctl_gateway::api::Time;
 use sensorctl_gateway::api::rfc3339;
 
 /// A block that was altered or lost after sealing.
@@ -21,9 +22,9 @@ pub(super) struct BrokenBlock {
     /// Its number in that chain.
     pub block: u64,
     /// Its earliest time according to its header; null if the block is missing.
-    pub from: Option<String>,
+    pub from: Option<Time>,
     /// The block's latest time.
-    pub to: Option<String>,
+    pub to: Option<Time>,
     /// The mismatch.
     pub why: String,
 }
@@ -155,7 +156,7 @@ mod tests {
 
     /// Each of these blocks is referenced by the checkpoint with the same number.
     fn references_to(headers: &[Header], numbers: &[u64]) -> BTreeMap<u64, Vec<(Hash, CheckpointId)>> {
-        let by = |index| CheckpointId { index, hash: String::new(), taken_at: String::new() };
+        let by = |index| CheckpointId { index, hash: String::new(), taken_at: Time::default() };
         numbers.iter().map(|n| (*n, vec![(headers[*n as usize - 1].id(), by(*n))])).collect()
     }
 

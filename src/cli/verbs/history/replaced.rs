@@ -11,6 +11,7 @@ use crate::error::CliError;
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::series::{self, Header, Series};
 use sensorctl_core::time::Wall;
+use sensorctl_gateway::api::Time;
 use sensorctl_gateway::api::rfc3339;
 
 /// Samples compared per pass, assuming they are spread evenly over time.
@@ -22,8 +23,8 @@ pub(super) struct Replaced {
     pub node: String,
     pub channel: String,
     pub readings: u64,
-    pub first: String,
-    pub last: String,
+    pub first: Time,
+    pub last: Time,
 }
 
 /// A block or a tail segment.

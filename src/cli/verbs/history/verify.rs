@@ -29,6 +29,7 @@ use sensorctl_core::series::{Header, Kind as BlockKind};
 use sensorctl_core::system::CORRECTION;
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
+use sensorctl_gateway::api::Time;
 use sensorctl_gateway::api::corrections::CorrectionRecord;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::gap::Gap;
@@ -84,7 +85,7 @@ impl Verified {
 
 #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
 struct ListedCorrection {
-    time: String,
+    time: Time,
     node: String,
     #[serde(flatten)]
     record: CorrectionRecord,

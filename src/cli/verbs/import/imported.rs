@@ -13,6 +13,7 @@ use sensorctl_core::lookup::Lookup;
 use sensorctl_core::reading::Quality;
 use sensorctl_core::reading::note::Note;
 use sensorctl_core::series::Declared;
+use sensorctl_gateway::api::kinds::ReadingQuality;
 use sensorctl_gateway::api::model::HistoryRow;
 use sensorctl_gateway::formats::logger::LoggerError;
 
@@ -184,7 +185,7 @@ fn unit_hash(value: Option<f64>, unit: Option<&str>) -> Option<NonZeroU32> {
 
 /// Whether a stored reading is usable, or has only a mark of the gateway's diagnosis that writing it again leaves.
 fn arrived_usable(row: &HistoryRow) -> bool {
-    if row.quality != Quality::Uncertain.as_str() {
+    if row.quality != ReadingQuality::Uncertain {
         return row.is_good();
     }
     let note = row.note.as_deref();

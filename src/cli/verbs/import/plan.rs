@@ -18,6 +18,7 @@ use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::id::{Channel, Hash};
 use sensorctl_core::lookup::Lookup;
 use sensorctl_core::series::Declared;
+use sensorctl_gateway::api::Time;
 use sensorctl_gateway::api::rfc3339;
 
 /// What an import would write.
@@ -27,8 +28,8 @@ pub(super) struct Plan {
     /// Number of readings.
     pub readings: u64,
     /// Times of the earliest and the latest reading.
-    first: Option<String>,
-    last: Option<String>,
+    first: Option<Time>,
+    last: Option<Time>,
     /// The zone of the times, if it had to be assumed.
     assumed_timezone: Option<String>,
     /// The zone that the table states, if it differs from this machine's.

@@ -16,6 +16,7 @@ use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Wall;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::import::{ImportBatch, ImportReply};
+use sensorctl_gateway::api::kinds::ErrorKind;
 use sensorctl_gateway::api::model::StreamReply;
 
 /// Request timeout, longer than the gateway's disk timeout.
@@ -90,7 +91,7 @@ async fn deliver(
 ) -> Result<ImportReply, CliError> {
     match request(client, &body, is_export).await {
         // The gateway runs, and has waited long enough for a confirmation.
-        Err(error) if error.is("timeout") => {
+        Err(error) if error.is(ErrorKind::Timeout) => {
             Err(CliError::from(error)
                 .hint("`sensorctl status` shows what is wrong; it is safe to import the file again"))
         }
@@ -114,7 +115,7 @@ async fn request(client: &Client, body: &[u8], is_export: bool) -> Result<Respon
 
 async fn reply_of(response: Result<Response, RequestError>) -> Result<ImportReply, CliError> {
     let answer = match response {
-        Err(error) if error.is("busy") => return Err(CliError::unreachable(CliError::from(error).message)),
+        Err(error) if error.is(ErrorKind::Busy) => return Err(CliError::unreachable(CliError::from(error).message)),
         answer => answer?,
     };
 

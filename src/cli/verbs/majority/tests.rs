@@ -18,7 +18,7 @@ pub(in crate::verbs) fn fleet(regions: &[(&str, &str)]) -> Status {
             nodes.push(NodeStatus {
                 id: format!("{region}-{number}"),
                 region: region.to_owned(),
-                liveness: liveness.to_owned(),
+                liveness: liveness.into(),
                 voter: "VvS".contains(letter),
                 ..NodeStatus::default()
             });

@@ -11,6 +11,7 @@ use crate::client::Client;
 use crate::error::CliError;
 use crate::verbs::majority::{has_majority, is_top_majority, region_named, voters_off, voting_regions};
 use crate::verbs::status;
+use sensorctl_gateway::api::kinds::ClusterMode;
 use sensorctl_gateway::api::model::Status;
 
 /// How long voters have to be off. A gateway that has just started has not heard from all of them yet.
@@ -58,7 +59,7 @@ pub(crate) async fn until(
 fn is_admitted(status: &Status, region: &str) -> bool {
     let others = || status.nodes.iter().filter(|node| node.id != status.answered_by);
     // Without a top level, a gateway lists its own region even if the cluster has not added that yet.
-    let has_region = if status.mode == "hierarchical" {
+    let has_region = if status.mode == ClusterMode::Hierarchical {
         region_named(status, region).is_some()
     } else {
         others().any(|node| node.region == region)

@@ -22,6 +22,7 @@ use crate::verbs::membership::{Gateway, arrival, free_ports_for, new_disk_note, 
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::roster::{NotAdmitted, Roster, Welcome};
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::kinds::ErrorKind;
 use sensorctl_runtime::access::{ClusterIdentity, Identity, Kind, Token};
 use sensorctl_runtime::history::lost;
 use sensorctl_runtime::transport;
@@ -165,7 +166,7 @@ async fn allow_vote(client: &Client, node: &str) -> bool {
     let attempt = async || match client.try_command(&endpoints::ALLOW_VOTER.at(node), JOIN_TIMEOUT).await {
         Ok(_) => Some(()),
         // An outpost never votes. Other failures pass once the leader knows the gateway.
-        Err(error) => (error.is("refused") || error.is("forbidden")).then_some(()),
+        Err(error) => (error.is(ErrorKind::Refused) || error.is(ErrorKind::Forbidden)).then_some(()),
     };
     poll::until(JOIN_TIMEOUT, attempt).await.is_some()
 }

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use crate::print::output::printable;
+use sensorctl_gateway::api::Time;
 use sensorctl_gateway::api::monitor::MessageRow;
 
 /// The most frequent types are named, and the others counted together.
@@ -15,7 +16,7 @@ pub(super) struct Summary {
     /// How many of them a partition has held back.
     held: u64,
     /// The time of the newest message.
-    time: String,
+    time: Time,
 }
 
 impl Summary {
@@ -26,7 +27,7 @@ impl Summary {
     }
 
     /// The time and the text of the summary of all messages since the last call; `None` if there were none.
-    pub(super) fn take(&mut self) -> Option<(String, String)> {
+    pub(super) fn take(&mut self) -> Option<(Time, String)> {
         let Self { counts, held, time } = std::mem::take(self);
         let mut counts = Vec::from_iter(counts);
         counts.sort_by_key(|(_, count)| Reverse(*count));

@@ -18,6 +18,7 @@ use crate::values::{Measured, measured, number, seconds};
 use crate::verbs::put::duplicates::Duplicates;
 use sensorctl_core::spelling::encode;
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::kinds::ErrorKind;
 use sensorctl_gateway::api::model::PutReply;
 use sensorctl_gateway::formats::json::{Given, PushReading};
 
@@ -93,7 +94,7 @@ pub(crate) async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
     let reply = client.try_command(&write.json(&reading), answer_timeout).await;
     let again = "it is safe to write it again; `sensorctl status` shows what is wrong";
     let reply = reply.map_err(|error| match error {
-        error if error.is("timeout") => CliError::from(error).hint(again),
+        error if error.is(ErrorKind::Timeout) => CliError::from(error).hint(again),
         error => error.into(),
     })?;
 

@@ -23,6 +23,7 @@ use crate::verbs::reload;
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::fleet::Reloaded;
+use sensorctl_gateway::api::kinds::ErrorKind;
 use sensorctl_gateway::api::model::{ReadingRow, Readings};
 use sensorctl_gateway::config::{RawNode, SourceConfig, load};
 
@@ -245,7 +246,7 @@ impl Edit {
                 print_notes(warnings);
                 Ok(format!("{node} runs the source {name}, which is in {file}"))
             }
-            Err(error) if error.is("config") => {
+            Err(error) if error.is(ErrorKind::Config) => {
                 replace(&self.path, &self.after, &self.before)?;
                 Err(reload::with_exit_code(error).hint("the source was not added"))
             }

@@ -13,6 +13,7 @@ use crate::verbs::gateway_file::{self, API_TIMEOUT, find_gateway, replace};
 use crate::verbs::reload;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::fleet::Reloaded;
+use sensorctl_gateway::api::kinds::ErrorKind;
 use sensorctl_gateway::config::SourceConfig;
 
 #[derive(Args)]
@@ -53,7 +54,7 @@ pub(super) async fn run(cx: &Context, RemoveArgs { name, config }: &RemoveArgs) 
             ));
             Ok(())
         }
-        Err(error) if error.is("config") => {
+        Err(error) if error.is(ErrorKind::Config) => {
             replace(&path, &after, &before)?;
             Err(reload::with_exit_code(error).hint("the source was not removed"))
         }

@@ -158,7 +158,7 @@ impl Trial<'_> {
             value: row.value,
             unit: row.unit,
             sigma: row.sigma,
-            quality: row.quality,
+            quality: row.quality.to_string(),
             note: row.note,
         });
         Ok(self.outcome(rows.collect(), status))
@@ -168,7 +168,7 @@ impl Trial<'_> {
     async fn status_at(&self, client: &Client) -> Result<(String, SourceStatus), CliError> {
         let Sources { node, sources, .. } = client.get(&endpoints::SENSORS, API_TIMEOUT).await?;
         let name = self.config.name();
-        match sources.into_iter().find(|source| source.name == name && source.kind == self.config.kind()) {
+        match sources.into_iter().find(|source| source.name == name && source.kind == self.config.kind().into()) {
             Some(status) => Ok((node, status)),
             None => Err(CliError::failed(format!("{node} does not run the source {name}"))),
         }

@@ -18,6 +18,7 @@ use crate::poll;
 use crate::print::output::print_note;
 use crate::values::seconds;
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::kinds::{ClusterMode, GatewayRole};
 use sensorctl_gateway::api::model::{NodeStatus, Status};
 use sensorctl_gateway::api::problem::{Code, Problem, texts};
 use sensorctl_gateway::api::request::Call;
@@ -168,9 +169,9 @@ pub(crate) fn crosses_metered_link(status: &Status, home: Option<&String>, regio
 /// Clears a leader that is gone or reports that it does not lead, overriding the stale view of others.
 fn clear_stale_leader(status: &mut Status) {
     let Some(leader) = status.leader.clone() else { return };
-    let hierarchical = status.mode == "hierarchical";
+    let hierarchical = status.mode == ClusterMode::Hierarchical;
     let may_lead = status.nodes.iter().filter(|node| node.id == leader).any(|node| {
-        let leads = if hierarchical { node.own.leads_top } else { node.own.role.as_deref() == Some("leader") };
+        let leads = if hierarchical { node.own.leads_top } else { node.own.role == Some(GatewayRole::Leader) };
         // A live node that did not respond in time may still be the leader.
         let is_silent = node.own.role.is_none() && node.is_alive();
         leads || is_silent

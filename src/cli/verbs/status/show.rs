@@ -11,6 +11,7 @@ use crate::print::order::natural;
 use crate::print::output::{Column, Format, duration_ms, number, or_dash, printable, size, text, until_full, wide};
 use crate::print::{fields, output, time, wrap};
 use crate::verbs::status::fleet;
+use sensorctl_gateway::api::kinds::ClusterMode;
 use sensorctl_gateway::api::model::{NodeStatus, RegionStatus, Status};
 use sensorctl_gateway::text::{and_more, counted};
 
@@ -66,7 +67,7 @@ pub fn print(format: Format, status: &Status) -> Result<(), CliError> {
     let wide = format == Format::Wide;
     let gateways = if fleet::is_large(status) && !wide {
         fleet::regions(status) + "\n"
-    } else if status.mode == "hierarchical" {
+    } else if status.mode == ClusterMode::Hierarchical {
         tree(status, wide)
     } else {
         table(status, &status.nodes, wide, 0) + "\n"
@@ -222,7 +223,7 @@ fn region_heading(region: &RegionStatus, checkpoint: Option<(u64, u64)>, is_aske
 /// The first lines: the cluster and its leader, the newest checkpoint and the versions, and the extent of the history.
 fn summary(status: &Status, wide: bool) -> String {
     let id = status.cluster.id.as_ref().map_or_else(|| "not formed yet".to_owned(), |id| short(id).to_owned());
-    let hierarchical = status.mode == "hierarchical";
+    let hierarchical = status.mode == ClusterMode::Hierarchical;
     let mut text = format!("cluster \x1b[1m{}\x1b[0m ({id}), ", printable(&status.cluster.name));
     let what = if hierarchical { "top-level leader" } else { "flat, leader" };
     let _ = match &status.leader {

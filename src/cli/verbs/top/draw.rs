@@ -15,6 +15,7 @@ use crate::verbs::top::readings::Trend;
 use crate::verbs::top::{Focus, Top};
 use crate::verbs::{fuse, status};
 use sensorctl_core::vec_map::VecMap;
+use sensorctl_gateway::api::kinds::{GatewayRole, GatewayState};
 use sensorctl_gateway::api::model::{EstimateRow, NodeStatus};
 use sensorctl_runtime::clock::machine_micros;
 
@@ -202,15 +203,15 @@ fn right(text: impl Into<Text<'static>>) -> Cell<'static> {
 }
 
 fn gateway(node: &NodeStatus) -> Row<'static> {
-    let liveness = match node.liveness.as_str() {
-        "alive" => Style::default().fg(Color::Green),
-        "suspect" => Style::default().fg(Color::Yellow),
-        "left" => GREY,
+    let liveness = match node.liveness {
+        GatewayState::Alive => Style::default().fg(Color::Green),
+        GatewayState::Suspect => Style::default().fg(Color::Yellow),
+        GatewayState::Left => GREY,
         _ => Style::default().fg(Color::Red),
     };
-    let role = match node.own.role.as_deref() {
-        Some("leader") => Cell::from("leader").bold(),
-        role => Cell::from(or_dash(role)),
+    let role = match &node.own.role {
+        Some(GatewayRole::Leader) => Cell::from("leader").bold(),
+        role => Cell::from(or_dash(role.as_ref())),
     };
     Row::new([
         Cell::from(node.id.clone()),
@@ -244,7 +245,7 @@ fn texts(trend: &Trend, liveness: &str, now_us: u64) -> [String; 6] {
         row.value.map_or_else(|| NONE.to_owned(), |value| value_text(value, row.sigma)),
         row.unit.clone().unwrap_or_default(),
         duration_ms(trend.age_ms(now_us)),
-        row.quality.clone(),
+        row.quality.to_string(),
     ]
 }
 

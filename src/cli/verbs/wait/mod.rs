@@ -288,7 +288,7 @@ mod tests {
             status.nodes.push(NodeStatus {
                 id: format!("gw-{number}"),
                 region: region.to_owned(),
-                liveness: state.replace("silent", "dead"),
+                liveness: state.replace("silent", "dead").as_str().into(),
                 unreachable: state == "silent",
                 voter: true,
                 ..NodeStatus::default()

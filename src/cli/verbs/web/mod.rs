@@ -27,6 +27,7 @@ use crate::error::CliError;
 use crate::print::output::print_note;
 use crate::print::time;
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::kinds::ErrorKind;
 use sensorctl_gateway::api::model::{ApiError, ApiErrorBody};
 use sensorctl_gateway::api::request;
 use sensorctl_gateway::http::auth::origin::OriginCheck;
@@ -144,7 +145,7 @@ async fn answer(State(web): State<Web>, ConnectInfo(visitor): ConnectInfo<Visito
         let why = "this page is for the user who runs `sensorctl web`";
         return refuse(
             StatusCode::FORBIDDEN,
-            "forbidden",
+            ErrorKind::Forbidden,
             why,
             Some("run it yourself, with a token of your own".to_owned()),
         );
@@ -162,12 +163,12 @@ async fn answer(State(web): State<Web>, ConnectInfo(visitor): ConnectInfo<Visito
     {
         request::Request { body, ..endpoints::TRY_ALARMS.request }
     } else {
-        return refuse(StatusCode::METHOD_NOT_ALLOWED, "bad_request", "`sensorctl web` only reads", None);
+        return refuse(StatusCode::METHOD_NOT_ALLOWED, ErrorKind::BadRequest, "`sensorctl web` only reads", None);
     };
 
     match web.ask(request).await {
         Ok(answer) => forward(answer),
-        Err(error) => refuse(StatusCode::BAD_GATEWAY, "unreachable", &error.message, error.hint),
+        Err(error) => refuse(StatusCode::BAD_GATEWAY, ErrorKind::Unreachable, &error.message, error.hint),
     }
 }
 
@@ -195,7 +196,7 @@ fn forward(answer: reqwest::Response) -> Response {
     passed
 }
 
-fn refuse(status: StatusCode, kind: &str, message: &str, hint: Option<String>) -> Response {
-    let error = ApiError { kind: kind.to_owned(), message: message.to_owned(), hint, api: None, cause: None };
+fn refuse(status: StatusCode, kind: ErrorKind, message: &str, hint: Option<String>) -> Response {
+    let error = ApiError { kind, message: message.to_owned(), hint, api: None, cause: None };
     (status, Json(ApiErrorBody { error })).into_response()
 }

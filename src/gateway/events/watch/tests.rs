@@ -1,6 +1,7 @@
 use serde_json::json;
 
 use super::*;
+use crate::api::kinds::EventKind;
 use crate::config::{NodeConfig, Overrides};
 use crate::gateway::Gateway;
 use sensorctl_core::time::Mono;
@@ -20,7 +21,7 @@ async fn a_gateway_logs_the_leader() {
         let mut ticks = tokio::time::interval(Duration::from_millis(50));
         loop {
             ticks.tick().await;
-            if let Some(event) = events.newest(1, |event| event.kind == "leader").pop() {
+            if let Some(event) = events.newest(1, |event| event.kind == EventKind::Leader).pop() {
                 return event;
             }
         }

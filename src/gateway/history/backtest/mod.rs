@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use crate::api::backtest::{BacktestReport, Gap};
 use crate::api::history_page::PageRow;
+use crate::api::kinds::SummaryKind;
 use crate::history::Record;
 use crate::history::cursor::{Cursor, PageSource};
 use crate::history::gap_search::{LOOKBACK, earlier_rows};
@@ -135,7 +136,7 @@ impl Backtest {
             && summary.inferred_interval_s.is_none()
             && summary.excluded == Some(0)
             && (summary.marked.is_none() || summary.marked == summary.count)
-            && matches!(summary.summary.as_deref(), Some("mean" | "increase" | "sum"));
+            && matches!(summary.summary, Some(SummaryKind::Mean | SummaryKind::Increase | SummaryKind::Sum));
 
         let record = self.sensors.record(row)?;
         let pause_max = self.ttl(&record);

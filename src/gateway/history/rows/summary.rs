@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::blank;
 use crate::api::history_page::PageRow;
+use crate::api::kinds::SummaryKind;
 use crate::api::model::HistoryRow;
 use crate::api::rfc3339;
 use crate::history::spacing::Spacing;
@@ -118,11 +119,11 @@ fn summary_row(source: &Source, region: &str, row: &Row, profile: Profile, mut n
         }
 
         let (summary, value) = summarize(row, values, profile, &mut notes);
-        if notes.has_other_ttl && matches!(summary, "mean" | "direction") {
+        if notes.has_other_ttl && matches!(summary, SummaryKind::Mean | SummaryKind::Direction) {
             notes.warn("summed up with another ttl, and only hours are left");
         }
         history_row = HistoryRow {
-            summary: Some(summary.to_owned()),
+            summary: Some(summary),
             value,
             count: Some(values.count),
             min: Some(values.min),
@@ -145,7 +146,7 @@ fn summary_row(source: &Source, region: &str, row: &Row, profile: Profile, mut n
         Some(_) => Quality::Good,
     };
     let note = (!notes.texts.is_empty()).then(|| notes.texts.join("; "));
-    HistoryRow { quality: quality.as_str().to_owned(), note, ..history_row }
+    HistoryRow { quality: quality.into(), note, ..history_row }
 }
 
 /// What goes into the note and the quality of a row.
@@ -183,7 +184,7 @@ impl Notes {
 }
 
 /// How a row's values are summed up, as the API names it, and the result. That depends on the channel's kind.
-fn summarize(row: &Row, values: &Summary, profile: Profile, notes: &mut Notes) -> (&'static str, Option<f64>) {
+fn summarize(row: &Row, values: &Summary, profile: Profile, notes: &mut Notes) -> (SummaryKind, Option<f64>) {
     const SET_KIND: &str = "set kind = \"counter\", or \"sum\" if each value is the amount of its interval";
     let detail = row.detail.unwrap_or_default();
     let tally = detail.tally.unwrap_or_default();
@@ -197,7 +198,7 @@ fn summarize(row: &Row, values: &Summary, profile: Profile, notes: &mut Notes) -
             if tally.sum.is_none() {
                 notes.warn("estimated from means that were stored before the channel was a sum");
             }
-            ("sum", without_noise(tally.sum.unwrap_or(values.mean * values.count as f64)))
+            (SummaryKind::Sum, without_noise(tally.sum.unwrap_or(values.mean * values.count as f64)))
         }
         Quantity::Counter => {
             if tally.falls > 0 && profile.kind_origin == KindOrigin::Guessed {
@@ -205,17 +206,17 @@ fn summarize(row: &Row, values: &Summary, profile: Profile, notes: &mut Notes) -
             } else if tally.falls > 0 {
                 notes.texts.push(format!("resets: {}", tally.falls));
             }
-            ("increase", row.increase().and_then(without_noise))
+            (SummaryKind::Increase, row.increase().and_then(without_noise))
         }
         _ if profile.turn(values.unit.as_deref()).is_some() => {
             if detail.resultant < RESULTANT_MIN {
                 notes.warn("the directions cancel each other out");
-                return ("direction", None);
+                return (SummaryKind::Direction, None);
             }
-            ("direction", Some(values.mean))
+            (SummaryKind::Direction, Some(values.mean))
         }
-        kind if is_switch || kind == Quantity::State => ("share", Some(values.mean)),
-        _ => ("mean", Some(values.mean)),
+        kind if is_switch || kind == Quantity::State => (SummaryKind::Share, Some(values.mean)),
+        _ => (SummaryKind::Mean, Some(values.mean)),
     }
 }
 

@@ -23,6 +23,7 @@ use axum::response::{IntoResponse, Response};
 use glob::Pattern;
 use tracing::debug;
 
+use crate::api::kinds::ErrorKind;
 use crate::http::error::Failure;
 
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
@@ -153,7 +154,7 @@ impl From<Refused> for Failure {
             _ => ("Sec-Fetch-Site", page, "to take requests from pages of a site, list its name"),
         };
         let hint = format!("{remedy} in node.api_hosts of this gateway's configuration");
-        Self::new(StatusCode::FORBIDDEN, "forbidden", format!("`{name}: {value}` {why}")).hint(hint)
+        Self::new(StatusCode::FORBIDDEN, ErrorKind::Forbidden, format!("`{name}: {value}` {why}")).hint(hint)
     }
 }
 

@@ -4,6 +4,7 @@ use axum::http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 
+use crate::api::kinds::ErrorKind;
 use crate::http::auth::auth_failures::WINDOW;
 use crate::http::error::Failure;
 use sensorctl_core::id::NodeId;
@@ -90,9 +91,9 @@ impl Refusal {
         };
 
         let kind = match status {
-            StatusCode::UNAUTHORIZED => "unauthorized",
-            StatusCode::FORBIDDEN => "forbidden",
-            _ => "too_many",
+            StatusCode::UNAUTHORIZED => ErrorKind::Unauthorized,
+            StatusCode::FORBIDDEN => ErrorKind::Forbidden,
+            _ => ErrorKind::TooMany,
         };
         let mut answer = Failure::new(status, kind, message).hint(hint).into_response();
 

@@ -5,10 +5,10 @@
 
 use std::ops::Range;
 
+use crate::api::Time;
 use crate::api::gap::Gap;
 use crate::api::model::HistoryPage;
 use crate::api::rfc3339;
-use crate::history::parse_time;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::time::Wall;
 
@@ -21,6 +21,6 @@ pub(super) fn describe(node: &NodeId, period: &Range<Wall>) -> (String, Wall) {
 pub(super) fn take(page: &mut HistoryPage) -> Option<(String, Wall)> {
     let at = page.silent.iter().position(|name| matches!(Gap::parse(name), Gap::Deleted { .. }))?;
     let name = page.silent.remove(at);
-    let since = page.missing_since.get(&name).and_then(|time| parse_time(time)).unwrap_or_default();
+    let since = page.missing_since.get(&name).and_then(Time::wall).unwrap_or_default();
     Some((name, since))
 }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use crate::api::Time;
 use crate::api::history_page::{Page, PageRow};
 use crate::history::local::HistoryRequest;
-use crate::history::parse_time;
 use crate::http::error::Failure;
 use crate::http::state::Api;
 use sensorctl_core::pattern::Pattern;
@@ -44,7 +44,7 @@ pub(super) fn merge(Page { head, rows }: &mut Page, mut other: Page, former: &Fo
     rows.splice(..0, other.rows);
 
     head.next = head.next.take().into_iter().chain(other.head.next).min();
-    if let Some(next) = head.next.as_deref().and_then(parse_time) {
+    if let Some(next) = head.next.as_ref().and_then(Time::wall) {
         rows.retain(|row| row.time < next);
     }
     rows.sort_by(|a, b| a.key().cmp(&b.key()));

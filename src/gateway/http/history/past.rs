@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::api::Time;
 use crate::api::history_page::{Page, PageRow};
 use crate::fusion::EstimateFilter;
 use crate::history::cursor::{Cursor, PageSource};
@@ -12,7 +13,6 @@ use crate::history::gap_search::{GapSearch, earlier_rows, one_span};
 use crate::history::gaps::Gaps;
 use crate::history::local::{HistoryRequest, Rows};
 use crate::history::members::{self, Members};
-use crate::history::parse_time;
 use crate::history::replay::Replay;
 use crate::history::sensors::Sensors;
 use crate::http::error::Failure;
@@ -326,6 +326,6 @@ impl PageSource for ClusterHistory<'_> {
             self.completeness.silent.extend(head.silent);
             self.completeness.notes.extend(head.notes);
         }
-        Ok((rows, head.next.as_deref().and_then(parse_time).or(Some(until))))
+        Ok((rows, head.next.as_ref().and_then(Time::wall).or(Some(until))))
     }
 }

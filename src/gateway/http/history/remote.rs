@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use tokio::net::TcpStream;
 
+use crate::api::Time;
 use crate::api::endpoints;
 use crate::api::gap::Gap;
 use crate::api::history_page::Page;
@@ -15,7 +16,6 @@ use crate::api::model::HistoryPage;
 use crate::api::request::Call;
 use crate::api::rfc3339;
 use crate::history::local::{HistoryRequest, Rows};
-use crate::history::parse_time;
 use crate::http::error::Failure;
 use crate::http::history::deleted;
 use crate::http::remote::{self, AT_ONCE, info_of, regions};
@@ -96,7 +96,7 @@ pub(super) async fn query_peers(
 
     for (_, _, Page { head: mut page, rows }) in far.answers {
         for name in std::mem::take(&mut page.silent) {
-            let since = page.missing_since.get(&name).and_then(|time| parse_time(time));
+            let since = page.missing_since.get(&name).and_then(Time::wall);
             missing.insert(name, since.unwrap_or(request.since));
         }
         notes.append(&mut page.notes);
@@ -121,7 +121,7 @@ async fn query_source(api: &Api, request: &HistoryRequest, source: Source, local
     while let Some((node, until)) = inquiry.next_request() {
         let call = page_call(request, &pattern, until.min(end)).with("here", true);
         let Ok(Page { head: mut page, rows }) = remote::json(api, node, &call, TIMEOUT).await else { continue };
-        let synced = page.covered_until.get(origin.as_str()).and_then(|time| parse_time(time));
+        let synced = page.covered_until.get(origin.as_str()).and_then(Time::wall);
         if let Some(theirs) = deleted::take(&mut page) {
             inquiry.on_deleted(node);
             deletion.get_or_insert(theirs);
@@ -196,12 +196,12 @@ fn page_call(request: &HistoryRequest, pattern: &str, until: Wall) -> Call<Page>
 
 fn watermarks(page: &HistoryPage) -> BTreeMap<NodeId, Watermark> {
     let parsed = page.watermarks.iter().filter_map(|(node, mark)| {
-        let stopped_start = mark.stopped_start.as_deref().and_then(parse_time);
-        Some((NodeId::new(node).ok()?, Watermark { time: parse_time(&mark.time)?, stopped_start }))
+        let stopped_start = mark.stopped_start.as_ref().and_then(Time::wall);
+        Some((NodeId::new(node).ok()?, Watermark { time: mark.time.wall()?, stopped_start }))
     });
     parsed.collect()
 }
 
 fn next(page: &HistoryPage) -> Option<Wall> {
-    page.next.as_deref().and_then(parse_time)
+    page.next.as_ref().and_then(Time::wall)
 }

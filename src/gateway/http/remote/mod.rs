@@ -14,6 +14,7 @@ use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use serde::de::DeserializeOwned;
 
+use crate::api::kinds::ErrorKind;
 use crate::api::model::ApiErrorBody;
 use crate::api::request::{Call, Request};
 use crate::http::error::{Failure, NoLeader};
@@ -48,7 +49,7 @@ impl RemoteError {
 
 impl From<RemoteError> for Failure {
     fn from(error: RemoteError) -> Self {
-        Self::new(StatusCode::BAD_GATEWAY, "unreachable", error.why)
+        Self::new(StatusCode::BAD_GATEWAY, ErrorKind::Unreachable, error.why)
             .hint("`sensorctl status` shows which gateways are offline")
     }
 }
@@ -76,7 +77,7 @@ impl From<SendError> for Failure {
         match error {
             SendError::Offline(error) | SendError::NotDelivered(error) => error.into(),
             // After a 502, the command line would send the request again through another gateway.
-            SendError::Unanswered(error) => Self::new(StatusCode::GATEWAY_TIMEOUT, "unreachable", error.why)
+            SendError::Unanswered(error) => Self::new(StatusCode::GATEWAY_TIMEOUT, ErrorKind::Unreachable, error.why)
                 .hint("check whether it has, before you repeat it"),
         }
     }

@@ -32,7 +32,7 @@ pub(super) async fn show(State(api): State<Api>) -> Result<Json<AccessState>, Fa
     let gateways = remaining.map(|member| KeyRow {
         id: member.node.to_string(),
         region: member.region.to_string(),
-        liveness: member.liveness.as_str().to_owned(),
+        liveness: member.liveness.into(),
         key: member.key,
     });
     let callers = api.access.callers(now.mono).into_iter().map(|(addr, since, requests)| CallerRow {

@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::api::Time;
 use crate::api::alarms::{AlarmList, AlarmRow, DeliveryRow, id_of, number_of};
 use crate::api::endpoints;
 use crate::api::request::Call;
@@ -219,7 +220,7 @@ fn leader_of(view: &View, region: &RegionId) -> Option<NodeId> {
 }
 
 /// When a pending alarm fires if its value stays beyond the limit. Other causes have a grace that only evaluation knows.
-fn due(alarm: &Alarm, rules: &[Checked]) -> Option<String> {
+fn due(alarm: &Alarm, rules: &[Checked]) -> Option<Time> {
     if alarm.state != Ring::Waiting || !matches!(alarm.observation.cause, Some(Cause::Above | Cause::Below)) {
         return None;
     }

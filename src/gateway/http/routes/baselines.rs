@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::api::baselines::{BaselineRow, Baselines, DiagnosisRow, SensorList};
 use crate::api::endpoints;
+use crate::api::kinds::ErrorKind;
 use crate::http::error::Failure;
 use crate::http::extract::{JsonBody, Query};
 use crate::http::remote;
@@ -118,7 +119,7 @@ async fn reset_on_its_gateway(api: &Api, key: &Key) -> Result<(), Failure> {
     let request = endpoints::RESET_BASELINE.at(format!("{node}:{}", key.channel)).request;
     match remote::send(api, node, &request, TIMEOUT).await?.status() {
         StatusCode::OK => Ok(()),
-        status => Err(Failure::new(status, "refused", format!("{node} has not reset the baseline: {status}"))),
+        status => Err(Failure::new(status, ErrorKind::Refused, format!("{node} has not reset the baseline: {status}"))),
     }
 }
 

@@ -14,6 +14,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::api::endpoints;
+use crate::api::kinds::ErrorKind;
 use crate::api::model::{BlockChains, BlockHeaders, DamagedBlock, LossAccepted, MissingBlocks, Tails};
 use crate::http::error::Failure;
 use crate::http::extract::Query;
@@ -221,7 +222,7 @@ fn chain(node: &str, store: &str) -> Result<ChainId, Failure> {
 
 fn no_replica_answers(chain: &ChainId) -> Failure {
     let message = format!("no gateway that stores the blocks of {} answers", chain.node);
-    Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", message)
+    Failure::new(StatusCode::GATEWAY_TIMEOUT, ErrorKind::Timeout, message)
 }
 
 /// Reads from disk without blocking other tasks.

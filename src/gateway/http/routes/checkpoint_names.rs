@@ -5,6 +5,7 @@
 
 use axum::http::StatusCode;
 
+use crate::api::kinds::ErrorKind;
 use crate::api::{endpoints, hash_or_index};
 use crate::http::error::{Failure, NoLeader};
 use crate::http::remote::{self, RemoteError, regions};
@@ -185,7 +186,7 @@ fn is_unknown(error: &RemoteError) -> bool {
 
 fn unreachable(name: &str, why: &str) -> Failure {
     let message = format!("global checkpoint {name} is not held here, and {why}");
-    Failure::new(StatusCode::SERVICE_UNAVAILABLE, "unreachable", message)
+    Failure::new(StatusCode::SERVICE_UNAVAILABLE, ErrorKind::Unreachable, message)
         .hint("`sensorctl status` shows which gateways can be reached")
         .without_leader(NoLeader::NotBegun)
 }

@@ -15,7 +15,6 @@ use serde::Deserialize;
 use crate::api::events::{Event, EventList};
 use crate::api::{endpoints, rfc3339};
 use crate::events::{Witness, attribute, merge};
-use crate::history::parse_time;
 use crate::http::error::Failure;
 use crate::http::remote;
 use crate::http::state::Api;
@@ -48,7 +47,7 @@ pub(super) struct Filter {
 
 impl Filter {
     pub(super) fn selects(&self, event: &Event) -> bool {
-        let at = parse_time(&event.time);
+        let at = event.time.wall();
         (self.room.is_none() || self.room == event.room)
             && (self.channel.is_none() || self.channel == event.channel)
             && (self.has_access || !event.is_about_access())

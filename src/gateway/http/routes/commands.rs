@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::api::baselines::SensorList;
 use crate::api::fleet::AddRegion;
+use crate::api::kinds::ErrorKind;
 use crate::config::did_you_mean;
 use crate::http::error::Failure;
 use crate::http::extract::JsonBody;
@@ -27,7 +28,7 @@ pub(super) async fn take_removal_turn(State(api): State<Api>, Path(id): Path<Str
     if api.removal_turn.take(&id, api.node.clock().now().mono) {
         return Ok(done());
     }
-    Err(Failure::new(StatusCode::CONFLICT, "no_turn", "another gateway of this region is being removed"))
+    Err(Failure::new(StatusCode::CONFLICT, ErrorKind::NoTurn, "another gateway of this region is being removed"))
 }
 
 pub(super) async fn end_removal_turn(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>, Failure> {

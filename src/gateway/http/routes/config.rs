@@ -5,6 +5,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 
 use crate::api::fleet::{ConfigFile, Reloaded, RunningConfig};
+use crate::api::kinds::ErrorKind;
 use crate::http::error::Failure;
 use crate::http::state::Api;
 use crate::preflight::check_space;
@@ -49,7 +50,7 @@ impl From<ReloadError> for Failure {
             ReloadError::Stopped => AskError::Stopped.into(),
             ReloadError::NoFile => Self::refused(error.to_string()),
             ReloadError::Config(_) | ReloadError::Preflight(_) => {
-                Self::new(StatusCode::CONFLICT, "config", error.to_string())
+                Self::new(StatusCode::CONFLICT, ErrorKind::Config, error.to_string())
                     .hint("the gateway keeps running with its settings; correct the file, and run this again")
             }
         }

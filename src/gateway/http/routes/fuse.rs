@@ -261,7 +261,7 @@ pub(super) fn row(fused: EstimateView, now: Wall) -> EstimateRow {
         quantity: written(&estimate.subject.quantity).into_owned(),
         group: estimate.subject.group,
         label: None,
-        kind: estimate.kind.as_str().to_owned(),
+        kind: estimate.kind.into(),
         region: estimate.subject.region.map(|region| region.to_string()),
         value: estimate.value,
         unit: estimate.subject.unit,
@@ -276,7 +276,7 @@ pub(super) fn row(fused: EstimateView, now: Wall) -> EstimateRow {
         unnamed: estimate.unnamed,
         stale: estimate.stale,
         tolerates: estimate.tolerates,
-        status: estimate.status.as_str().to_owned(),
+        status: estimate.status.into(),
         approximate: estimate.approximate,
         inflation: estimate.inflation,
         oldest_age_ms: estimate.oldest.map(age),
@@ -288,7 +288,7 @@ pub(super) fn row(fused: EstimateView, now: Wall) -> EstimateRow {
         shared_sigma: estimate.shared_sigma,
         reference: estimate.reference,
         stated_sigmas: estimate.stated_sigmas,
-        derived: estimate.derived.map(|operation| operation.as_str().to_owned()),
+        derived: estimate.derived.map(Into::into),
         contributions: contributions.collect(),
     }
 }

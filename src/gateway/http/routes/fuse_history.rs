@@ -15,6 +15,7 @@ use axum::http::HeaderMap;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::api::Time;
 use crate::api::estimate_parts::{Head, Part};
 use crate::api::model::{EstimateRow, PastEstimate, PastEstimates};
 use crate::api::rfc3339;
@@ -218,7 +219,7 @@ fn parse_spans(every: Option<&str>, tz: Option<&str>, period: Range<Wall>) -> Re
 }
 
 /// The estimates of the span that begins at `time`, from the records of `covered`.
-fn estimates(replay: &mut Replay, wanted: &EstimateFilter, time: &str, covered: Range<Wall>) -> Vec<PastEstimate> {
+fn estimates(replay: &mut Replay, wanted: &EstimateFilter, time: &Time, covered: Range<Wall>) -> Vec<PastEstimate> {
     let (groups, at) = replay.advance(covered.start, covered.end);
     let extremes = replay.extremes(&groups, covered.start, at);
 
@@ -232,7 +233,7 @@ fn estimates(replay: &mut Replay, wanted: &EstimateFilter, time: &str, covered: 
             let (sensors_min, sensors_max) = extremes.of(&key, &estimate).unzip();
             let view = EstimateView { estimate, contributions: Vec::new(), smoothed: None };
             let estimate = EstimateRow { label: view.label(groups.rules()), ..row(view, at) };
-            estimates.push(PastEstimate { time: time.to_owned(), estimate, sensors_min, sensors_max });
+            estimates.push(PastEstimate { time: time.clone(), estimate, sensors_min, sensors_max });
         }
     }
     estimates

@@ -18,6 +18,7 @@ use serde::Deserialize;
 
 use crate::api::history_csv;
 use crate::api::history_page::{Page, PageRow};
+use crate::api::kinds::ErrorKind;
 use crate::api::model::HistoryPage;
 use crate::config::Span;
 use crate::history::local::HistoryRequest;
@@ -140,7 +141,8 @@ pub(super) fn check_complete(silent: &[String]) -> Result<(), Failure> {
         return Ok(());
     }
     let why = format!("no replica returns the readings of {}", silent.join(", "));
-    Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", why).hint("format=json returns the remaining readings"))
+    Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, ErrorKind::Timeout, why)
+        .hint("format=json returns the remaining readings"))
 }
 
 /// The sensors of these rows whose values a calibration changes, at the start or the end of the period.

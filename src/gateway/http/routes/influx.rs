@@ -20,6 +20,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::api::kinds::ErrorKind;
 use crate::api::model::ApiErrorBody;
 use crate::formats::json::BATCH_MAX;
 use crate::formats::line_protocol::{Lines, Precision};
@@ -152,7 +153,7 @@ fn unpacked(budget: &Budget, headers: &HeaderMap, body: Bytes) -> Result<Bytes, 
         b"gzip" => {}
         _ => {
             let why = "the body may only be compressed with gzip";
-            return Err(Failure::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "bad_request", why));
+            return Err(Failure::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, ErrorKind::BadRequest, why));
         }
     }
 
@@ -164,7 +165,7 @@ fn unpacked(budget: &Budget, headers: &HeaderMap, body: Bytes) -> Result<Bytes, 
             Ok(0) => return Ok(text.into()),
             Ok(length) if (text.len() + length) as u64 > UNPACKED_MAX => {
                 let why = format!("an unpacked body has at most {UNPACKED_MAX} bytes; send several");
-                return Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", why));
+                return Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, ErrorKind::TooLarge, why));
             }
             Ok(length) => text.push(&part[..length])?,
             Err(error) => return Err(Failure::bad_request(format!("the body is not valid gzip: {error}"))),

@@ -14,6 +14,7 @@ use axum::{Extension, Json};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::api::kinds::ErrorKind;
 use crate::api::model::{Invitation, Opened};
 use crate::http::auth::access::Caller;
 use crate::http::auth::session::{LINK_VALID, LINKS_MAX, Permission, cookie_of};
@@ -52,7 +53,7 @@ pub(super) async fn make(State(api): State<Api>, Query(query): Query<LinkQuery>)
     let secret = Token::new(Kind::Client, &api.keyring.key(), []).secret();
     if !api.links.add(secret.id(), permission, now.mono) {
         let why = format!("{LINKS_MAX} login links are still unused, which is the limit");
-        return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, "too_many", why).hint("wait five minutes"));
+        return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, ErrorKind::TooMany, why).hint("wait five minutes"));
     }
     Ok(link_reply(format!("/login#{}", secret.letters()), Some((now.wall + LINK_VALID).as_millis())))
 }
@@ -70,13 +71,15 @@ pub(super) async fn enter(
 
     if !caller.is_secured() {
         let why = "a browser keeps a session only over HTTPS";
-        return Err(Failure::new(StatusCode::FORBIDDEN, "forbidden", why).hint("open the link as it was printed"));
+        return Err(
+            Failure::new(StatusCode::FORBIDDEN, ErrorKind::Forbidden, why).hint("open the link as it was printed")
+        );
     }
     let Some(permission) = api.links.take(&secret.id(), now.mono) else {
         let (status, kind, why) = if caller.may_try_again() {
-            (StatusCode::FORBIDDEN, "forbidden", "this link was used already, or is older than five minutes")
+            (StatusCode::FORBIDDEN, ErrorKind::Forbidden, "this link was used already, or is older than five minutes")
         } else {
-            (StatusCode::TOO_MANY_REQUESTS, "too_many", "too many invalid login links came from this address")
+            (StatusCode::TOO_MANY_REQUESTS, ErrorKind::TooMany, "too many invalid login links came from this address")
         };
         return Err(Failure::new(status, kind, why).hint(another));
     };

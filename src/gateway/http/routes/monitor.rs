@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast::error::RecvError;
 
+use crate::api::Time;
 use crate::api::monitor::{MessageRow, NoteRow};
 use crate::api::rfc3339;
 use crate::http::error::Failure;
@@ -123,7 +124,7 @@ impl Monitor {
         append(events, "note", &NoteRow { time: self.time_of(monotonic_us), gateway, text, monotonic_us });
     }
 
-    fn time_of(&self, monotonic_us: u64) -> String {
+    fn time_of(&self, monotonic_us: u64) -> Time {
         let age = Duration::from_micros(machine_micros().saturating_sub(monotonic_us));
         rfc3339(self.node.clock().now().wall - age)
     }

@@ -4,6 +4,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 
+use crate::api::kinds::ErrorKind;
 use crate::api::outputs::{OutputList, OutputTest, Resend, ResendRequest};
 use crate::http::error::Failure;
 use crate::http::extract::JsonBody;
@@ -30,7 +31,9 @@ pub(super) async fn resend(
     }
     find(&api, &name)?.resend(&request).map(Json).map_err(|error| match error {
         ResendError::NoHistory => Failure::bad_request(error),
-        ResendError::NotReady | ResendError::Busy => Failure::new(StatusCode::CONFLICT, "conflict", error.to_string()),
+        ResendError::NotReady | ResendError::Busy => {
+            Failure::new(StatusCode::CONFLICT, ErrorKind::Conflict, error.to_string())
+        }
     })
 }
 

@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::api::endpoints;
+use crate::api::kinds::ErrorKind;
 use crate::api::model::{Forwarded, PutReply, ReadingRow, Readings};
 use crate::formats::json::{PushReading, parse_batch};
 use crate::http::ask::stamps;
@@ -256,7 +257,7 @@ pub(crate) async fn push(
 /// The error for a write of which only the readings of known channels were stored.
 pub(super) fn partial_write(refused: &TooManyChannels) -> Failure {
     let message = format!("partial write: {refused}. Known channels were stored; dropped={}", refused.positions.len());
-    Failure::new(StatusCode::BAD_REQUEST, "too_many_channels", message)
+    Failure::new(StatusCode::BAD_REQUEST, ErrorKind::TooManyChannels, message)
 }
 
 /// Waits until all that the node has taken is on disk.
@@ -289,7 +290,7 @@ pub(super) fn unconfirmed(error: AskError, node: &NodeId, what: &str, ack: Ack) 
 
 fn timed_out(waited: Duration, node: &NodeId, what: &str, missing: &str) -> Failure {
     let text = format!("not confirmed after {} s: {node} has {what}, but {missing}", waited.as_secs_f64());
-    Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", text)
+    Failure::new(StatusCode::GATEWAY_TIMEOUT, ErrorKind::Timeout, text)
 }
 
 /// Names the gateways that are off, if this one is its region's only voter and no other runs. It then commits

@@ -8,6 +8,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use serde_json::Value;
 
+use crate::api::kinds::ErrorKind;
 use crate::http::error::Failure;
 use crate::http::routes::commands::run;
 use crate::http::state::Api;
@@ -47,8 +48,9 @@ pub(super) async fn rekey(State(api): State<Api>) -> Result<Json<Value>, Failure
         );
     }
 
-    let next = Identity::make_next(dir)
-        .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", crate::text::chain(&error)))?;
+    let next = Identity::make_next(dir).map_err(|error| {
+        Failure::new(StatusCode::INTERNAL_SERVER_ERROR, ErrorKind::Store, crate::text::chain(&error))
+    })?;
     run(&api, Command::Grant { token: next.key(), grant: Grant::Gateway(assignment.clone()) }, TIMEOUT).await
 }
 

@@ -53,7 +53,7 @@ impl RowWriter {
                 *seconds = [digit(10_000), digit(1000), b'.', digit(100), digit(10), digit(1), b'Z'];
             }
             _ => {
-                self.time = rfc3339(time).into_bytes();
+                self.time = String::from(rfc3339(time)).into_bytes();
                 // Part of the last minute that a `Timestamp` can hold has no RFC 3339 text.
                 let is_in_range = minute < Timestamp::MAX.as_millisecond() as u64 / MINUTE_MS;
                 self.minute = is_in_range.then_some(minute);
@@ -140,8 +140,8 @@ mod tests {
 
     #[test]
     fn times_are_rfc_3339_in_utc() {
-        assert_eq!(rfc3339(Wall::from_millis(1_700_000_000_007)), "2023-11-14T22:13:20.007Z");
-        assert_eq!(rfc3339(Wall::from_millis(u64::MAX)), "9223372036854775807ms");
+        assert_eq!(rfc3339(Wall::from_millis(1_700_000_000_007)).as_str(), "2023-11-14T22:13:20.007Z");
+        assert_eq!(rfc3339(Wall::from_millis(u64::MAX)).as_str(), "9223372036854775807ms");
     }
 
     #[test]

@@ -6,6 +6,7 @@
 use axum::http::StatusCode;
 use futures_util::{StreamExt as _, stream};
 
+use crate::api::kinds::ErrorKind;
 use crate::api::model::{CheckpointInfo, Forwarded, Omission, ReadingRow, RegionPart};
 use crate::api::{endpoints, rfc3339};
 use crate::http::error::Failure;
@@ -132,7 +133,7 @@ impl Snapshot {
 
         let lines: Vec<String> =
             self.missing.iter().map(|(region, why)| format!("region {region} is missing: {why}")).collect();
-        Failure::new(status, "incomplete", lines.join("\n"))
+        Failure::new(status, ErrorKind::Incomplete, lines.join("\n"))
     }
 }
 

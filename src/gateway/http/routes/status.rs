@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::api::endpoints;
+use crate::api::kinds::{ClusterMode, ErrorKind};
 use crate::api::model::{
     CheckpointAge, ClusterRef, ComparisonRow, FaultRow, NodeStatus, OwnStatus, RegionStatus, Sources, Status,
 };
@@ -103,7 +104,7 @@ pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQue
             name: api.node.params().cluster.clone(),
             id: view.cluster.map(|cluster| cluster.to_string()),
         },
-        mode: if view.top.is_some() { "hierarchical" } else { "flat" }.into(),
+        mode: if view.top.is_some() { ClusterMode::Hierarchical } else { ClusterMode::Flat },
         leader: agreed.leader.as_ref().map(ToString::to_string),
         term: agreed.term.get(),
         checkpoint,
@@ -227,7 +228,7 @@ pub(super) async fn sensors(State(api): State<Api>) -> Json<Sources> {
 fn faults(api: &Api) -> Vec<FaultRow> {
     let rows = api.intake.standing_faults().into_iter().map(|fault: StandingFault| FaultRow {
         channel: fault.channel.to_string(),
-        fault: fault.verdict.fault.as_str().to_owned(),
+        fault: fault.verdict.fault.into(),
         score: fault.verdict.score,
         since: rfc3339(fault.verdict.since),
         why: fault.verdict.why,
@@ -246,7 +247,7 @@ pub(super) async fn readyz(State(api): State<Api>) -> Result<&'static str, Failu
     let view = api.node.view().await?;
     match reasons::not_ready(&api.node, &view) {
         None => Ok("ok\n"),
-        Some(why) => Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, "not_ready", why)),
+        Some(why) => Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, ErrorKind::NotReady, why)),
     }
 }
 
@@ -332,7 +333,7 @@ fn member_status(api: &Api, view: &View, member: &MemberView, now: Now) -> NodeS
     let seen = NodeStatus {
         id: member.node.to_string(),
         region: member.region.to_string(),
-        liveness: member.liveness.as_str().to_owned(),
+        liveness: member.liveness.into(),
         unreachable: member.is_unreachable(),
         last_heard_ms: member.last_heard.map(|last_seen| last_seen.as_millis() as u64),
         clock_offset_ms: member.clock_offset_ms,
@@ -361,7 +362,7 @@ fn answering(api: &Api, view: &View, now: Now) -> NodeStatus {
     NodeStatus {
         id: params.node.to_string(),
         region: params.region.to_string(),
-        liveness: Liveness::Alive.as_str().to_owned(),
+        liveness: Liveness::Alive.into(),
         unreachable: false,
         last_heard_ms: Some(0),
         // For the node itself: its clock against the median of its neighbours.
@@ -387,7 +388,7 @@ fn own_status(api: &Api, view: &View, now: Now) -> OwnStatus {
     OwnStatus {
         last_comparison: view.anti_entropy.compared.as_ref().map(comparison),
         last_repair: view.anti_entropy.repaired.as_ref().map(comparison),
-        role: Some(view.group.role.as_str().to_owned()),
+        role: Some(view.group.role.into()),
         config_note: api.tasks().and_then(|tasks| tasks.note()),
         internal_error_note: crate::status::health::internal_errors(&api.node, now.mono),
         slow_flush_ms: crate::status::health::slow_flush(&view.condition).map(|flush| flush.as_millis() as u64),

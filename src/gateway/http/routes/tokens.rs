@@ -6,6 +6,7 @@ use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use serde_json::Value;
 
+use crate::api::kinds::TokenRight;
 use crate::api::model::{MadeToken, TokenRow, Tokens, WantedToken};
 use crate::api::rfc3339;
 use crate::events::{token_name, token_role};
@@ -42,12 +43,12 @@ pub(super) async fn make(
     let params = api.node.params();
     let now = api.node.clock().now().wall;
     let key = api.keyring.key();
-    let role = match wanted.may.as_str() {
-        "join" => None,
-        "read" => Some(Role::Read),
-        "write" => Some(Role::Write),
-        "admin" => Some(Role::Admin),
-        other => {
+    let role = match &wanted.may {
+        TokenRight::Join => None,
+        TokenRight::Read => Some(Role::Read),
+        TokenRight::Write => Some(Role::Write),
+        TokenRight::Admin => Some(Role::Admin),
+        TokenRight::Other(other) => {
             return Err(Failure::bad_request(format!("`may` is {other:?}, and must be join, read, write or admin")));
         }
     };
@@ -87,7 +88,7 @@ pub(super) async fn make(
         }
         Some(role) => {
             let roster = api.keyring.roster();
-            let name = wanted.name.unwrap_or_else(|| free_name(&roster, &wanted.may, now));
+            let name = wanted.name.unwrap_or_else(|| free_name(&roster, wanted.may.as_str(), now));
             if tokens(&roster, now).any(|(_, known, _)| known == name) {
                 let why = format!("there is a token called {name} already");
                 let hint = format!("choose another --name, or remove it first: sensorctl token rm {name}");

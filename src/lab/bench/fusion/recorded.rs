@@ -126,7 +126,7 @@ pub(super) fn run(driver: &Driver<'_>, plan: &Plan) -> Result<(Recorded, Vec<Det
 
     let faulty = site.nodes.iter().enumerate().filter_map(|(i, node)| {
         let (fault, since) = site.watch(i, |_, value| value)?;
-        Some(FaultyNode { node: node.name.clone(), fault, since: rfc3339(since) })
+        Some(FaultyNode { node: node.name.clone(), fault, since: rfc3339(since).into() })
     });
     let faulty: Vec<FaultyNode> = faulty.collect();
     let rooms = rooms::run(plan, &site);

@@ -11,6 +11,7 @@ use crate::print::progress::Progress;
 use crate::print::wrap;
 use crate::signals::terminated;
 use crate::verbs::status;
+use sensorctl_gateway::api::kinds::ClusterMode;
 use sensorctl_gateway::api::model::Status;
 use sensorctl_gateway::text::counted;
 
@@ -23,10 +24,8 @@ const LISTED: usize = 10;
 pub(super) fn welcome(cx: &Context, cluster: &LocalCluster, status: &Status, is_demo: bool) -> Result<(), CliError> {
     let mut lines = Vec::new();
     let leader = status.leader.as_deref().unwrap_or("nobody");
-    let regions = match status.mode.as_str() {
-        "hierarchical" if status.regions.len() > 1 => format!(" in {} regions", status.regions.len()),
-        _ => String::new(),
-    };
+    let has_regions = status.mode == ClusterMode::Hierarchical && status.regions.len() > 1;
+    let regions = if has_regions { format!(" in {} regions", status.regions.len()) } else { String::new() };
     let name = &cluster.name;
     let count = cluster.nodes.len();
     let gateways = counted(count.max(status.nodes.iter().filter(|node| node.is_alive()).count()) as u64, "gateway");

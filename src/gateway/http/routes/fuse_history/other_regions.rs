@@ -16,6 +16,7 @@ use flate2::bufread::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use futures_util::StreamExt as _;
 
+use crate::api::Time;
 use crate::api::estimate_parts::{Part, Reader};
 use crate::api::model::PastEstimate;
 use crate::api::request::Request;
@@ -40,7 +41,7 @@ const COMPRESSED_BYTES_MAX: usize = 96 << 20;
 pub(super) struct OtherRegions {
     answers: Vec<Peekable<Parts>>,
     /// The time of each answer's next estimate, and the answer's index.
-    next_times: BinaryHeap<Reverse<(String, usize)>>,
+    next_times: BinaryHeap<Reverse<(Time, usize)>>,
     asked: BTreeSet<String>,
     /// The sensors that have gaps in an answer.
     pub sensors_with_gaps: BTreeSet<String>,

@@ -91,7 +91,7 @@ impl Age {
                 value: last.value.map(round),
                 sigma: last.sigma.map(round),
                 interval: last.interval.map(|interval| (round(interval.lo), round(interval.hi))),
-                status: last.status.as_str().to_owned(),
+                status: last.status.into(),
                 used: last.used,
             }
         });

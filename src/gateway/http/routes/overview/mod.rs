@@ -19,6 +19,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::api::events::Event;
+use crate::api::kinds::RegionState;
 use crate::api::model::ClusterRef;
 use crate::api::{endpoints, rfc3339};
 use crate::config::Span;
@@ -40,7 +41,7 @@ use sensorctl_core::view::{Liveness, MemberView, RegionView, Role, View};
 use crate::api::overview::{GatewayRow, Overview, RegionRow, RoomRow};
 use crate::http::remote::{self, regions};
 use crate::status;
-use crate::status::regions::{RegionState, region_state, voters_alive};
+use crate::status::regions::{region_state, voters_alive};
 use filter::RoomFilter;
 use past::Window;
 use rooms::RulesByRegion;
@@ -206,7 +207,7 @@ pub(super) async fn overview(
         age::mark_if_region_is_lost(room, &currency, until);
     }
     overview.reasons = overview.problems.iter().map(|problem| problem.text.clone()).collect();
-    overview.regions.sort_by_key(|region| region.state == RegionState::Ok.as_str());
+    overview.regions.sort_by_key(|region| region.state == RegionState::Ok);
     Ok(Json(overview))
 }
 
@@ -272,7 +273,7 @@ fn region_row(view: &View, region: &RegionView, is_past: bool) -> RegionRow {
         checkpoint: if is_past { None } else { region.checkpoint.as_ref().map(|newest| newest.position.index.get()) },
         voters: region.voters.len() as u64,
         voters_alive: voters_alive(view, region),
-        state: region_state(view, region).to_owned(),
+        state: region_state(view, region),
         metered: region.pays_for_traffic(),
     }
 }
@@ -283,7 +284,7 @@ fn gateway_row(api: &Api, member: &MemberView, sensors: &BTreeMap<NodeId, u64>, 
     GatewayRow {
         id: member.node.to_string(),
         region: member.region.to_string(),
-        liveness: if is_own { Liveness::Alive } else { member.liveness }.as_str().to_owned(),
+        liveness: if is_own { Liveness::Alive } else { member.liveness }.into(),
         unreachable: !is_past && !is_own && member.liveness == Liveness::Dead && member.is_unreachable(),
         last_heard_ms: if is_own { Some(0) } else { last_seen },
         version: member.version.clone(),

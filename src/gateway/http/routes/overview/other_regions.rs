@@ -8,7 +8,6 @@ use crate::api::overview::{GatewayRow, Overview, RoomRow};
 use crate::api::problem::{Code, Problem};
 use crate::api::request::Call;
 use crate::api::{endpoints, rfc3339};
-use crate::history::parse_time;
 use crate::http::remote::RemoteError;
 use crate::http::remote::polling::{self, Poll};
 use crate::http::remote::regions::{self, Region, Survey};
@@ -133,7 +132,7 @@ fn add_region(overview: &mut Overview, region: &RegionId, theirs: &Overview) {
     overview.rooms.retain(|room| !is_in_region(room));
 
     // The answer may be from a cache.
-    let times = parse_time(&overview.time).zip(parse_time(&theirs.time));
+    let times = overview.time.wall().zip(theirs.time.wall());
     let cached_ms = times.map_or(0, |(ours, theirs)| ours.millis_after(theirs).max(0) as u64);
     let rooms = theirs.rooms.iter().filter(|room| is_in_region(room)).cloned();
     overview.rooms.extend(

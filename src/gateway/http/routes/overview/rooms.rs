@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::api::kinds::EstimateStatus;
 use crate::api::overview::{DoubtedRow, LimitRow, Line, PartRow, RoomRow};
 use crate::fusion::EstimateView;
 use crate::http::ringing_groups::RingingGroups;
@@ -60,7 +61,7 @@ pub(super) fn trim_rows(rooms: &mut Vec<RoomRow>, ringing: &RingingGroups) -> u6
     keep_most_urgent(rooms, |room| Urgency {
         rings: room.region.as_ref().is_some_and(|region| ringing.contains(region, &room.group)),
         is_outside_limits: is_outside_limits(room.value, &room.limits),
-        is_inconsistent: room.status == Status::Inconsistent.as_str(),
+        is_inconsistent: room.status == EstimateStatus::Inconsistent,
         lacks_sensors: !room.rejected.is_empty() || room.stale > 0,
     })
 }
@@ -118,14 +119,14 @@ pub(super) fn row(view: EstimateView, past: Option<Line>, now: Wall) -> RoomRow 
         group: estimate.subject.group,
         label: None,
         quantity: written(&estimate.subject.quantity).into_owned(),
-        kind: estimate.kind.as_str().to_owned(),
+        kind: estimate.kind.into(),
         unit: estimate.subject.unit,
         value: estimate.value.map(|value| rounded(value, uncertainty)),
         sigma: uncertainty.map(|sigma| rounded(sigma, uncertainty)),
         interval: estimate
             .interval
             .map(|interval| (rounded(interval.lo, uncertainty), rounded(interval.hi, uncertainty))),
-        status: estimate.status.as_str().to_owned(),
+        status: estimate.status.into(),
         n: estimate.n,
         used: estimate.used,
         stale: estimate.stale,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::age::{self, Age};
 use super::other_regions;
 use crate::api::events::Event;
+use crate::api::kinds::EventKind;
 use crate::api::problem::{Code, Problem};
 use crate::api::{endpoints, rfc3339};
 use crate::events::{ringing, standing};
@@ -102,7 +103,7 @@ fn problem_of(event: &Event) -> Problem {
     Problem {
         gateways: event.gateway.iter().cloned().collect(),
         region: event.region.clone(),
-        offline: event.kind == "gateway_lost",
+        offline: event.kind == EventKind::GatewayLost,
         ..Problem::new(code, subject.unwrap_or_default(), &event.text)
     }
 }
@@ -114,18 +115,18 @@ pub(super) fn put_back(view: &mut View, at: Wall, now: Wall, events: &[Event]) {
 
     let mut liveness_by_node: BTreeMap<(Option<&str>, Option<&str>), Liveness> = BTreeMap::new();
     for event in standing(before.iter().copied()) {
-        if ["gateway_lost", "region_lost"].contains(&event.kind.as_str()) {
+        if [EventKind::GatewayLost, EventKind::RegionLost].contains(&event.kind) {
             liveness_by_node.insert((event.region.as_deref(), event.gateway.as_deref()), Liveness::Dead);
         }
     }
 
     // Otherwise a subject's next event reveals its state before that event.
     for event in after {
-        let (liveness, gateway) = match event.kind.as_str() {
-            "gateway_lost" => (Liveness::Alive, event.gateway.as_deref()),
-            "gateway_back" => (Liveness::Dead, event.gateway.as_deref()),
-            "region_lost" => (Liveness::Alive, None),
-            "region_back" => (Liveness::Dead, None),
+        let (liveness, gateway) = match event.kind {
+            EventKind::GatewayLost => (Liveness::Alive, event.gateway.as_deref()),
+            EventKind::GatewayBack => (Liveness::Dead, event.gateway.as_deref()),
+            EventKind::RegionLost => (Liveness::Alive, None),
+            EventKind::RegionBack => (Liveness::Dead, None),
             _ => continue,
         };
         liveness_by_node.entry((event.region.as_deref(), gateway)).or_insert(liveness);
@@ -141,11 +142,11 @@ pub(super) fn put_back(view: &mut View, at: Wall, now: Wall, events: &[Event]) {
     }
 
     if let Some(top) = &mut view.top {
-        let last = before.iter().rfind(|event| event.kind == "top_leader");
+        let last = before.iter().rfind(|event| event.kind == EventKind::TopLeader);
         top.leader = last.and_then(|event| NodeId::new(event.gateway.as_deref()?).ok());
     }
 
-    let leader_events = before.into_iter().filter(|event| event.kind == "leader");
+    let leader_events = before.into_iter().filter(|event| event.kind == EventKind::Leader);
     let leaders: VecMap<&str, &str> =
         leader_events.filter_map(|event| Some((event.region.as_deref()?, event.gateway.as_deref()?))).collect();
     for region in &mut view.regions {
@@ -232,7 +233,11 @@ mod tests {
         log.note_start(&me, &region, LastRun::default(), at(50));
         log.note_stop(&me, &region, at(80));
         log.note_start(&me, &region, until(85), at(90));
-        assert_eq!(log.list(|event| event.kind == "gateway_off").len(), 1, "an orderly stop is no outage besides");
+        assert_eq!(
+            log.list(|event| event.kind == EventKind::GatewayOff).len(),
+            1,
+            "an orderly stop is no outage besides"
+        );
         let count_at = |second| problems(&log.list(|event| event.time <= rfc3339(at(second)))).len();
         assert_eq!([5, 12, 17, 25, 35, 45, 55, 70, 82, 95].map(count_at), [0, 1, 1, 0, 1, 0, 0, 0, 1, 0]);
     }
