@@ -172,3 +172,31 @@ fn an_operator_restarts_gateways_by_name_also_at_a_site_whose_api_is_out_of_reac
     assert_eq!(second.get("/v1/events?part=gateway")["events"][0]["kind"], "gateway_started");
     assert_eq!(starts("/v1/events?part=gateway"), 0);
 }
+
+#[test]
+fn the_token_for_the_first_site_saves_an_alarm_for_lost_sites_unless_there_is_one() {
+    let alarms = |hub: &Site| {
+        let rules = hub.get("/v1/rules/effective");
+        Vec::from_iter(rules["alarms"].as_array().unwrap().iter().map(|rule| rule["keys"]["name"].clone()))
+    };
+    let advises_rule = |hub: &Site| hub.machine.run(&["doctor"]).stdout.windows(9).any(|text| text == b"site lost");
+
+    let hub = Site::hub();
+    hub.machine.ok(&["token", "gateway", "--region", "hub"]);
+    assert!(alarms(&hub).is_empty() && !advises_rule(&hub), "a second gateway of the hub is no site");
+    let _shop = hub.admit("shop-1", "shop", &["--filtered"]);
+    assert_eq!(alarms(&hub), ["site lost"]);
+    assert!(!advises_rule(&hub));
+
+    hub.machine.ok(&["rules", "undo"]);
+    hub.machine.ok(&["token", "gateway", "--region", "yard"]);
+    assert!(alarms(&hub).is_empty(), "a rule that was deleted does not come back with the second site");
+    assert!(advises_rule(&hub));
+
+    let hub = Site::hub();
+    let rules = hub.machine.0.path().join("rules.toml");
+    std::fs::write(&rules, "[[alarm]]\nname = \"Filiale fällt aus\"\nregion = \"*\"\nwhen = \"lost\"\n").unwrap();
+    hub.machine.ok(&["rules", "apply", rules.to_str().unwrap()]);
+    hub.machine.ok(&["token", "gateway", "--region", "shop"]);
+    assert_eq!(alarms(&hub), ["Filiale fällt aus"]);
+}

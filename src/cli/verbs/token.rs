@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::{Column, or_dash, print_note, text};
 use crate::print::{output, time};
-use crate::verbs::{majority, status};
+use crate::verbs::{majority, site_rule, status};
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_gateway::api::Time;
@@ -195,6 +195,10 @@ pub(crate) async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(
         && let Some(warning) = replacement_warning(&status, name.as_str())
     {
         print_note(&warning);
+    }
+
+    if let Some(region) = &args.region {
+        site_rule::save_for_first_site(client, region).await;
     }
 
     if issued.names_by_key {
