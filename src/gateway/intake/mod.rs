@@ -220,8 +220,8 @@ impl Intake {
     }
 }
 
-/// Appends its channel to the `device` of each reading that a client has posted. A client may name a whole logger, whose
-/// probes must not count as one sensor.
+/// Appends its channel to the `device` of each reading in JSON from a client or a source. It may name a whole logger,
+/// whose probes must not count as one sensor.
 pub(crate) fn append_channels_to_devices(readings: &mut Readings) {
     for (channel, reading) in readings {
         if let Some(device) = &mut reading.device {

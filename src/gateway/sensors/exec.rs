@@ -15,6 +15,7 @@ use crate::formats::json::{read_line, split};
 use crate::formats::text::{decode, utf8};
 use crate::formats::value::{NumberError, ParsedValue};
 use crate::formats::{Readings, value};
+use crate::intake::append_channels_to_devices;
 use crate::machine::service;
 use crate::sensors::feed::{Feed, InternalError};
 use sensorctl_core::fusion::units::{Conversion, UnitError};
@@ -195,6 +196,7 @@ fn read(output: &[u8], config: &ExecSource, now: Wall) -> Result<(Readings, Vec<
         }
     }
 
+    append_channels_to_devices(&mut readings);
     match refused.first() {
         Some(why) if readings.is_empty() => Err(OutputError::Json(why.clone())),
         _ => Ok((readings, refused)),

@@ -19,7 +19,7 @@ use crate::formats::json::read_line;
 use crate::formats::lines::Line;
 use crate::formats::payload::{Decoded, Known};
 use crate::formats::text::{Encoding, Text};
-use crate::intake::{Sensed, SourceQuery};
+use crate::intake::{Sensed, SourceQuery, append_channels_to_devices};
 use crate::sensors::timestamps::AHEAD_MAX_MS;
 use crate::sensors::tracker::{CHANNELS_MAX, Health, TimesOf, TrackedSensor, Tracker};
 use sensorctl_core::fusion::params::Rules;
@@ -379,6 +379,7 @@ impl Feed {
                 Err(why) => refused.push(why),
             }
         }
+        append_channels_to_devices(&mut readings);
         (readings, refused)
     }
 

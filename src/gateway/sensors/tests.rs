@@ -266,6 +266,23 @@ fn is_zombie(pid: i32) -> bool {
 }
 
 #[tokio::test]
+async fn the_lines_of_one_device_are_one_sensor_only_within_a_channel() {
+    let lines =
+        ["fleisch", "käse", "käse"].map(|name| format!(r#"{{"channel":"{name}","value":1,"device":"logger-7"}}"#));
+    let lines = lines.join("\n") + "\n";
+
+    let (out, mut sensed) = mpsc::channel(16);
+    super::stdin::read_lines(lines.as_bytes(), &Feed::new("stdin", "stdin", Clock::default(), out)).await;
+    let of_stdin = sensed.recv().await.unwrap().readings;
+    let (of_command, _) = collect(SourceConfig::Exec(exec(&["printf", "%s", &lines])), |all| all.len() >= 3).await;
+
+    for readings in [of_stdin, of_command] {
+        let [meat, cheese, again] = [0, 1, 2].map(|index| readings[index].1.device.clone().unwrap());
+        assert!(meat != cheese && cheese == again, "{readings:?}");
+    }
+}
+
+#[tokio::test]
 async fn invalid_lines_are_refused_individually() {
     let (out, mut sensed) = mpsc::channel(16);
     let feed = Feed::new("stdin", "stdin", Clock::default(), out);

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::formats::Readings;
 use crate::formats::json::parse_line;
 use crate::formats::lines::Line;
+use crate::intake::append_channels_to_devices;
 use crate::sensors::feed::Feed;
 use sensorctl_core::id::Channel;
 use sensorctl_core::time::Wall;
@@ -77,6 +78,8 @@ impl Chunk {
                 Err(why) => parsed.refused.push(why),
             }
         }
+
+        append_channels_to_devices(&mut parsed.readings);
 
         // Spread each channel's untimed readings evenly over the chunk's span, with the last at its end.
         let length = self.to.millis_after(self.from).max(0) as u64;
