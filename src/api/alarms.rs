@@ -71,6 +71,9 @@ pub struct AlarmRow {
     /// The last value, and the cause of the alarm.
     #[serde(flatten)]
     pub observation: Observation,
+    /// Set if there is no reliable value now: when the value was last known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_known: Option<Time>,
     /// When the condition began.
     pub since: Time,
     /// For a pending alarm whose value is beyond a limit: when the `for` of its rule has passed.

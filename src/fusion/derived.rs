@@ -185,6 +185,10 @@ impl Derived {
         }
     }
 
+    pub(crate) fn is_sum(&self) -> bool {
+        self.operation == Operation::Sum
+    }
+
     /// Whether it is a minimum or a maximum. A sensor with a statistical mark may be the true extreme.
     pub(crate) fn is_extreme(&self) -> bool {
         matches!(self.operation, Operation::Minimum | Operation::Maximum)

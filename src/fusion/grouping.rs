@@ -50,6 +50,14 @@ impl GroupRef<'_> {
     }
 }
 
+/// Whether a reading counts in a derived sum.
+pub fn is_input_of_sum(rules: &Rules, region: &RegionId, node: &NodeId, channel: &Channel, reading: &Reading) -> bool {
+    rules.derived().iter().filter(|derived| derived.is_sum()).any(|sum| {
+        let mut keys = groups_of_reading(rules, region, node, channel, reading).map(|(group, _)| group.to_key());
+        keys.any(|key| sum.shares(&key) || sum.names_for(&key).next().is_some())
+    })
+}
+
 /// The groups of a reading: that of its channel first, then those that rules make, each with its rule; none for an
 /// excluded channel.
 pub fn groups_of_reading<'a>(
@@ -175,6 +183,7 @@ pub fn member(rules: &Rules, region: &RegionId, sensor: Sensor, reading: &Readin
         time: reading.time,
         fault,
         shared_sigma: None,
+        has_stopped: false,
     };
 
     match record {

@@ -8,6 +8,7 @@ mod pair;
 #[cfg(test)]
 mod rebuild_tests;
 mod steady;
+mod stops;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -28,6 +29,7 @@ pub use crate::grouping::{GLOBAL, GroupKey, is_meant, quantity};
 pub use crate::groups::left_out::LeftOut;
 pub use crate::groups::pair::contradict;
 pub use crate::groups::steady::{Steady, SteadyCache};
+pub use crate::groups::stops::{Stop, Stops};
 
 /// All groups, with the newest reading of each of their sensors.
 #[derive(Clone, Debug)]
@@ -44,6 +46,9 @@ pub struct Groups {
     revision: u64,
     /// Whether each sensor is also in the group of its channel, which no rule makes.
     has_automatic: bool,
+    /// The gateways whose readings have stopped: in all groups, and in single ones.
+    stops: Stops,
+    withheld: BTreeMap<GroupKey, Stops>,
 }
 
 /// The groups of one sensor.
@@ -74,6 +79,8 @@ impl Groups {
             shared_inputs: BTreeSet::new(),
             revision: 0,
             has_automatic: true,
+            stops: Stops::new(),
+            withheld: BTreeMap::new(),
         }
     }
 
@@ -250,6 +257,7 @@ impl Groups {
             let all = sensors.iter().chain(self.unitless_failures(key, of).flat_map(Members::iter));
             let mut members: Vec<Member> = all.map(|current| current.in_unit(unit.as_deref())).collect();
             members.sort_by(|a, b| a.sensor.cmp(&b.sensor));
+            self.mark_stopped(key, &mut members, &terms, at);
             partial.merge(&Partial::of(of.clone(), Share::new(members, EXACT_MAX, &terms, at)));
         }
         (partial, unit, terms)

@@ -69,6 +69,9 @@ pub struct Member {
     /// How much higher its corrected value would be if the scale had no upper end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clipped: Option<f64>,
+    /// Whether it is stale whatever its age, since its gateway is lost. Documents never have such a member.
+    #[serde(skip)]
+    pub has_stopped: bool,
 }
 
 fn is_zero(value: &f64) -> bool {
@@ -93,7 +96,13 @@ impl Member {
             stated_sigma: None,
             gain: None,
             clipped: None,
+            has_stopped: false,
         }
+    }
+
+    /// Whether its reading has expired or stopped as of `at`.
+    pub(super) fn is_stale(&self, terms: &Terms, at: Wall) -> bool {
+        self.has_stopped || at.millis_after(self.time) > self.ttl_ms.unwrap_or(terms.ttl_ms) as i64
     }
 
     /// The sigma that it has without a calibration record.

@@ -308,7 +308,7 @@ impl Share {
 pub(super) fn sort<'a>(members: impl IntoIterator<Item = &'a Member>, terms: &Terms, at: Wall) -> Sorted<'a> {
     let mut sorted = Sorted::default();
     for member in members {
-        if at.millis_after(member.time) > member.ttl_ms.unwrap_or(terms.ttl_ms) as i64 {
+        if member.is_stale(terms, at) {
             sorted.stale.push(member);
             continue;
         }

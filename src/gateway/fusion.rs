@@ -216,7 +216,7 @@ impl Fuser {
         Ok(inspect(groups, std::mem::replace(seen_revision, groups.revision()), now))
     }
 
-    /// Applies pending changes, or all readings on the first call. Returns the node's wall time.
+    /// Applies pending changes, or all readings on the first call, and the losses of gateways. Returns the node's wall time.
     async fn catch_up(&self, state: &mut Option<Subscribed>) -> Result<Wall, AskError> {
         let now = self.node.clock().now().mono;
         let rules = self.node.rules().get();
@@ -239,7 +239,10 @@ impl Fuser {
             following.forgets = false;
             following.checked_at = now;
         }
-        self.node.inspect(|_, now| now.wall).await
+
+        let (losses, now) = self.node.inspect(|node, now| (node.losses(now), now.wall)).await?;
+        following.groups.set_stops(losses.stops());
+        Ok(now)
     }
 
     /// Brings the groups up to date with all readings of the node, and subscribes to changes.

@@ -191,7 +191,7 @@ impl EpisodeLog {
             ongoing,
             sent: budget.fill(self.delivered.iter().rev()).into_iter().collect(),
             upload: UploadReport { lapsed: budget.fill(upload.lapsed.iter()), ..*upload },
-            late: budget.fill(finder.uploads.series.open.values()),
+            late: budget.fill(finder.uploads.series.open.values().filter(|episode| !episode.about.is_member())),
         }
     }
 }

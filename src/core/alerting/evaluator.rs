@@ -258,7 +258,7 @@ impl Evaluator {
             expired: readings.expired[evaluated..].iter().filter(|expired| is_local(expired)).cloned().collect(),
             gateways: self.presence.lost_gateways(),
             regions: self.presence.lost_regions(),
-            absences: self.presence.absences(),
+            losses: self.presence.losses(),
             finders: inputs.local_members().cloned().collect(),
             rules: rules.into(),
             cache: self.cache.take().unwrap_or_default(),

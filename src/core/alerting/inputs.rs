@@ -16,6 +16,7 @@ use crate::data::alarm::state::{Alarm, Alarms};
 use crate::data::fusion::params::Rules;
 use crate::data::ledger::rules::RuleSet;
 use crate::data::ledger::rules_report::RulesReport;
+use crate::data::losses::Loss;
 use crate::data::replica::Replica;
 use crate::data::roster::Roster;
 use crate::data::state::entry::{Entry, Key, Value};
@@ -26,7 +27,7 @@ use crate::id::{Index, NodeId, RegionId, Voter};
 use crate::interface::params::Params;
 use crate::interface::view::Liveness;
 use crate::reading::Reading;
-use crate::time::{Mono, Wall};
+use crate::time::{Mono, Now, Wall};
 use crate::vec_map::VecSet;
 
 /// The node at one moment.
@@ -63,6 +64,8 @@ pub(crate) enum Leadership<'a> {
 /// Questions about other gateways, which are answered only if a rule needs them.
 pub(crate) trait Cluster {
     fn liveness(&self, node: &NodeId) -> Option<Liveness>;
+    /// The loss of a gateway of this region, once its readings have stopped.
+    fn loss_of(&self, node: &NodeId, now: Now) -> Option<Loss>;
     /// Whether a gateway is known to be of another region.
     fn is_remote(&self, node: &NodeId) -> bool;
     /// The region of a gateway, also after its entries have expired.

@@ -1,4 +1,4 @@
-//! Alerting: evaluates the alarm rules of a region, and notifies receivers (W1 to W16).
+//! Alerting: evaluates the alarm rules of a region, and notifies receivers (W1 to W17).
 //!
 //! It reads [`Inputs`] and returns [`Fact`]s. The rules and the states of an alarm are in `crate::data::alarm`.
 //!
@@ -75,6 +75,7 @@
 //! | W13, W15 | what documents lack | [`incidents`], [`lost_regions`] |
 //! | W14 | the heartbeat | `node/alarms.rs` |
 //! | W16 | several readers of a device | [`other_readers`] |
+//! | W17 | readings of lost gateways | [`losses`](crate::losses) |
 //!
 //! Invariant: missing information never resolves an alarm, and never drops a notification.
 

@@ -23,14 +23,15 @@ use std::time::Duration;
 use crate::alerting::other_reporters::OtherReporters;
 use crate::alerting::{Fact, Inputs, Leadership, RegionState};
 use crate::data::alarm::about::{About, Cause, DETAIL_CHARS_MAX, Observation};
-use crate::data::alarm::absence::{Absences, RESTART_MAX, Return};
 use crate::data::alarm::finding::ProblemId;
 use crate::data::alarm::finding::{Finding, Findings, Verdict};
 use crate::data::alarm::gap;
 use crate::data::alarm::notification::ReceiverStates;
+use crate::data::alarm::outages::GatewayState;
 use crate::data::alarm::rule::{Checked, When};
 use crate::data::alarm::state::{Alarm, Alarms};
 use crate::data::ledger::rules_report::RulesReport;
+use crate::data::losses::Losses;
 use crate::data::system::{Problem, UplinkReport, text_hash};
 use crate::id::{NodeId, RegionId};
 use crate::interface::view::Liveness;
@@ -94,8 +95,8 @@ pub(super) struct Presence {
     newest_remote_loss: Option<Wall>,
     /// The alarms that other regions fire, and that this one must not begin too.
     other_reporters: OtherReporters,
-    /// The gateways whose values have stopped coming, if a rule has a limit for groups.
-    absences: Absences,
+    /// The gateways whose readings have stopped, if a rule needs values.
+    losses: Losses,
     timers: BTreeMap<Timer, Mono>,
 }
 
@@ -108,7 +109,6 @@ enum Timer {
     LastHad(NodeId, ProblemId),
     Watched(NodeId, Wall),
     Missing(NodeId),
-    Absent(NodeId),
     Unheard(NodeId),
     Healthy(NodeId, Wall),
     Failing(NodeId),
@@ -128,11 +128,14 @@ impl Presence {
         alarms: &mut Alarms,
         facts: &mut Vec<Fact>,
     ) {
-        let Self { timers, absences, .. } = std::mem::take(self);
+        let Self { timers, .. } = std::mem::take(self);
         let members = std::mem::take(&mut alarms.members);
         let watches_gateways = rules.iter().any(Checked::watches_gateways);
-        let limits_groups = rules.iter().any(|rule| rule.watches_groups() && rule.has_limit());
-        if !watches_gateways && !limits_groups {
+        let needs_values = rules.iter().any(|rule| rule.watches_groups() || rule.has_limit());
+        if !needs_values {
+            alarms.outages.clear();
+        }
+        if !watches_gateways && !needs_values {
             return;
         }
 
@@ -140,8 +143,8 @@ impl Presence {
         let lost_since = lost.map(|alarm| (alarm.about.clone(), alarm.since)).collect();
         let peers = inputs.cluster.peers();
         let mut survey = Survey { now, inputs, peers, lost_since, timers, facts, result: self };
-        if limits_groups {
-            survey.absences(alarms, &absences);
+        if needs_values {
+            survey.losses(alarms);
         }
         if !watches_gateways {
             return;
@@ -174,8 +177,8 @@ impl Presence {
         self.gateways.iter().map(|(node, (status, _))| (node.clone(), *status == Status::Lost)).collect()
     }
 
-    pub(super) fn absences(&self) -> Absences {
-        self.absences.clone()
+    pub(super) fn losses(&self) -> Losses {
+        self.losses.clone()
     }
 
     pub(crate) fn lost_regions(&self) -> BTreeMap<RegionId, bool> {
@@ -310,36 +313,19 @@ impl Survey<'_> {
     }
 
     /// Surveys the gateways of this region that have readings.
-    fn absences(&mut self, alarms: &Alarms, previous: &Absences) {
+    fn losses(&mut self, alarms: &mut Alarms) {
         let inputs = self.inputs;
-        let of_groups = alarms.alarms.iter().filter(|alarm| alarm.is_on() && alarm.about.group.is_some());
-        let undecided: Vec<&Alarm> = of_groups
-            .filter(|alarm| !alarm.about.is_member())
-            .filter(|alarm| alarm.observation.cause == Some(Cause::CannotTell) || alarm.observation.is_outdated())
-            .collect();
-        let mut absences =
-            Absences { undecided: undecided.iter().map(|alarm| alarm.about.clone()).collect(), ..Absences::default() };
-
         let has_readings = |node: &NodeId| inputs.replica.of_origin(node).any(|(key, _)| !key.channel.is_system());
-        for node in inputs.replica.origins().filter(|node| !inputs.cluster.is_remote(node) && has_readings(node)) {
-            // After a power cut, nobody may have suspected a gateway that has stayed off.
-            let status = self.gateway(node, Some(inputs.started), None);
-            if status != Status::Present {
-                absences.missing.insert(node.clone());
-                if self.has_lasted(Timer::Absent(node.clone()), RESTART_MAX) && status == Status::Lost {
-                    absences.lost.insert(node.clone());
-                }
-            } else if let Some(started) = inputs.info(node).map(|info| info.start.wall()) {
-                // After a broken link or a hang, a gateway is back without a new start, and with its old values.
-                let now = previous.lost.contains(node).then_some(self.now.wall);
-                let at = now.or(previous.returned.get(node).map(|back| back.at)).map_or(started, |at| at.max(started));
 
-                // An alarm that has begun since then says nothing about its values, however long another one lasts.
-                let earlier = undecided.iter().map(|alarm| alarm.since).filter(|since| *since < at);
-                absences.returned.extend(earlier.max().map(|alarm_since| (node.clone(), Return { at, alarm_since })));
-            }
+        let mut gateways = Vec::new();
+        for node in inputs.replica.origins().filter(|node| !inputs.cluster.is_remote(node) && has_readings(node)) {
+            // After a power cut, nobody may have suspected a gateway that has stayed off. This challenges it.
+            let is_present = self.gateway(node, Some(inputs.started), None) == Status::Present;
+            gateways.push(GatewayState { node, loss: inputs.cluster.loss_of(node, self.now), is_present });
         }
-        self.result.absences = absences;
+
+        let newest_of = |node: &NodeId| inputs.replica.newest_of(node).map(|stamp| stamp.wall()).unwrap_or_default();
+        self.result.losses = alarms.follow_outages(gateways, newest_of, self.now.wall);
     }
 
     /// Whether a gateway has shown after this time that it runs.

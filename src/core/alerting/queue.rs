@@ -8,9 +8,10 @@ use std::time::Duration;
 use crate::alerting::Inputs;
 use crate::alerting::members::{self, Members};
 use crate::alerting::other_readers::{self, Superseded};
-use crate::data::alarm::episode::{Episode, Limits, Series};
+use crate::data::alarm::about::About;
+use crate::data::alarm::episode::{Episode, Granularity, Limits, Series};
 use crate::data::alarm::queued;
-use crate::data::alarm::state::Alarms;
+use crate::data::alarm::state::{Alarms, Basis};
 use crate::data::state::entry::Key;
 use crate::reading::Reading;
 use crate::time::Wall;
@@ -43,12 +44,13 @@ impl Queue {
         let (Some(from), Some((_, last))) = (from, readings.last()) else { return Vec::new() };
 
         let alarms = inputs.map(|inputs| active_episodes(inputs.committed)).unwrap_or_default();
-        for alarm in &alarms {
+        let of_members = inputs.map(|inputs| reported_members(inputs.committed)).unwrap_or_default();
+        for alarm in alarms.iter().chain(&of_members) {
             self.series.open.insert((alarm.rule.clone(), alarm.about.clone()), alarm.clone());
         }
 
         let mut groups = members.groups_at(from, readings.iter().map(|(key, reading)| (key, reading)), limits, inputs);
-        self.series.check_groups(limits, &mut groups, &readings);
+        self.series.check_groups(limits, &mut groups, &readings, Granularity::Members);
         for (key, reading) in &readings {
             self.series.check_sensor(limits, key, reading, reading.time);
         }
@@ -61,7 +63,10 @@ impl Queue {
             }
         }
 
-        self.series.open.retain(|_, episode| episode.about.group.is_some() && episode.earliest.is_some());
+        // The evaluator sees the members that are still beyond a limit.
+        self.series
+            .open
+            .retain(|(_, about), episode| about.group.is_some() && !about.is_member() && episode.earliest.is_some());
         self.series.ended.retain(|episode| episode.about.group.is_some());
         interrupted
     }
@@ -93,4 +98,16 @@ fn active_episodes(committed: &Alarms) -> Vec<Episode> {
         .filter(|alarm| alarm.episode.is_none())
         .map(|alarm| Episode { is_reported: alarm.is_firing(), ..Episode::of(alarm, alarm.since) })
         .collect()
+}
+
+/// The excursions of members that the firing alarms of groups have reported.
+fn reported_members(committed: &Alarms) -> Vec<Episode> {
+    let mut episodes = Vec::new();
+    for alarm in committed.alarms.iter().filter(|alarm| alarm.is_firing()) {
+        for name in alarm.basis.iter().flat_map(Basis::reported) {
+            let about = About { sensor: Some(name.clone()), ..alarm.about.clone() };
+            episodes.push(Episode { about, is_reported: true, ..Episode::of(alarm, alarm.since) });
+        }
+    }
+    episodes
 }

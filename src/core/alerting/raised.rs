@@ -1,16 +1,18 @@
 //! The recent alarms about limits that documents have had. Late readings of their times give no second alarm, and
 //! nor do other readers of their sensors (W11, W16).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::data::alarm::SEEN_WITHIN;
 use crate::data::alarm::about::{About, Cause};
 use crate::data::alarm::episode::Episode;
-use crate::data::alarm::state::{Alarm, Alarms};
+use crate::data::alarm::state::{Alarm, Alarms, Basis};
 use crate::time::Wall;
 
 /// Maximum number of remembered alarms.
 const ALARMS_MAX: usize = 2048;
+/// Beyond this many excursions of members in one alarm, the oldest that have ended are forgotten.
+const MEMBER_SPANS_MAX: usize = 256;
 
 /// The alarms by their numbers.
 #[derive(Debug, Default)]
@@ -25,11 +27,22 @@ struct RaisedAlarm {
     until: Wall,
     /// Whether its times are only those of an outage.
     is_undated: bool,
+    /// For an extreme or a room of switches: when it stood for which member. Empty if that is not known.
+    members: Vec<MemberSpan>,
+}
+
+/// The time in which an alarm stood for the excursion of one member.
+#[derive(Clone, Debug)]
+struct MemberSpan {
+    name: String,
+    since: Wall,
+    until: Wall,
+    is_open: bool,
 }
 
 impl RaisedAlarm {
-    /// `None` unless the alarm is about a limit, and has fired.
-    fn of(alarm: &Alarm) -> Option<Self> {
+    /// `None` unless the alarm is about a limit, and has fired. `members` are those of its previous state.
+    fn of(alarm: &Alarm, mut members: Vec<MemberSpan>) -> Option<Self> {
         let violation = alarm.violation();
         if alarm.rang.is_none() || !violation.is_beyond_limit() {
             return None;
@@ -38,37 +51,70 @@ impl RaisedAlarm {
         let until = alarm.evidence.or(alarm.over)?;
         // If readings lag, the evaluator begins the alarm of a group after their times.
         let since = alarm.since.min(until);
+
+        let mut reported: BTreeSet<&String> = alarm.basis.iter().flat_map(Basis::reported).collect();
+        for member in members.iter_mut().filter(|member| member.is_open) {
+            member.until = until;
+            member.is_open = reported.remove(&member.name);
+        }
+        members.extend(reported.into_iter().map(|name| MemberSpan { name: name.clone(), since, until, is_open: true }));
+        let excess = members.len().saturating_sub(MEMBER_SPANS_MAX);
+        members.extract_if(.., |member| !member.is_open).take(excess).for_each(drop);
+
         let (rule, about) = (alarm.rule.clone(), alarm.about.clone());
-        Some(Self { rule, about, cause: violation.cause, since, until, is_undated: violation.is_undated() })
+        Some(Self { rule, about, cause: violation.cause, since, until, is_undated: violation.is_undated(), members })
+    }
+
+    /// The times in which it stood for an episode's rule and cause, and for its subject under one of these `names`.
+    fn spans(&self, episode: &Episode, names: &[&About]) -> Vec<(Wall, Wall)> {
+        if self.rule != episode.rule || self.cause != episode.peak.cause {
+            return Vec::new();
+        }
+
+        let is_of_its_group = episode.about.is_member() && self.about == episode.about.group_of_member();
+        if names.contains(&&self.about) || (is_of_its_group && self.members.is_empty()) {
+            return vec![(self.since, self.until)];
+        }
+        let is_its_name =
+            |name: &String| episode.about.sensor.as_ref() == Some(name) || episode.member_names.contains(name);
+        let of_member = self.members.iter().filter(|member| is_of_its_group && is_its_name(&member.name));
+        of_member.map(|member| (member.since, member.until)).collect()
     }
 }
 
 impl Raised {
     /// Remembers the alarms of a document that have fired.
     pub(super) fn add(&mut self, committed: &Alarms) {
-        self.0.extend(committed.alarms.iter().filter_map(|alarm| alarm.number.zip(RaisedAlarm::of(alarm))));
+        for alarm in &committed.alarms {
+            self.0.extend(alarm.number.zip(self.updated(alarm)));
+        }
         while self.0.len() > ALARMS_MAX {
             self.0.pop_first();
         }
     }
 
+    /// What is known of an alarm with its present state.
+    fn updated(&self, alarm: &Alarm) -> Option<RaisedAlarm> {
+        let known = alarm.number.and_then(|number| self.0.get(&number));
+        RaisedAlarm::of(alarm, known.map(|known| known.members.clone()).unwrap_or_default())
+    }
+
     /// Whether an alarm covers a part of an episode.
     pub(super) fn overlaps(&self, episode: &Episode) -> bool {
-        self.like(episode).any(|alarm| alarm.since <= episode.until && episode.since <= alarm.until)
+        self.spans(episode).any(|(since, until)| since <= episode.until && episode.since <= until)
     }
 
     /// Whether an alarm under one of these `names` has stood for an episode, in a document or in the present `table`.
     pub(super) fn has_stood_for(&self, episode: &Episode, names: &[&About], table: &Alarms) -> bool {
-        let named = table.alarms.iter().filter(|alarm| names.contains(&&alarm.about));
-        let present: Vec<_> = named.filter_map(RaisedAlarm::of).collect();
-        let like = self.0.values().chain(&present).filter(|alarm| {
-            let is_like =
-                alarm.rule == episode.rule && alarm.cause == episode.peak.cause && names.contains(&&alarm.about);
-            // The times of an outage do not say when in it an excursion was.
-            is_like && alarm.is_undated == episode.peak.is_undated()
-        });
+        let group = episode.about.is_member().then(|| episode.about.group_of_member());
+        let is_named = |about: &About| names.contains(&about) || group.as_ref() == Some(about);
+        let named = table.alarms.iter().filter(|alarm| is_named(&alarm.about));
+        let present: Vec<_> = named.filter_map(|alarm| self.updated(alarm)).collect();
+        // The times of an outage do not say when in it an excursion was.
+        let like = self.0.values().chain(&present).filter(|alarm| alarm.is_undated == episode.peak.is_undated());
+        let spans: Vec<_> = like.flat_map(|alarm| alarm.spans(episode, names)).collect();
 
-        let covers = |from: Wall, to: Wall| like.clone().any(|alarm| alarm.since <= to && from <= alarm.until);
+        let covers = |from: Wall, to: Wall| spans.iter().any(|(since, until)| *since <= to && from <= *until);
         if episode.peak.is_summary() {
             covers(episode.since, episode.since + SEEN_WITHIN) && covers(episode.until - SEEN_WITHIN, episode.until)
         } else {
@@ -79,7 +125,7 @@ impl Raised {
     /// Whether an alarm began during a single episode. The evaluator raises one while the sensor's gateway is down.
     pub(super) fn began_during(&self, episode: &Episode) -> bool {
         !episode.peak.is_summary()
-            && self.like(episode).any(|alarm| (episode.since..=episode.until).contains(&alarm.since))
+            && self.spans(episode).any(|(since, _)| (episode.since..=episode.until).contains(&since))
     }
 
     /// Drops the episodes during which an alarm began, and merges the others by subject.
@@ -91,9 +137,8 @@ impl Raised {
         merged
     }
 
-    /// The alarms with an episode's rule, subject and cause.
-    fn like(&self, episode: &Episode) -> impl Iterator<Item = &RaisedAlarm> {
-        let Episode { rule, about, peak, .. } = episode;
-        self.0.values().filter(move |alarm| alarm.rule == *rule && alarm.about == *about && alarm.cause == peak.cause)
+    /// The times in which alarms stood for an episode's rule, subject and cause.
+    fn spans(&self, episode: &Episode) -> impl Iterator<Item = (Wall, Wall)> {
+        self.0.values().flat_map(move |alarm| alarm.spans(episode, &[&episode.about]))
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::alerting::Inputs;
 use crate::alerting::other_readers::Superseded;
-use crate::data::alarm::episode::{Episode, Limits, Series};
+use crate::data::alarm::episode::{Episode, Granularity, Limits, Series};
 use crate::data::alarm::queued;
 use crate::data::alarm::state::Alarms;
 use crate::data::fusion::groups::Groups;
@@ -127,7 +127,7 @@ impl Recent {
             }
         }
 
-        series.check_groups(limits, &mut groups, &newer);
+        series.check_groups(limits, &mut groups, &newer, Granularity::Groups);
         Replayed {
             ended: series.ended,
             open: series.open.into_values().filter(|episode| !episode.is_reported).collect(),

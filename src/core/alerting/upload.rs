@@ -13,7 +13,7 @@ use crate::alerting::members::Members;
 use crate::alerting::other_readers::Superseded;
 use crate::alerting::queue::Queue;
 use crate::alerting::raised::Raised;
-use crate::data::alarm::episode::{Episode, Limits, Series};
+use crate::data::alarm::episode::{Episode, Granularity, Limits, Series};
 use crate::data::fusion::groups::Groups;
 use crate::data::replica::Replica;
 use crate::data::state::entry::Key;
@@ -224,7 +224,7 @@ impl Uploads {
             }
         }
         let groups = self.groups.get_or_insert_with(|| Groups::new((*limits.fusion).clone()));
-        self.series.check_groups(limits, groups, &of_groups);
+        self.series.check_groups(limits, groups, &of_groups, Granularity::Members);
         if !self.sorted.is_empty() {
             return None;
         }

@@ -11,6 +11,7 @@ use crate::id::{ClusterId, GroupId, Hash, NodeId, RegionId, StoreId, Term, Voter
 use crate::interface::hard_state::{Fork, Position};
 use crate::interface::message::Message;
 use crate::interface::notice::Notice;
+use crate::interface::params::Params;
 use crate::time::{Mono, Wall};
 
 /// A node's view of its cluster.
@@ -338,4 +339,30 @@ pub enum Activity<'a> {
     Sent(&'a Message),
     /// It receives a message.
     Received(&'a Message),
+}
+
+impl View {
+    /// True if the cluster has other regions, and the gateway with these settings reaches none of them.
+    pub fn is_cut_off(&self, params: &Params) -> bool {
+        if self.metered {
+            return self.regions.iter().any(|region| region.id == params.region && region.uplink.is_none());
+        }
+        let Some(top) = &self.top else { return false };
+
+        let is_alive = |member: &MemberView| member.liveness == Liveness::Alive;
+        let is_remote =
+            |region: &RegionId| *region != params.region && self.regions.iter().any(|known| known.id == *region);
+        let remote =
+            || self.members.iter().filter(|member| is_remote(&member.region) && member.liveness != Liveness::Left);
+        // A top-level leader of this region proves nothing: its followers still name it after it has been cut off.
+        let has_top = remote().any(|member| Some(&member.node) == top.leader.as_ref() && is_alive(member));
+        if has_top || remote().any(|member| is_alive(member) && member.last_heard.is_some()) {
+            return false;
+        }
+
+        // A gateway without a link from here may still count as alive. A site has links to its hub only.
+        let is_site = !params.initial_voters.contains_key(&params.region);
+        let lost = remote().filter(|member| !is_alive(member)).count();
+        remote().any(|member| member.liveness == Liveness::Dead) && (is_site || 2 * lost > remote().count())
+    }
 }

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use crate::data::alarm::absence::Absences;
 use crate::data::alarm::cache::{Cache, Changes, Evaluated};
 use crate::data::alarm::evaluation::{ARCHIVE_AGE, add_expired};
 use crate::data::alarm::finding::Findings;
@@ -20,6 +19,7 @@ use crate::data::hlc::Hlc;
 use crate::data::ledger::body::{Body, BodyError, text_len};
 use crate::data::ledger::difference;
 use crate::data::ledger::document::Counts;
+use crate::data::losses::Losses;
 use crate::data::state::entry::{Entry, Key};
 use crate::id::{Channel, Hash, Index, NodeId, RegionId};
 use crate::interface::keeping::Segment;
@@ -88,8 +88,8 @@ pub struct EvaluationInput {
     pub changes: Vec<(Key, Entry)>,
     /// Readings that have expired from the replica.
     pub expired: Vec<(Key, Entry)>,
-    /// The gateways whose values have stopped coming.
-    pub(crate) absences: Absences,
+    /// The gateways whose readings have stopped.
+    pub(crate) losses: Losses,
     /// The gateways that report the excursions of their own sensors.
     pub(crate) finders: BTreeSet<NodeId>,
     /// The subjects that have an alarm.
@@ -236,15 +236,15 @@ impl EvaluationInput {
             readings: &readings,
             gateways: &self.gateways,
             regions: &self.regions,
+            losses: &self.losses,
         };
 
-        // Lost gateways and expired readings can change a good finding about a group.
-        let corrects_groups = !self.absences.lost.is_empty() || !self.expired.is_empty();
-        let wanted = if corrects_groups { Wanted::AlarmsAndGroups(self.alarmed) } else { Wanted::Alarms(self.alarmed) };
+        // Expired readings can change a good finding about a group.
+        let wanted =
+            if self.expired.is_empty() { Wanted::Alarms(self.alarmed) } else { Wanted::AlarmsAndGroups(self.alarmed) };
         let changes = Changes { readings: &recent_readings(&self.changes), finders: &self.finders };
         let Evaluated { mut selected, excursions } = cache.evaluate(&mut rules, &scene, changes, &wanted);
 
-        self.absences.qualify(&rules, &scene, &mut selected.found);
         if !self.expired.is_empty() {
             let still_read: VecSet<_> = readings.iter().filter_map(|(_, reading)| reading.device.as_ref()).collect();
             let mut expired = recent_readings(&self.expired);

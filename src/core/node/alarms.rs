@@ -17,6 +17,7 @@ use crate::data::alarm::rule::Checked;
 use crate::data::alarm::state::Alarms;
 use crate::data::ledger::document::Document;
 use crate::data::ledger::rules_report::RulesReport;
+use crate::data::losses::Loss;
 use crate::data::system;
 use crate::data::system::Outline;
 use crate::id::{Channel, NodeId, RegionId, RequestId, StoreId, Voter};
@@ -28,9 +29,9 @@ use crate::node::Node;
 use crate::node::commands::index_or_redirect;
 use crate::node::rules::RuleState;
 use crate::node::topology::{Topology, topology};
-use crate::node::uplink;
+use crate::node::{losses, uplink};
 use crate::reading::Reading;
-use crate::time::{Mono, Wall};
+use crate::time::{Mono, Now, Wall};
 
 /// A global document's list of overdue regions is trusted until the next document is this late.
 const GLOBAL_LATE_MAX: Duration = Duration::from_secs(60);
@@ -121,6 +122,7 @@ impl Node {
     /// Does what is due about alarms: called every second, and when a document is committed.
     pub(super) fn tick_alarms(&mut self, cx: &mut Cx<'_>) {
         self.tick_rules(cx);
+        self.replication.fusion.clone_from(self.rule_state.fusion());
         self.alerting.on_expired(cx.now.mono, self.replication.take_expired());
         self.with_alerting(cx, |alerting, cx, inputs| alerting.tick(cx, inputs));
     }
@@ -308,6 +310,10 @@ impl ClusterState<'_> {
 impl Cluster for ClusterState<'_> {
     fn liveness(&self, node: &NodeId) -> Option<Liveness> {
         self.topology.replication.liveness_of(node)
+    }
+
+    fn loss_of(&self, node: &NodeId, now: Now) -> Option<Loss> {
+        losses::loss_of(self.topology, node, None, now)
     }
 
     fn is_remote(&self, node: &NodeId) -> bool {

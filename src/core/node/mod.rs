@@ -65,6 +65,7 @@ mod history;
 mod filling;
 mod queries;
 mod test_entries;
+mod losses;
 mod viewing;
 #[cfg(test)]
 mod tests;

@@ -18,7 +18,7 @@ use crate::node::quiet::Quiet;
 use crate::node::rules;
 use crate::node::topology::Topology;
 use crate::spelling::check_label;
-use crate::time::{Mono, Now};
+use crate::time::Now;
 
 impl Node {
     /// A plain copy of what this node knows, as of now.
@@ -74,11 +74,6 @@ impl Node {
     /// The state of another node; `None` if it is not known.
     pub fn liveness_of(&self, node: &NodeId) -> Option<Liveness> {
         self.replication.liveness_of(node)
-    }
-
-    /// When another node came into that state.
-    pub fn liveness_since(&self, node: &NodeId) -> Option<Mono> {
-        self.replication.liveness.since(node)
     }
 
     /// Whether new entries travel on the region's shared tree (P16).

@@ -126,7 +126,7 @@ impl Groups {
         let (partial, unit, terms) = self.partial(key, region, at);
         let expiry = |member: &Member| member.time + Duration::from_millis(member.ttl_ms.unwrap_or(terms.ttl_ms));
         let mut fresh = partial.members()?;
-        fresh.retain(|member| at <= expiry(member));
+        fresh.retain(|member| !member.is_stale(&terms, at));
         let until = fresh.iter().map(|member| expiry(member)).min().unwrap_or(Wall::from_millis(u64::MAX));
 
         // Only means have weights.

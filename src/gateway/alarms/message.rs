@@ -1,5 +1,7 @@
 //! The content of an alarm message: its fields, and a one-sentence summary.
 
+use std::time::Duration;
+
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::Serialize;
@@ -14,6 +16,7 @@ use sensorctl_core::alarm::notification::Notification;
 use sensorctl_core::alarm::rule::Severity;
 use sensorctl_core::alarm::state::{Alarm, Ending, State};
 use sensorctl_core::id::Hash;
+use sensorctl_core::losses::RESTART_MAX;
 use sensorctl_core::time::Wall;
 
 const SCHEMA: &str = "sensorctl/alarm/v1";
@@ -212,8 +215,9 @@ impl Message {
             None => format!("since {}", context.clock(alarm.since)),
         };
         let link = acknowledge.or(context.public_page).map(str::to_owned);
-        // A good value alone would hide a probe that is left out.
-        let is_explained_by_value = observation.value.is_some() && observation.left_out().is_none();
+        // A good value alone would hide a probe that is left out, and its own age.
+        let is_explained_by_value =
+            observation.value.is_some() && observation.left_out().is_none() && age_of_old_value(alarm).is_none();
         let title = if is_explained_by_value { headline(&notification.id, region, alarm, names) } else { text.clone() };
         Self { text, title, when, link, key, rule: alarm.rule.clone(), severity, kind, fields }
     }
@@ -313,9 +317,18 @@ pub(crate) fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> 
     // An all-clear that was held back until another alarm followed says what was not sent meanwhile.
     let was_held = alarm.ended == Some(Ending::Replaced) && alarm.observation.cause.is_none();
     let unsent = if was_held { alarm.observation.detail.as_deref() } else { None };
-    let why: String = unsent.into_iter().chain(why).map(|why| format!("; {}", plain(why))).collect();
+    let age = age_of_old_value(alarm).map(|age| format!("the value is {} old", crate::text::duration(age)));
+    let why: String =
+        unsent.into_iter().chain(why).chain(age.as_deref()).map(|why| format!("; {}", plain(why))).collect();
 
     one_line(&format!("{}{why}; {}", headline(id, region, alarm, names), format!("{severity} alarm {id}").trim()))
+}
+
+/// For an all-clear that rests on a reading from before the alarm, as when a lost gateway is back: the age of that.
+fn age_of_old_value(alarm: &Alarm) -> Option<Duration> {
+    let read = alarm.evidence.filter(|time| *time < alarm.since && alarm.ended.is_none())?;
+    let age = Duration::from_millis(alarm.over?.millis_after(read).max(0).unsigned_abs());
+    (age >= RESTART_MAX).then_some(age)
 }
 
 /// What a locked phone shows: `cold store too warm: cold-store temp, 5.31 °C (limit 5)`.
@@ -394,6 +407,27 @@ mod tests {
         };
         assert_eq!(title("left out: gw-1:door at 11.5"), "Over: warm: 4.2; left out: gw-1:door at 11.5; alarm 1");
         assert_eq!(title("1 further alarm was held back"), "Over: warm: 4.2");
+    }
+
+    #[test]
+    fn an_all_clear_tells_the_age_of_a_value_only_if_that_is_from_before_the_alarm() {
+        let minute = |minutes: u64| Wall::from_millis(1_700_000_000_000 + minutes * 60_000);
+        let text = |read: u64| {
+            let observation = Observation { value: Some(0.0), ..Observation::default() };
+            let (since, over, evidence) = (minute(180), Some(minute(185)), Some(minute(read)));
+            let alarm = Alarm {
+                rule: "water".into(),
+                state: State::Over,
+                observation,
+                since,
+                over,
+                evidence,
+                ..Alarm::default()
+            };
+            sentence("1", "main", &alarm, &Names::default())
+        };
+        assert_eq!(text(0), "Over: water: 0; the value is 3 h old; alarm 1");
+        assert_eq!(text(184), "Over: water: 0; alarm 1");
     }
 
     #[test]

@@ -140,6 +140,11 @@ async fn a_reading_is_offline_after_its_ttl_unless_its_sensor_has_another_reader
     });
     let stopped: Vec<_> = rows.await.iter().map(|row| row.stopped).collect();
     assert_eq!(stopped, [Some(Stopped::Offline), None, Some(Stopped::Replaced), None]);
+
+    let (_, metrics) = closed.call(&Method::GET, "/metrics", Some(closed.token(Role::Read))).await;
+    let good = metrics.lines().filter(|line| line.starts_with("sensorctl_reading_good{") && line.ends_with(" 1.0"));
+    let good = Vec::from_iter(good);
+    assert!(good.len() == 2 && good.iter().all(|line| line.contains("b/temp") || line.contains("d/temp")), "{good:?}");
 }
 
 #[tokio::test]

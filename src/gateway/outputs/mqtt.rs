@@ -336,7 +336,7 @@ impl<'a> Session<'a> {
 
     async fn update_catalog(&mut self) -> Result<(), AskError> {
         let views = self.fuser.recent_estimates(ESTIMATE_AGE_MAX).await?;
-        let snapshot = self.node.inspect(|node, now| Snapshot::of(node, now.wall)).await?;
+        let snapshot = self.node.inspect(Snapshot::of).await?;
         let alarms = self.alarms().await?;
 
         let device = device(self.config, self.node, self.config.discovery.as_deref().unwrap_or_default());

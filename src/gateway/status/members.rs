@@ -3,7 +3,6 @@
 use crate::status::health;
 use sensorctl_core::id::{NodeId, RegionId, StoreId};
 use sensorctl_core::node::Node;
-use sensorctl_core::params::Params;
 use sensorctl_core::system;
 use sensorctl_core::time::Now;
 use sensorctl_core::view::{Liveness, MemberView, View};
@@ -31,7 +30,7 @@ pub(crate) fn view(node: &Node, now: Now) -> View {
     view.members.extend(silent);
     view.members.sort_by(|a, b| a.node.cmp(&b.node));
 
-    if is_cut_off(params, &view) {
+    if view.is_cut_off(params) {
         // The last known state of other regions is stale.
         for member in &mut view.members {
             if member.region != params.region && member.liveness == Liveness::Alive {
@@ -101,28 +100,6 @@ fn region_of_first_admitter(node: &Node, name: &NodeId) -> Option<RegionId> {
     };
     let admitters = std::iter::successors(Some(name), admitter);
     admitters.take(ADMITTERS_MAX).find_map(|name| node.region_of(name).or_else(|| founded(name)))
-}
-
-/// True if the cluster has other regions, and this one reaches none of them.
-pub(super) fn is_cut_off(params: &Params, view: &View) -> bool {
-    if view.metered {
-        return view.regions.iter().any(|region| region.id == params.region && region.uplink.is_none());
-    }
-    let Some(top) = &view.top else { return false };
-
-    let is_remote =
-        |region: &RegionId| *region != params.region && view.regions.iter().any(|known| known.id == *region);
-    let remote = || view.members.iter().filter(|member| is_remote(&member.region) && member.liveness != Liveness::Left);
-    // A top-level leader of this region proves nothing: its followers still name it after it has been cut off.
-    let has_top = remote().any(|member| Some(&member.node) == top.leader.as_ref() && is_alive(member));
-    if has_top || remote().any(|member| is_alive(member) && member.last_heard.is_some()) {
-        return false;
-    }
-
-    // A gateway without a link from here may still count as alive. A site has links to its hub only.
-    let is_site = !params.initial_voters.contains_key(&params.region);
-    let lost = remote().filter(|member| !is_alive(member)).count();
-    remote().any(|member| member.liveness == Liveness::Dead) && (is_site || 2 * lost > remote().count())
 }
 
 fn is_alive(member: &MemberView) -> bool {

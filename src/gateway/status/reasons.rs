@@ -6,7 +6,6 @@ use std::time::Duration;
 use crate::api::problem::{Code, Problem};
 use crate::status::health::{self, Health};
 use crate::status::links;
-use crate::status::members::is_cut_off;
 use crate::status::regions::voters_alive;
 use crate::status::rules::Reports;
 use crate::text::{duration, first_few};
@@ -226,7 +225,7 @@ fn of_members(node: &NodeHandle, view: &View) -> Vec<Problem> {
         }
     }
 
-    let is_cut_off = is_cut_off(params, view);
+    let is_cut_off = view.is_cut_off(params);
     // A stranger at a former address is no problem while no gateway is missing.
     let is_unseen = |member: &MemberView| member.liveness == Liveness::Dead && member.addr.is_empty();
     if !is_cut_off
@@ -316,7 +315,7 @@ fn unanswered_address(node: &NodeHandle, view: &View, voter: &MemberView) -> Opt
             "voter {name} runs, but its address {addr} does not answer ({why}): check `advertise` in its file"
         ));
     }
-    is_cut_off(node.params(), view).then(|| {
+    view.is_cut_off(node.params()).then(|| {
         format!(
             "the address {addr} of voter {name} does not answer ({why}): if the site has new addresses, its gateways find \
              each other once the uplink is back"
@@ -327,7 +326,7 @@ fn unanswered_address(node: &NodeHandle, view: &View, voter: &MemberView) -> Opt
 /// What is wrong with the top level, and which regions are silent.
 fn of_regions(node: &NodeHandle, roster: &Roster, view: &View, now: Now) -> Vec<Problem> {
     let Some(top) = &view.top else { return Vec::new() };
-    if is_cut_off(node.params(), view) {
+    if view.is_cut_off(node.params()) {
         // All other symptoms in the other regions follow from this problem.
         return vec![links::cut_off(node, view)];
     }

@@ -27,7 +27,7 @@ pub fn text(readings: &[(Key, Reading)]) -> String {
     }
     let mut registry = Registry::with_prefix("sensorctl");
     registry.register("reading", "Latest value of a sensor, in its unit", value);
-    registry.register("reading_good", "1 while the source of a sensor reports good quality", good);
+    registry.register("reading_good", "1 while a sensor's reading is current, and of good quality", good);
     registry.register("reading_time_seconds", "When a sensor was read last, in seconds since 1970", time);
     let mut text = String::new();
     encode(&mut text, &registry).expect("writing to a string does not fail");

@@ -10,6 +10,7 @@ use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::{Channel, NodeId, RegionId};
 use sensorctl_core::ledger::rules::RuleSet;
+use sensorctl_core::losses::NO_LOSSES;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
@@ -61,8 +62,15 @@ pub fn rules(input: &[u8]) -> bool {
     let mut alarms = Alarms::default();
     for seconds in [0, 60, 86_400] {
         let at = NOW + Duration::from_secs(seconds);
-        let scene =
-            Scene { at, region: &region, rules: &fusion, readings: &readings, gateways: &gateways, regions: &regions };
+        let scene = Scene {
+            at,
+            region: &region,
+            rules: &fusion,
+            readings: &readings,
+            gateways: &gateways,
+            regions: &regions,
+            losses: &NO_LOSSES,
+        };
         alarms.advance(&checked, evaluate(&checked, &scene), at);
 
         let stored = serde_json::to_string(&alarms).expect("alarms are JSON");

@@ -13,6 +13,7 @@ use crate::print::{output, time};
 use crate::verbs::status::refuse_lost_store;
 use sensorctl_core::alarm::about::Cause;
 use sensorctl_core::alarm::state::{Ending, State};
+use sensorctl_gateway::api::Time;
 use sensorctl_gateway::api::alarms::{AlarmRow, DeliveryRow, may_be_elsewhere, number_of};
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::rules::SilenceRow;
@@ -159,17 +160,15 @@ const COLUMNS: &[Column<AlarmRow>] = &[
         let value = row.observation.value.map(|value| format!("{}{unit}", value_text(value, row.observation.sigma)));
         let value = value.map(|value| match row.observation.cause {
             Some(Cause::Overflow) => format!("{value} more"),
-            _ if row.observation.is_outdated() => format!("no value; last {value}"),
+            _ if row.observation.is_outdated() => {
+                let age = row.last_known.as_ref().and_then(time_since).map(|age| format!(", {age} ago"));
+                format!("no value; last {value}{}", age.unwrap_or_default())
+            }
             _ => value,
         });
         or_dash(value.or_else(|| row.observation.cause.map(|cause| cause.as_str().to_owned())))
     }),
-    text("since", |row| {
-        let since: Option<Timestamp> = row.since.parse().ok();
-        or_dash(
-            since.map(|since| duration_ms((Timestamp::now().as_millisecond() - since.as_millisecond()).max(0) as u64)),
-        )
-    }),
+    text("since", |row| or_dash(time_since(&row.since))),
     text("sent", |row| match row.deliveries.iter().filter_map(|delivery| delivery.at.as_deref()).max() {
         _ if row.deliveries.iter().any(|delivery| delivery.failed.is_some()) => "failed".to_owned(),
         Some(at) => clock(at),
@@ -186,6 +185,11 @@ const COLUMNS: &[Column<AlarmRow>] = &[
         row.deliveries.iter().map(|delivery| describe_delivery(delivery, row.silenced)).collect::<Vec<_>>().join(", ")
     })),
 ];
+
+fn time_since(time: &Time) -> Option<String> {
+    let time = time.timestamp()?;
+    Some(duration_ms((Timestamp::now().as_millisecond() - time.as_millisecond()).max(0) as u64))
+}
 
 fn describe_delivery(delivery: &DeliveryRow, is_silenced: bool) -> String {
     let to = &delivery.to;

@@ -2,7 +2,6 @@
 
 mod diagnosis;
 pub mod history;
-mod offline;
 pub(super) mod subject;
 
 use std::io::{Write as _, stdout};
@@ -30,7 +29,7 @@ use sensorctl_core::fusion::rejection::Rejection;
 use sensorctl_core::spelling::encode;
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::kinds::{EstimateKind, EstimateStatus};
+use sensorctl_gateway::api::kinds::{Derivation, EstimateKind, EstimateStatus};
 use sensorctl_gateway::api::model::{ContributionRow, EstimateRow, Estimates};
 use sensorctl_gateway::text::{and_more, first_few};
 
@@ -92,8 +91,11 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
         print_exceptions(checkpoint);
     }
 
-    if cx.format != Format::Json {
-        offline::print_notes(&client, &estimates).await;
+    if cx.format != Format::Json && !estimates.unreachable.is_empty() {
+        output::print_note(&format!(
+            "these gateways are unreachable: {}",
+            first_few(&estimates.unreachable, LISTED_MAX)
+        ));
     }
     if !estimates.silent.is_empty() {
         let regions = estimates.silent.join(", ");
@@ -343,6 +345,9 @@ pub fn notes(row: &EstimateRow) -> String {
     }
     if row.stale > 0 {
         notes.push(format!("{} stale", row.stale));
+        if row.derived == Some(Derivation::Sum) {
+            notes.push("`sensorctl forget NODE:CHANNEL` takes a retired sensor out of the sum".to_owned());
+        }
     }
     notes.join("; ")
 }

@@ -24,7 +24,7 @@ use crate::verbs::selection::{self, suggestions};
 use sensorctl_core::vec_map::VecMap;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::kinds::GatewayState;
-use sensorctl_gateway::api::model::{ReadingRow, Readings};
+use sensorctl_gateway::api::model::{ReadingRow, Readings, Stopped};
 
 /// Maximum other regions listed with their reading counts.
 const REGIONS_LISTED: usize = 3;
@@ -148,7 +148,11 @@ pub(crate) const COLUMNS: &[Column<ReadingRow>] = &[
     number("value", |row| or_dash(row.value.map(|value| value_text(value, row.sigma)))),
     text("unit", |row| row.unit.clone().unwrap_or_default()),
     number("age", |row| duration_ms(row.age_ms)),
-    text("quality", |row| row.quality.to_string()),
+    text("quality", |row| match row.stopped {
+        Some(Stopped::Offline) => "offline".to_owned(),
+        Some(Stopped::Replaced) => "replaced".to_owned(),
+        None => row.quality.to_string(),
+    }),
     wide(text("region", |row| row.region.clone())),
     wide(number("sigma", |row| or_dash(row.sigma))),
     wide(text("time", |row| time::date_time(&row.time))),
@@ -156,7 +160,7 @@ pub(crate) const COLUMNS: &[Column<ReadingRow>] = &[
     text("note", |row| row.note.clone().unwrap_or_default()),
 ];
 
-/// The gateway's name, with its state in brackets unless it is alive: its readings may look good but be stale.
+/// The gateway's name, with its state in brackets unless it is alive.
 fn gateway_label(reading: &ReadingRow) -> String {
     match &reading.liveness {
         None | Some(GatewayState::Alive) => reading.node.clone(),

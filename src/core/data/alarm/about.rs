@@ -55,6 +55,11 @@ impl About {
         self.group.is_some() && self.sensor.is_some()
     }
 
+    /// The group to which it belongs, if it is a member of one. Any other subject stays as it is.
+    pub(crate) fn group_of_member(&self) -> Self {
+        Self { sensor: self.sensor.clone().filter(|_| self.group.is_none()), ..self.clone() }
+    }
+
     pub(crate) fn gateway_id(&self) -> Option<NodeId> {
         NodeId::new(self.gateway.as_deref()?).ok()
     }

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::data::alarm::evaluation::{GroupFindings, excursions, select_beside, update_groups};
+use crate::data::alarm::evaluation::{GroupFindings, excursions, select_beside, set_stops, update_groups};
 use crate::data::alarm::finding::Findings;
 use crate::data::alarm::index::AlarmIndex;
 use crate::data::alarm::limit_units::NewUnits;
@@ -91,6 +91,7 @@ impl Cache {
         let replays_groups = rules.iter().any(|rule| rule.is_instant() && rule.watches_groups());
         let mut replay_into = if replays_groups { self.groups.as_mut() } else { None };
         if let Some(groups) = &mut replay_into {
+            set_stops(groups, scene);
             add_first_readings(groups, &self.readings, changes, scene);
         }
         let excursions = excursions(indexed, scene, replay_into, changes, finders);
@@ -98,6 +99,7 @@ impl Cache {
         if let Some(groups) = &mut self.groups {
             let replayed = if replays_groups { changes } else { &[] };
             follow_readings(groups, &self.readings, replayed, scene);
+            set_stops(groups, scene);
             update_groups(indexed, scene, groups, &mut self.findings);
         }
 
@@ -131,7 +133,7 @@ fn add_first_readings(groups: &mut Groups, before: &[(Key, Reading)], changes: &
     // In reverse, so that the first change of a sensor remains.
     for (key, reading) in changes.iter().rev() {
         let former = before.binary_search_by(|(former, _)| former.cmp(key));
-        if !former.is_ok_and(|index| scene.is_current(key, &before[index].1)) {
+        if !former.is_ok_and(|index| !scene.has_stopped(key, &before[index].1)) {
             groups.put(scene.region, &key.origin, &key.channel, reading);
         }
     }

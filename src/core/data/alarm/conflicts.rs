@@ -27,7 +27,7 @@ pub fn device_conflicts<'a>(
     region: &RegionId,
     at: Wall,
 ) -> Vec<(&'a str, [&'a Key; 2])> {
-    let scene = Scene { at, region, rules: fusion, readings, gateways: &BTreeMap::new(), regions: &BTreeMap::new() };
+    let scene = Scene::of_readings(at, region, fusion, readings);
     let mut by_device: BTreeMap<&str, Vec<(&Key, &Reading)>> = BTreeMap::new();
     for (key, reading) in readings {
         if let Some(device) = reading.device.as_deref()

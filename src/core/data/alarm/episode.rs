@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::data::alarm::about::{About, Detail, Observation};
-use crate::data::alarm::evaluation::{of_groups_with, of_reading, select};
+use crate::data::alarm::evaluation::{of_groups_with, of_member_with, of_reading, select};
 use crate::data::alarm::finding::{Finding, Findings, Verdict};
 use crate::data::alarm::index::{IndexedRules, Watchers};
 use crate::data::alarm::queued;
@@ -20,7 +20,7 @@ use crate::data::alarm::state::{Alarm, State, is_zero, next_state};
 use crate::data::fusion::groups::Groups;
 use crate::data::fusion::params::Rules;
 use crate::data::state::entry::Key;
-use crate::id::{NodeId, RegionId};
+use crate::id::RegionId;
 use crate::reading::Reading;
 use crate::time::Wall;
 
@@ -71,6 +71,9 @@ pub(crate) struct Episode {
     /// Whether it may be the rest of an episode that its gateway has forgotten, or had no room for.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub may_continue: bool,
+    /// If it is about a member of a group: all sensors of that member. Only its finder knows them.
+    #[serde(skip)]
+    pub member_names: Vec<String>,
 }
 
 impl Episode {
@@ -224,9 +227,7 @@ impl Limits {
     }
 
     fn scene(&self, at: Wall) -> Scene<'_> {
-        static GATEWAYS: BTreeMap<NodeId, bool> = BTreeMap::new();
-        static REGIONS: BTreeMap<RegionId, bool> = BTreeMap::new();
-        Scene { at, region: &self.region, rules: &self.fusion, readings: &[], gateways: &GATEWAYS, regions: &REGIONS }
+        Scene::of_readings(at, &self.region, &self.fusion, &[])
     }
 }
 
@@ -250,6 +251,13 @@ pub(crate) struct Series {
     pub has_changed: bool,
     /// Whether a violation has found no room since the series last had no open episode.
     has_overflowed: bool,
+}
+
+/// Whether the members of extremes and of rooms of switches get episodes of their own.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Granularity {
+    Groups,
+    Members,
 }
 
 impl Series {
@@ -346,7 +354,13 @@ impl Series {
     }
 
     /// Puts readings into `groups` in their order, and compares each estimate with the limits on its group.
-    pub(crate) fn check_groups(&mut self, limits: &Limits, groups: &mut Groups, readings: &[(Key, Reading)]) {
+    pub(crate) fn check_groups(
+        &mut self,
+        limits: &Limits,
+        groups: &mut Groups,
+        readings: &[(Key, Reading)],
+        granularity: Granularity,
+    ) {
         // Sensors that were read together change their group together.
         for together in readings.chunk_by(|(a, first), (b, second)| a != b && first.time == second.time) {
             for (key, reading) in together {
@@ -355,8 +369,37 @@ impl Series {
             for (key, reading) in together {
                 let found =
                     of_groups_with(limits.indexed(), Checked::has_limit, key, groups, &limits.scene(reading.time));
+                let is_quiet = self.open.is_empty() && found.values().all(|it| it.verdict == Verdict::Right);
+                if granularity == Granularity::Members && !is_quiet {
+                    self.check_member(limits, groups, key, reading);
+                }
                 self.apply(limits, found, key, reading, 0);
             }
+        }
+    }
+
+    /// Compares the member to which a reading belongs with the limits on its groups.
+    fn check_member(&mut self, limits: &Limits, groups: &Groups, key: &Key, reading: &Reading) {
+        let scene = limits.scene(reading.time);
+        for ((index, group), names, finding) in of_member_with(limits.indexed(), key, groups, &scene) {
+            let rule = &limits.rules[index].rule().name;
+            let subject = |name: &String| (rule.clone(), About { sensor: Some(name.clone()), ..group.clone() });
+            let open = names.iter().map(subject).find(|subject| self.open.contains_key(subject));
+            let Some(subject) = open.or_else(|| names.iter().min().map(subject)) else { continue };
+
+            self.apply(limits, Findings::from([((index, subject.1.clone()), finding)]), key, reading, 0);
+            if let Some(episode) = self.open.get_mut(&subject) {
+                episode.member_names = names;
+            }
+        }
+    }
+
+    /// Lets an episode that is reported about a member stand for that of its group.
+    fn report_in_place_of_group(&mut self, member: &Episode) {
+        if member.about.is_member()
+            && let Some(group) = self.open.get_mut(&(member.rule.clone(), member.about.group_of_member()))
+        {
+            group.is_reported = true;
         }
     }
 
@@ -372,10 +415,12 @@ impl Series {
         self.report(|episode| !episode.is_of_timed_group() || !episode.is_valid_at(now));
         let past = std::mem::take(&mut self.ended);
 
-        self.check_groups(limits, groups, current);
-        // These keep `valid`, by which the evaluator sees that they go on.
+        self.check_groups(limits, groups, current, Granularity::Members);
+        // These keep `valid`, by which the evaluator sees that they go on. It sees the members that do by itself.
         for episode in self.open.values_mut().filter(|episode| episode.is_due()) {
-            self.ended.push(episode.clone());
+            if !episode.about.is_member() {
+                self.ended.push(episode.clone());
+            }
             episode.is_reported = true;
         }
 
@@ -420,9 +465,12 @@ impl Series {
 
     /// Ends episodes without an all-clear.
     pub(crate) fn give_up(&mut self, is_selected: impl Fn(&Episode) -> bool) {
-        let given_up: Vec<_> = self.open.extract_if(.., |_, episode| is_selected(episode)).collect();
-        for (_, episode) in given_up {
-            self.close(episode);
+        for of_members in [true, false] {
+            let is_due = |episode: &Episode| episode.about.is_member() == of_members && is_selected(episode);
+            let given_up: Vec<_> = self.open.extract_if(.., |_, episode| is_due(episode)).collect();
+            for (_, episode) in given_up {
+                self.close(episode);
+            }
         }
     }
 
@@ -435,12 +483,18 @@ impl Series {
         let mut groups = Groups::new((*limits.fusion).clone());
         groups.put(&limits.region, &key.origin, &key.channel, reading);
         let found = of_groups_with(limits.indexed(), Checked::has_limit, key, &groups, &limits.scene(reading.time));
-        self.give_up(|episode| found.keys().any(|(_, about)| *about == episode.about));
+        self.give_up(|episode| found.keys().any(|(_, about)| *about == episode.about.group_of_member()));
     }
 
     /// Reports the selected open episodes that are due, as if they had ended. None is reported twice.
     pub(crate) fn report(&mut self, is_selected: impl Fn(&Episode) -> bool) {
-        for episode in self.open.values_mut().filter(|episode| episode.is_due() && is_selected(episode)) {
+        let is_reported = |episode: &Episode| episode.is_due() && is_selected(episode);
+        let of_members = self.open.values().filter(|episode| episode.about.is_member() && is_reported(episode));
+        for member in Vec::from_iter(of_members.cloned()) {
+            self.report_in_place_of_group(&member);
+        }
+
+        for episode in self.open.values_mut().filter(|episode| is_reported(episode)) {
             self.ended.push(Episode { valid: None, ..episode.clone() });
             episode.is_reported = true;
         }
@@ -559,6 +613,7 @@ impl Series {
     fn close(&mut self, episode: Episode) {
         self.has_changed = true;
         if episode.is_due() || episode.start.is_some() {
+            self.report_in_place_of_group(&episode);
             self.ended.push(Episode { valid: None, previous: None, ..episode });
         }
     }
@@ -570,6 +625,7 @@ mod tests {
     use crate::data::alarm::rule::Rule;
     use crate::data::state::entry::Value;
     use crate::id::Channel;
+    use crate::id::NodeId;
     use crate::reading::Quality;
 
     /// The start and end of each episode in readings a minute apart. `None` is a reading without a value.

@@ -22,7 +22,8 @@ use crate::data::state::entry::Key;
 use crate::id::NodeId;
 use crate::reading::{Quality, Reading};
 
-pub(super) use groups::{GroupFindings, evaluate_groups, is_member, of_groups_with, update_groups, watching_rules};
+pub(super) use groups::{GroupFindings, of_groups_with, set_stops, update_groups, watching_rules};
+pub(super) use members::of_member_with;
 
 /// Readings that are older than this when they are written are archives, and notify nobody.
 pub(crate) const ARCHIVE_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -163,7 +164,6 @@ fn add_expired_members(rules: IndexedRules<'_>, scene: &Scene<'_>, expired: &[(K
     readings.extend(scene.readings.iter().cloned());
     let readings: Vec<_> = readings.into_iter().collect();
 
-    // `evaluate_groups` would leave out a sum that lacks a term, as unitless.
     for (subject, whole) in groups::all_findings(rules, &Scene { readings: &readings, ..scene.clone() }) {
         if let Some(finding) = found.get_mut(&subject).filter(|finding| needs_all(finding) && needs_all(&whole)) {
             finding.members = whole.members;
@@ -269,13 +269,15 @@ fn of_silence(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -
 fn of_limits(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
     let is_difference = units::names_difference(key.channel.as_str());
     let is_current = scene.is_current(key, reading);
-    if is_current && reading.usable_value().is_some() {
+    if !scene.has_stopped(key, reading) && reading.usable_value().is_some() {
         return compare(rule, scene.observation(key, reading), is_difference);
     }
 
     let is_urgent = is_current && shows_excursion(rule, key, reading, scene);
     let grace = if is_urgent { Duration::ZERO } else { gap::grace(reading.retry_s) };
-    Finding { grace, ..compare(rule, gap::without_value(key, reading, scene), is_difference) }
+    let held_until = gap::held_until(rule, key, reading, scene);
+    let grace = if held_until.is_some() { gap::grace(None) } else { grace };
+    Finding { grace, held_until, ..compare(rule, gap::without_value(key, reading, scene), is_difference) }
 }
 
 /// Whether a sensor has measured a value beyond the limit, even if that is doubted.
@@ -317,5 +319,7 @@ fn crossed_limit(rule: &Checked, value: f64) -> Option<(Cause, f64)> {
     too_high.or(below.filter(|limit| value < *limit).map(|limit| (Cause::Below, limit)))
 }
 
+#[cfg(test)]
+mod loss_tests;
 #[cfg(test)]
 mod tests;

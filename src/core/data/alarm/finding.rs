@@ -56,7 +56,9 @@ pub struct Finding {
     pub(crate) recent_problems: Option<Vec<ProblemId>>,
     /// How long the violation has to last if its rule has no `for`.
     pub(crate) grace: Duration,
-    /// Whether that grace is the wait for the report after a failed one, which a rule with `for` has too.
+    /// Set if the violation is due to the loss of a gateway: no alarm fires for it before this time.
+    pub(crate) held_until: Option<Wall>,
+    /// Whether the grace is the wait for the report after a failed one, which a rule with `for` has too.
     pub(crate) awaits_retry: bool,
     /// Set if a sensor of the group has failed: how long it has to come back.
     pub(crate) failed_member: Option<Duration>,
@@ -64,10 +66,8 @@ pub struct Finding {
     pub(crate) worst_excess: Option<f64>,
     /// Whether it is about a group whose sensors all show 0 or 1, without a unit.
     pub(crate) has_only_switches: bool,
-    /// Whether it is about a group whose value means the same with fewer sensors, unlike a sum, a count or an extreme.
-    pub(crate) is_of_mean: bool,
-    /// Whether it is about a group whose value leaves out a sensor as an outlier, or as suspect.
-    pub(crate) has_outvoted: bool,
+    /// For a sum: the time of its oldest term.
+    pub(crate) oldest_term: Option<Wall>,
     /// Whether it rests on values that were queued for longer than their `ttl`. It resolves no alarm then.
     pub(crate) may_be_outdated: bool,
     /// Set if it rests on a bridge's cache.
@@ -98,12 +98,12 @@ impl Finding {
             problems: BTreeMap::new(),
             recent_problems: None,
             grace: Duration::ZERO,
+            held_until: None,
             awaits_retry: false,
             failed_member: None,
             worst_excess: None,
             has_only_switches: false,
-            is_of_mean: false,
-            has_outvoted: false,
+            oldest_term: None,
             may_be_outdated: false,
             cached: None,
             members: None,

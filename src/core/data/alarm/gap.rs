@@ -5,9 +5,11 @@ use std::time::Duration;
 use crate::data::alarm::about::{DETAIL_CHARS_MAX, Observation};
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::scene::Scene;
+use crate::data::losses::LossState;
 use crate::data::state::entry::Key;
 use crate::reading::{Quality, Reading};
 use crate::spelling::written;
+use crate::time::Wall;
 
 /// The time that a device or a broker has to reconnect.
 const GRACE_MIN: Duration = Duration::from_secs(45);
@@ -36,6 +38,14 @@ pub(super) fn awaits_retries(rule: &Checked) -> bool {
     rule.delay().is_zero() || rule.delay() >= DELAY_WITH_GRACE_MIN
 }
 
+/// If a reading's value is missing because of a loss: the earliest time at which a rule fires for that. An expired `ttl`
+/// lets it fire as it would without the loss.
+pub(super) fn held_until(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Option<Wall> {
+    let loss = scene.loss_of(key, reading).filter(|_| reading.usable_value().is_some())?;
+    let wait = if rule.delay().is_zero() { GRACE_MIN } else { rule.delay() };
+    Some(loss.alarms_from().min(scene.expiry(key, reading) + wait))
+}
+
 /// The observation of a reading whose value does not count, with the reason.
 pub(super) fn without_value(key: &Key, reading: &Reading, scene: &Scene<'_>) -> Observation {
     let detail = Some(describe(key, reading, scene).into());
@@ -50,6 +60,14 @@ pub(super) fn describe(key: &Key, reading: &Reading, scene: &Scene<'_>) -> Strin
         (Some(value), _) => format!("{} {}", value as f32, reading.unit.as_deref().unwrap_or_default()),
     };
     let value = value.trim_end();
+    if let Some(loss) = scene.loss_of(key, reading) {
+        let state = match loss.state {
+            LossState::Lost(_) => "is lost",
+            LossState::ShutDown(_) => "is shut down",
+            LossState::Returning | LossState::Back => "was lost",
+        };
+        return format!("gateway {} {state}, last {value}", key.origin);
+    }
     match &reading.note {
         _ if !scene.is_current(key, reading) => format!("no reading within its ttl, last {value}"),
         Some(note) if reading.usable_value().is_none() => format!("{value}, {note}"),

@@ -25,7 +25,7 @@
 //! - `limit_units`: the unit in which a limit counts.
 //! - `contradiction`: tells a contradiction that lasts from a single wrong reading.
 //! - `gap`: why a value is missing, and how long it may be.
-//! - `absence`: the last values of gateways that are lost.
+//! - [`outages`]: the losses of gateways that alarms remember.
 //! - `problems`: which problems of an unhealthy gateway were sent.
 //! - `queued`: values that have waited at a broker.
 //! - `readers`: gateways that read the same device.
@@ -55,15 +55,15 @@ pub mod carried;
 mod limit_units;
 mod contradiction;
 pub(crate) mod gap;
-pub(crate) mod absence;
+pub mod outages;
 pub(crate) mod problems;
 pub(crate) mod queued;
 mod readers;
 mod conflicts;
 pub mod silence;
 
-pub use absence::{RESTART_MAX, has_stopped, replaced_sensors};
 pub use conflicts::device_conflicts;
 pub use contradiction::SEEN_WITHIN;
 pub use gap::RETRY_MAX;
 pub use index::Watchers;
+pub use readers::replaced_sensors;

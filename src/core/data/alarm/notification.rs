@@ -209,6 +209,7 @@ impl Alarms {
             || self.carried != document.carried
             || self.backfilled != document.backfilled
             || self.resumed != document.resumed
+            || self.outages != document.outages
     }
 }
 

@@ -80,6 +80,7 @@ mod tests {
     use super::*;
     use crate::data::alarm::rule::Rule;
     use crate::data::fusion::params::{FusionParams, GroupRule, Rules};
+    use crate::data::losses::NO_LOSSES;
     use crate::data::state::entry::Key;
     use crate::id::{Channel, NodeId, RegionId};
     use crate::reading::Reading;
@@ -128,7 +129,8 @@ mod tests {
         let rules = &Rules::new(FusionParams { groups: vec![rooms], ..FusionParams::default() }).unwrap();
         let (region, gateways, regions) = (&RegionId::new("main").unwrap(), &BTreeMap::new(), &BTreeMap::new());
 
-        let scene = Scene { at: Wall::default(), region, rules, readings: &readings, gateways, regions };
+        let scene =
+            Scene { at: Wall::default(), region, rules, readings: &readings, gateways, regions, losses: &NO_LOSSES };
         let widest = widest_beyond_limit((before, &scene), (after, &scene))?;
         Some(widest.iter().map(|rule| rule.rule().name.clone()).collect())
     }

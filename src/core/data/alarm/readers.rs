@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::data::alarm::about::About;
+use crate::data::alarm::scene::Scene;
 use crate::data::fusion::grouping;
 use crate::data::state::entry::Key;
 use crate::reading::Reading;
@@ -15,6 +16,8 @@ pub(super) struct Sensor<'a> {
     pub reading: &'a Reading,
     /// The subjects that the channels of its other readers would be.
     pub aliases: Vec<About>,
+    /// Whether any of its readers has a value that has not stopped. The newest value then counts, whoever has read it.
+    pub has_live_reader: bool,
 }
 
 impl Sensor<'_> {
@@ -25,17 +28,18 @@ impl Sensor<'_> {
 }
 
 /// Takes the readings of one device together.
-pub(super) fn sensors<'a>(readings: impl Iterator<Item = &'a (Key, Reading)>) -> Vec<Sensor<'a>> {
+pub(super) fn sensors<'a>(readings: impl Iterator<Item = &'a (Key, Reading)>, scene: &Scene<'_>) -> Vec<Sensor<'a>> {
     let mut sensors: Vec<Sensor<'a>> = Vec::new();
     let mut by_device = BTreeMap::new();
     for (key, reading) in readings {
-        let mut sensor = Sensor { key, reading, aliases: Vec::new() };
+        let mut sensor = Sensor { key, reading, aliases: Vec::new(), has_live_reader: is_live(key, reading, scene) };
         let index = reading.device.as_deref().map(|device| *by_device.entry(device).or_insert(sensors.len()));
         let Some(known) = index.and_then(|index| sensors.get_mut(index)) else {
             sensors.push(sensor);
             continue;
         };
 
+        known.has_live_reader |= sensor.has_live_reader;
         if sensor.rank() > known.rank() {
             std::mem::swap(&mut known.key, &mut sensor.key);
             known.reading = reading;
@@ -43,6 +47,26 @@ pub(super) fn sensors<'a>(readings: impl Iterator<Item = &'a (Key, Reading)>) ->
         known.aliases.push(About::of_sensor(sensor.key));
     }
     sensors
+}
+
+/// The channels that have stopped while another gateway reads their sensor.
+pub fn replaced_sensors(scene: &Scene<'_>) -> Vec<Key> {
+    let mut live: BTreeMap<&str, Vec<(&Key, &Reading)>> = BTreeMap::new();
+    for (key, reading) in scene.readings {
+        if let Some(device) = reading.device.as_deref().filter(|_| is_live(key, reading, scene)) {
+            live.entry(device).or_default().push((key, reading));
+        }
+    }
+
+    let replaced = scene.readings.iter().filter(|(key, reading)| {
+        let mut of_device = reading.device.as_deref().and_then(|device| live.get(device)).into_iter().flatten();
+        scene.has_stopped(key, reading) && of_device.any(|other| are_of_same_sensor(*other, (key, reading)))
+    });
+    replaced.map(|(key, _)| key.clone()).collect()
+}
+
+fn is_live(key: &Key, reading: &Reading, scene: &Scene<'_>) -> bool {
+    reading.usable_value().is_some() && !scene.has_stopped(key, reading)
 }
 
 /// Whether two readings are of one sensor. A device may also measure several quantities, such as a temperature and a leak.

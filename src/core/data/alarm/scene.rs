@@ -1,11 +1,13 @@
 //! What rules are evaluated against: the readings, gateways and regions at one instant.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::data::alarm::about::Observation;
 use crate::data::alarm::rule::Checked;
 use crate::data::fusion::groups::Groups;
 use crate::data::fusion::params::Rules;
+use crate::data::losses::{Loss, Losses, NO_LOSSES};
 use crate::data::state::entry::Key;
 use crate::id::{NodeId, RegionId};
 use crate::reading::Reading;
@@ -26,9 +28,39 @@ pub struct Scene<'a> {
     pub gateways: &'a BTreeMap<NodeId, bool>,
     /// All regions, and whether each one is lost.
     pub regions: &'a BTreeMap<RegionId, bool>,
+    /// The gateways whose readings have stopped.
+    pub losses: &'a Losses,
 }
 
-impl Scene<'_> {
+impl<'a> Scene<'a> {
+    /// A scene of readings alone, which count until their `ttl` is over.
+    pub fn of_readings(at: Wall, region: &'a RegionId, rules: &'a Rules, readings: &'a [(Key, Reading)]) -> Self {
+        static GATEWAYS: BTreeMap<NodeId, bool> = BTreeMap::new();
+        static REGIONS: BTreeMap<RegionId, bool> = BTreeMap::new();
+        Self { at, region, rules, readings, gateways: &GATEWAYS, regions: &REGIONS, losses: &NO_LOSSES }
+    }
+
+    /// Whether a reading has outlasted its `ttl`, or its gateway. Another gateway may still read its sensor.
+    pub fn has_stopped(&self, key: &Key, reading: &Reading) -> bool {
+        self.loss_of(key, reading).is_some() || !self.is_current(key, reading)
+    }
+
+    /// The loss that has stopped a reading.
+    pub(super) fn loss_of(&self, key: &Key, reading: &Reading) -> Option<Loss> {
+        self.losses.of_reading(&key.origin, reading.time, self.at)
+    }
+
+    /// The scene at the time of a reading, when that was current.
+    pub(super) fn when_read(&self, reading: &Reading) -> Self {
+        Self { at: reading.time, losses: &NO_LOSSES, ..self.clone() }
+    }
+
+    /// When the `ttl` of a reading is over.
+    pub(super) fn expiry(&self, key: &Key, reading: &Reading) -> Wall {
+        let ttl_ms = self.rules.ttl_of(self.region, &key.origin, &key.channel, reading.interval_s);
+        reading.time + Duration::from_millis(ttl_ms)
+    }
+
     /// The groups of its readings, as far as these rules may need them.
     pub(super) fn groups(&self, rules: &[Checked]) -> Groups {
         // Every sensor is also in the automatic group of its channel. Hardly any alarm watches those.

@@ -12,6 +12,7 @@ use crate::data::alarm::about::{About, Observation};
 use crate::data::alarm::finding::{Finding, Findings, Verdict, add_worst};
 use crate::data::alarm::limit_units::{self, NewUnits};
 use crate::data::alarm::rule::Checked;
+use crate::time::Wall;
 
 /// Maximum number of pending or firing alarms. Beyond it, each rule gets a few reserved alarms, and one overflow alarm
 /// that counts its remaining violations.
@@ -51,6 +52,8 @@ pub(super) struct Overflow {
     pub count: u64,
     /// The shortest of their graces.
     pub grace: Duration,
+    /// The earliest time at which one of them may fire, if all are due to losses.
+    pub held_until: Option<Wall>,
 }
 
 /// The result of an evaluation.
@@ -133,10 +136,12 @@ impl Wanted {
 
 impl Discarded {
     /// Counts a violation of the rule with this index.
-    pub(super) fn count(&mut self, index: usize, grace: Duration) {
-        let overflow = self.violations.entry(index).or_insert(Overflow { count: 0, grace });
+    pub(super) fn count(&mut self, index: usize, finding: &Finding) {
+        let Finding { grace, held_until, .. } = *finding;
+        let overflow = self.violations.entry(index).or_insert(Overflow { count: 0, grace, held_until });
         overflow.count += 1;
         overflow.grace = overflow.grace.min(grace);
+        overflow.held_until = overflow.held_until.min(held_until);
     }
 }
 
@@ -214,7 +219,7 @@ impl<'a> Selection<'a> {
     }
 
     fn discard_violation(&mut self, index: usize, finding: &Finding) {
-        self.selected.discarded.count(index, finding.grace);
+        self.selected.discarded.count(index, finding);
         self.discard(index, &finding.observation);
     }
 

@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::config::AlarmConfig;
 use crate::data::alarm::finding::{Finding, Verdict};
+use crate::data::alarm::outages::Outage;
 use crate::data::alarm::rule::{Checked, Severity};
 pub(crate) use crate::data::alarm::selection::ALARMS_MAX;
 use crate::data::state::entry::Value;
@@ -86,6 +87,9 @@ pub struct Alarms {
     /// The subjects that have recently had alarms about a limit.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub flapping: Vec<(Subject, Flapping)>,
+    /// The gateways whose readings have stopped, or had while an alarm that is still on began.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub outages: BTreeMap<NodeId, Outage>,
 }
 
 pub(crate) fn is_zero(value: &u64) -> bool {
@@ -373,6 +377,7 @@ impl Alarm {
         self.is_firing()
             && !self.is_provisional()
             && finding.verdict == Verdict::Wrong
+            && finding.held_until.is_none_or(|until| until <= now)
             && finding
                 .observation
                 .cause

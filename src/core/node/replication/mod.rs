@@ -27,6 +27,8 @@ use crate::cluster::liveness::FailureDetector;
 use crate::cluster::session::Peer;
 use crate::cluster::{gossip, liveness};
 use crate::data::alarm::config::AlarmConfig;
+use crate::data::fusion::grouping::is_input_of_sum;
+use crate::data::fusion::params::Rules;
 use crate::data::hlc::Hlc;
 use crate::data::ledger::body::Body;
 use crate::data::replica::Replica;
@@ -87,6 +89,8 @@ pub(crate) struct Replication {
     aged: Wall,
     /// Since when the gateway has run without a sleep or a step of its clock.
     awake_since: Wall,
+    /// The fusion rules in effect, which say what the inputs of sums are.
+    pub(super) fusion: Arc<Rules>,
     /// Readings of our region that have expired, until alerting takes them.
     expired: Vec<(Key, Entry)>,
     /// Own `@output` entries that have expired, and stay on disk until the gateway has run for `retain`.
@@ -130,6 +134,7 @@ impl Replication {
             sketches_due: Mono::ZERO,
             aged: Wall::from_millis(0),
             awake_since: Wall::from_millis(0),
+            fusion: Arc::default(),
             expired: Vec::new(),
             expired_outputs: BTreeSet::new(),
             params: Arc::clone(params),
@@ -382,7 +387,8 @@ impl Replication {
     }
 
     /// Republishes own entries that are still valid before they expire. A reading is valid for `retain` after it was
-    /// taken. That period restarts when the gateway starts or wakes, since nobody could write meanwhile (S8).
+    /// taken. That period restarts when the gateway starts or wakes, since nobody could write meanwhile (S8). The
+    /// input of a sum is valid until it is forgotten, since the sum would shrink without it.
     fn renew(&mut self, cx: &mut Cx<'_>, part: Part) {
         // Renew after two fifths of `retain`, before any other node has dropped the entries.
         let renew_before = cx.now.wall - self.params.retain * 2 / 5;
@@ -396,7 +402,10 @@ impl Replication {
                     self.publish_self(cx, part, self.is_leaving());
                     continue;
                 }
-                Ok(SystemValue::Reading(time)) => time.max(self.awake_since) + self.params.retain > cx.now.wall,
+                Ok(SystemValue::Reading(time)) => {
+                    time.max(self.awake_since) + self.params.retain > cx.now.wall
+                        || self.is_term_of_sum(&channel, &entry)
+                }
                 Ok(SystemValue::Leader(_) | SystemValue::Voters(_)) => part.leads,
                 // Renewed for gateways that have been offline the whole time.
                 Ok(SystemValue::Alarms(_) | SystemValue::Upgrade(_)) => true,
@@ -416,6 +425,11 @@ impl Replication {
                 self.publish_scoped(cx, channel, entry.value, entry.scope);
             }
         }
+    }
+
+    fn is_term_of_sum(&self, channel: &Channel, entry: &Entry) -> bool {
+        let is_input = |reading| is_input_of_sum(&self.fusion, &self.params.region, &self.me.node, channel, &reading);
+        entry.value.reading().is_some_and(is_input)
     }
 
     /// Takes the facts of gossip and liveness since the last call.

@@ -1,13 +1,14 @@
 //! Alarms through outages, restarts and expiry: none is missed, and none is cleared without evidence.
 
-mod absence;
 mod acknowledged;
 mod delivery;
 mod flapping;
 mod grace;
 mod hold_bound;
+mod losses;
 mod lost_site;
 mod lost_voters;
+mod late_members;
 mod members;
 mod minority;
 mod old_news;

@@ -86,6 +86,20 @@ fn a_site_has_one_link_is_never_dialed_and_does_not_stop_the_top() {
 }
 
 #[test]
+#[ignore = "long"]
+fn the_readings_of_a_site_do_not_stop_between_its_batches_although_most_other_sites_are_lost() {
+    let mut world = hub_and(&[("a", 3), ("b", 1)]);
+    ["a1", "a2", "a3"].into_iter().for_each(|node| world.kill(node));
+
+    for step in 0..40 {
+        put(&mut world, "b1", f64::from(step % 3), Ack::Memory);
+        world.pass(SECONDS(5));
+        assert!(THREE.iter().all(|hub| !world.nodes[*hub].losses(world.now).contains(&name("b1"))), "step {step}");
+    }
+    assert!(THREE.iter().all(|hub| world.nodes[*hub].losses(world.now).contains(&name("a1"))));
+}
+
+#[test]
 fn a_site_returns_to_the_hub_although_its_token_named_another_site() {
     let mut world = hub_and(&[]);
     let token_peers = ["gw-2".to_owned(), "s1".to_owned()];

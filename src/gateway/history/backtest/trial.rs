@@ -406,7 +406,7 @@ pub(super) fn evaluate_rule(
     at: Wall,
     readings: &[(Key, Reading)],
 ) -> Findings {
-    let scene = Scene { at, region, rules, readings, gateways: &BTreeMap::new(), regions: &BTreeMap::new() };
+    let scene = Scene::of_readings(at, region, rules, readings);
     evaluate_with_units(slice::from_mut(rule), &scene)
 }
 

@@ -245,6 +245,7 @@ fn row(alarm: &Alarm, region: &RegionId, is_alone: bool, unconfirmed: bool) -> A
         region: region.to_string(),
         about: alarm.about.clone(),
         observation: alarm.observation.clone(),
+        last_known: alarm.evidence.filter(|_| alarm.is_on() && alarm.observation.is_outdated()).map(rfc3339),
         since: rfc3339(alarm.since),
         due: None,
         rang: alarm.rang.map(rfc3339),

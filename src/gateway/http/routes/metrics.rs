@@ -12,11 +12,15 @@ use crate::fusion::{EstimateFilter, EstimateView};
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::state::Api;
+use crate::membership::regions::Regions;
+use crate::status::currency::CurrencyInput;
+use crate::status::members;
 use crate::status::rooms::is_automatic;
 use sensorctl_core::fusion::estimate::Estimate;
 use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::node::Node;
+use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::state::entry::{Entry, Key, KeyRef, Value};
 use sensorctl_runtime::telemetry::{alarms, fusion, readings};
 
@@ -40,8 +44,7 @@ enum Whose {
 pub(super) async fn metrics(State(api): State<Api>, Query(query): Query<MetricsQuery>) -> Result<Response, Failure> {
     api.intake.drop_gone().await;
     let _turn = api.answers.turn().await;
-    let values = api.node.inspect(move |node, _| stored_values(node, query.readings)).await?;
-    let stored = Vec::from_iter(values.into_iter().filter_map(|(key, value)| Some((key, value.reading()?))));
+    let stored = readings_of(&api, query.readings).await?;
     let views = api.fuser.estimates(&EstimateFilter::default(), false).await?;
     let estimates = exported(views, &api.fuser.with_groups(|groups, _| calibrated_channels(groups)).await?);
     let (view, fired) =
@@ -74,6 +77,27 @@ fn calibrated_channels(groups: &Groups) -> BTreeSet<(RegionId, String)> {
         Some((region.clone(), sensor.channel.as_str().to_owned()))
     });
     calibrated.collect()
+}
+
+/// The latest readings. Those that have stopped are not good.
+async fn readings_of(api: &Api, whose: Whose) -> Result<Vec<(Key, Reading)>, Failure> {
+    let rules = api.node.rules().get();
+    let copied = api.node.inspect(move |node, now| {
+        let currency = CurrencyInput::of(node, &members::view(node, now), rules, now);
+        (stored_values(node, whose), Regions::known_to(node), currency)
+    });
+    let (values, regions, currency) = copied.await?;
+    let currency = currency.finish();
+
+    let readings = values.into_iter().filter_map(|(key, value)| {
+        let mut reading = value.reading()?;
+        let region = regions.get(&key.origin).unwrap_or(&api.node.params().region);
+        if currency.of_reading(region, &key, &reading).is_some() {
+            reading.quality = Quality::Bad;
+        }
+        Some((key, reading))
+    });
+    Ok(readings.collect())
 }
 
 fn stored_values(node: &Node, whose: Whose) -> Vec<(Key, Value)> {

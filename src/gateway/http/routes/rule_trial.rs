@@ -15,6 +15,7 @@ use sensorctl_core::alarm::scene::Scene;
 use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::ledger::rules::{ALARM, RuleSet};
+use sensorctl_core::losses::NO_LOSSES;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::spelling::written;
 use sensorctl_core::state::entry::Key;
@@ -45,8 +46,15 @@ pub(super) async fn evaluate(api: &Api, set: &RuleSet) -> Result<(), Failure> {
     let gateways =
         view.members.iter().map(|member| (member.node.clone(), member.liveness != Liveness::Alive)).collect();
     let regions = view.regions.iter().map(|region| (region.id.clone(), false)).collect();
-    let scene_of =
-        |region, readings| Scene { at, region, rules: &fusion, readings, gateways: &gateways, regions: &regions };
+    let scene_of = |region, readings| Scene {
+        at,
+        region,
+        rules: &fusion,
+        readings,
+        gateways: &gateways,
+        regions: &regions,
+        losses: &NO_LOSSES,
+    };
     let scenes = Vec::from_iter(by_region.iter().map(|(region, readings)| scene_of(*region, readings.as_slice())));
 
     let alarms = alarms_of(set);

@@ -9,12 +9,13 @@ use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::RegionId;
+use sensorctl_core::losses::Losses;
 use sensorctl_core::node::Node;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::reading::{Meaning, Reading};
 use sensorctl_core::series::is_jump;
 use sensorctl_core::state::entry::Entry;
-use sensorctl_core::time::Wall;
+use sensorctl_core::time::{Now, Wall};
 use sensorctl_core::vec_map::VecSet;
 
 /// A sensor's latest reading, and what the rules say of it.
@@ -39,11 +40,12 @@ pub(super) struct Snapshot {
     /// The region of gateways that have published none.
     pub home: RegionId,
     pub rules: Arc<Rules>,
+    pub losses: Losses,
     pub now: Wall,
 }
 
 impl Snapshot {
-    pub(super) fn of(node: &Node, now: Wall) -> Self {
+    pub(super) fn of(node: &Node, now: Now) -> Self {
         let entries = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
         let entries = entries
             .map(|(key, entry)| (Sensor { node: key.origin.clone(), channel: key.channel.clone() }, entry.clone()));
@@ -52,7 +54,8 @@ impl Snapshot {
             regions: Regions::known_to(node),
             home: node.params().region.clone(),
             rules: node.fusion_rules().clone(),
-            now,
+            losses: node.losses(now),
+            now: now.wall,
         }
     }
 }
@@ -89,7 +92,7 @@ impl LatestReadings {
             let region = snapshot.regions.get(&sensor.node).unwrap_or(&snapshot.home);
             let known = self.sensors.get(sensor).filter(|known| known.region == *region);
             let holds =
-                |known: &Latest| known.stamp == entry.stamp && known.is_stale == known.is_stale_at(snapshot.now);
+                |known: &Latest| known.stamp == entry.stamp && known.is_stale == known.is_stale_in(sensor, snapshot);
             if known.is_some_and(holds) && !self.meters.holds_back(sensor) {
                 count += 1;
             } else if let Some(latest) = Latest::of(sensor, entry, region, snapshot, selected) {
@@ -141,7 +144,7 @@ impl Latest {
             ttl_ms: rules.ttl_of(region, node, channel, reading.interval_s),
             reading,
         };
-        Some(Self { is_stale: latest.is_stale_at(snapshot.now), ..latest })
+        Some(Self { is_stale: latest.is_stale_in(sensor, snapshot), ..latest })
     }
 
     /// A current reading of a selected sensor.
@@ -160,8 +163,9 @@ impl Latest {
         }
     }
 
-    fn is_stale_at(&self, now: Wall) -> bool {
-        now.millis_after(self.reading.time) > self.ttl_ms as i64
+    fn is_stale_in(&self, sensor: &Sensor, Snapshot { losses, now, .. }: &Snapshot) -> bool {
+        let time = self.reading.time;
+        now.millis_after(time) > self.ttl_ms as i64 || losses.of_reading(&sensor.node, time, *now).is_some()
     }
 
     /// What 1 stands for, if the sensor is known to be on or off.

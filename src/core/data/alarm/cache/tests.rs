@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::*;
-use crate::data::alarm::absence::Absences;
 use crate::data::alarm::evaluation::evaluate_with_units;
 use crate::data::alarm::finding::Verdict;
 use crate::data::alarm::rule::{Rule, When};
@@ -12,6 +11,7 @@ use crate::data::alarm::selection::Alarmed;
 use crate::data::alarm::state::Alarms;
 use crate::data::fusion::derived::{DerivedRule, Operation};
 use crate::data::fusion::params::{FusionParams, GroupRule, Rules};
+use crate::data::losses::{Loss, Losses, NO_LOSSES, RESTART_MAX};
 use crate::id::{Channel, RegionId};
 use crate::reading::Quality;
 use crate::rng::Rng;
@@ -102,7 +102,7 @@ struct Site {
     readings: BTreeMap<Key, Reading>,
     /// The readings since the last evaluation.
     changes: Vec<(Key, Reading)>,
-    absences: Absences,
+    losses: Losses,
     /// The temperature of each room.
     levels: [f64; ROOMS],
     /// How far apart the sensors of a room are.
@@ -120,7 +120,7 @@ impl Site {
             rules: random_rules(&mut rng),
             readings: BTreeMap::new(),
             changes: Vec::new(),
-            absences: Absences::default(),
+            losses: Losses::default(),
             levels: [USUAL; ROOMS],
             spread: one_of(&mut rng, &SPREADS),
             sigma_chance: one_of(&mut rng, &SIGMA_CHANCES),
@@ -141,7 +141,7 @@ impl Site {
             Event::NewAlarmRules => self.rules = random_rules(rng),
             Event::GatewayLostOrBack => {
                 let lost = rng.chance(0.5).then(|| key(room, gateway).origin);
-                self.absences.lost = lost.into_iter().collect();
+                self.losses = lost.into_iter().map(|node| (node, Loss::lost(self.now - RESTART_MAX))).collect();
             }
             Event::ReadingRemoved => {
                 self.readings.remove(&key(room, gateway));
@@ -186,10 +186,10 @@ impl Site {
     /// the units that they have adopted.
     fn evaluate_anew(&self, scene: &Scene<'_>, before: &[(Key, Reading)]) -> (Vec<Checked>, Evaluated) {
         let mut rules = self.rules.to_vec();
-        let mut found = evaluate_with_units(&mut rules, scene);
-        self.absences.qualify(&rules, scene, &mut found);
+        let found = evaluate_with_units(&mut rules, scene);
 
         let mut groups = Groups::new(self.fusion.clone());
+        set_stops(&mut groups, scene);
         for (key, reading) in start_of_replay(before, &self.changes, scene) {
             groups.put(scene.region, &key.origin, &key.channel, reading);
         }
@@ -269,7 +269,7 @@ fn start_of_replay<'a>(
     changes: &'a [(Key, Reading)],
     scene: &Scene<'a>,
 ) -> BTreeMap<&'a Key, &'a Reading> {
-    let current = before.iter().filter(|(key, reading)| scene.is_current(key, reading));
+    let current = before.iter().filter(|(key, reading)| !scene.has_stopped(key, reading));
     let mut start = BTreeMap::new();
     for (key, reading) in current.chain(changes).chain(before).chain(scene.readings) {
         start.entry(key).or_insert(reading);
@@ -307,17 +307,24 @@ fn alarms_are_the_same_as_without_a_cache_after_any_readings_rules_losses_and_ti
         for step in 0..STEPS {
             site.change();
             let readings = Vec::from_iter(site.readings.clone());
-            let scene = Scene { at: site.now, region, rules: &site.fusion, readings: &readings, gateways, regions };
+            let scene = Scene {
+                at: site.now,
+                region,
+                rules: &site.fusion,
+                readings: &readings,
+                gateways,
+                regions,
+                losses: &site.losses,
+            };
 
             let (rules, expected) = site.evaluate_anew(&scene, &before);
 
             // Most steps keep all findings about groups, since only those show whether the cache is right.
             let alarmed = alarms.active().into_iter().collect();
-            let keeps_groups = step % 4 != 0 || !site.absences.lost.is_empty();
+            let keeps_groups = step % 4 != 0;
             let wanted = if keeps_groups { Wanted::AlarmsAndGroups(alarmed) } else { Wanted::Alarms(alarmed) };
             let changes = Changes { readings: &site.changes, finders: NO_FINDERS };
-            let mut evaluated = cache.evaluate(&mut site.rules, &scene, changes, &wanted);
-            site.absences.qualify(&site.rules, &scene, &mut evaluated.selected.found);
+            let evaluated = cache.evaluate(&mut site.rules, &scene, changes, &wanted);
 
             let found = &evaluated.selected.found;
             let mut needed = expected.selected.found.clone();
@@ -385,7 +392,7 @@ fn replayed_excursions(
     let fusion = &Rules::new(FusionParams { groups: room_groups(), ..FusionParams::default() }).unwrap();
     let (region, gateways, regions) = (&RegionId::new("main").unwrap(), &BTreeMap::new(), &BTreeMap::new());
     let at = changes.last().unwrap().1.time;
-    let scene = Scene { at, region, rules: fusion, readings, gateways, regions };
+    let scene = Scene { at, region, rules: fusion, readings, gateways, regions, losses: &NO_LOSSES };
 
     let changes = Changes { readings: changes, finders: NO_FINDERS };
     let evaluated = cache.evaluate(&mut rules, &scene, changes, &Wanted::Alarms(Alarmed::default()));

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use super::members::Input;
 use super::{compare, left_out, of_sensor, shows_excursion};
-use crate::data::alarm::about::{About, Cause, Observation, is_switch_value};
+use crate::data::alarm::about::{About, Cause, DETAIL_CHARS_MAX, Observation, is_switch_value};
 use crate::data::alarm::contradiction::Contradiction;
-use crate::data::alarm::finding::{Combination, Finding, Findings, Members, Verdict, add_worst, violation};
-use crate::data::alarm::index::{AlarmIndex, IndexedRules};
+use crate::data::alarm::finding::{Combination, Finding, Findings, Members, Verdict, violation};
+use crate::data::alarm::index::IndexedRules;
 use crate::data::alarm::rule::{Checked, Condition};
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::selection::{Selected, Selection, Wanted};
@@ -37,19 +37,6 @@ pub(in crate::data::alarm) struct GroupFindings {
     pub(super) is_unitless: bool,
 }
 
-/// The findings about groups, except the unitless ones.
-pub(in crate::data::alarm) fn evaluate_groups(rules: &[Checked], scene: &Scene<'_>) -> Findings {
-    let of_groups = of_all(AlarmIndex::new(rules).with(rules), scene);
-
-    let mut found = Findings::new();
-    for (subject, finding) in
-        of_groups.results().filter(|group| !group.is_unitless).flat_map(GroupFindings::to_findings)
-    {
-        add_worst(&mut found, subject, finding);
-    }
-    found
-}
-
 /// The findings about groups, the unitless ones included.
 pub(super) fn all_findings(rules: IndexedRules<'_>, scene: &Scene<'_>) -> Findings {
     let mut selection = Selection::new(rules.all, &Wanted::All, Selected::default());
@@ -61,9 +48,23 @@ pub(super) fn all_findings(rules: IndexedRules<'_>, scene: &Scene<'_>) -> Findin
 pub(super) fn of_all(rules: IndexedRules<'_>, scene: &Scene<'_>) -> SteadyCache<GroupFindings> {
     let mut of_groups = SteadyCache::default();
     if rules.all.iter().any(Checked::watches_groups) {
-        update_groups(rules, scene, &scene.groups(rules.all), &mut of_groups);
+        let mut groups = scene.groups(rules.all);
+        set_stops(&mut groups, scene);
+        update_groups(rules, scene, &groups, &mut of_groups);
     }
     of_groups
+}
+
+/// Tells the groups which readings of the scene have stopped.
+pub(in crate::data::alarm) fn set_stops(groups: &mut Groups, scene: &Scene<'_>) {
+    groups.set_stops(scene.losses.stops());
+
+    let subjects = if scene.losses.withheld.is_empty() { Vec::new() } else { groups.subjects() };
+    let withheld = subjects.into_iter().filter_map(|(key, _)| {
+        let stops = scene.losses.withheld_from(&about_group(&key, scene.region))?;
+        Some((key, stops))
+    });
+    groups.withhold(withheld.collect());
 }
 
 /// Gives `selection` the worst finding of each rule and subject. Estimates in several units may have the same subject.
@@ -152,8 +153,7 @@ fn evaluate_group<'a>(
         let mut finding = finding.measured_at(time, is_partial);
         finding.is_partial = is_partial;
         finding.has_only_switches = has_only_switches;
-        finding.is_of_mean = is_of_mean(&estimate);
-        finding.has_outvoted = has_outvoted(&estimate);
+        finding.oldest_term = estimate.oldest.filter(|_| estimate.derived == Some(Operation::Sum));
         finding.failed_member = has_failed.then(|| gap::grace(*retry_s));
 
         if estimate.status != Status::Ok {
@@ -170,6 +170,9 @@ fn evaluate_group<'a>(
         } else if estimate.derived == Some(Operation::Sum) && estimate.status != Status::Ok && !has_only_switches {
             // The missing term may be negative, so the sum of the others waits as a missing value does.
             qualify_missing(&mut finding, rule, &estimate, &current, *retry_s, scene);
+        }
+        if is_partial && finding.verdict == Verdict::Wrong {
+            hold_for_losses(&mut finding, rule, &estimate, (&current, &sensors(is_stale)), scene);
         }
         if is_partial && finding.verdict == Verdict::Right {
             finding.contradicted_until = contradicted_until(rule, &estimate, &sensors(is_stale), scene);
@@ -286,15 +289,40 @@ fn is_contradiction(estimate: &Estimate) -> bool {
     estimate.status == Status::Inconsistent && !(is_extreme && is_out_of_range)
 }
 
-/// Whether an estimate is a mean, or is derived from a fixed set of them.
-fn is_of_mean(estimate: &Estimate) -> bool {
-    matches!(estimate.kind, Kind::Amount | Kind::Direction)
-        && !matches!(estimate.derived, Some(Operation::Sum | Operation::Minimum | Operation::Maximum))
-}
+/// Delays a violation that a group may have only because some of its `stale` sensors are at a lost gateway, and names those.
+fn hold_for_losses(
+    finding: &mut Finding,
+    rule: &Checked,
+    estimate: &Estimate,
+    (current, stale): (&[&(Key, Reading)], &[&(Key, Reading)]),
+    scene: &Scene<'_>,
+) {
+    let combination = Combination::of(estimate);
+    let has_live_excursion = combination == Some(Combination::Mean)
+        && current.iter().any(|(key, reading)| shows_excursion(rule, key, reading, scene));
+    let may_be_due_to_loss = match finding.observation.cause {
+        Some(Cause::CannotTell) => !has_live_excursion,
+        Some(Cause::Disagree) => true,
+        Some(Cause::Below) => combination == Some(Combination::Highest),
+        Some(Cause::Above) => combination == Some(Combination::Lowest),
+        _ => false,
+    };
+    let (lost, times): (Vec<&(Key, Reading)>, Vec<Wall>) =
+        stale.iter().filter_map(|sensor| Some((*sensor, gap::held_until(rule, &sensor.0, &sensor.1, scene)?))).unzip();
+    if !may_be_due_to_loss || lost.is_empty() {
+        return;
+    }
 
-fn has_outvoted(estimate: &Estimate) -> bool {
-    let mut reasons = estimate.rejected.iter().map(|rejected| Rejection::parse(&rejected.reason));
-    reasons.any(|reason| matches!(reason, Rejection::Outlier | Rejection::Other(_)))
+    // A mean has a value until its last sensor stops. A sum has none once a term is missing, for whatever reason.
+    let terms = finding.members.as_ref().filter(|members| members.combination == Combination::Sum);
+    let first_term = terms.and_then(|members| members.without_value().map(|member| member.own.held_until).min());
+    finding.held_until = first_term.unwrap_or_else(|| times.into_iter().max());
+
+    if finding.held_until.is_some() {
+        let contradiction = finding.contradiction.as_ref().and(finding.observation.detail.as_deref());
+        let parts = Vec::from_iter(gap::describe_all(&lost, scene).into_iter().chain(contradiction.map(str::to_owned)));
+        finding.observation.detail = Some(parts.join("; ").chars().take(DETAIL_CHARS_MAX).collect::<String>().into());
+    }
 }
 
 /// The sensors of a group, sorted by their values.
@@ -317,7 +345,7 @@ fn contradicted_until(
 ) -> Option<Wall> {
     let mut expiries = Vec::new();
     for sensor @ (key, reading) in expired {
-        let last = of_sensor(rule, key, reading, &Scene { at: reading.time, ..scene.clone() }).observation;
+        let last = of_sensor(rule, key, reading, &scene.when_read(reading)).observation;
         let contradicts = match estimate.derived {
             Some(Operation::Maximum) => last.cause == Some(Cause::Above),
             Some(Operation::Minimum) => last.cause == Some(Cause::Below),
@@ -333,17 +361,10 @@ fn contradicted_until(
     if is_outvoted { None } else { expiries.into_iter().max() }
 }
 
+/// When a stale reading has expired or stopped.
 fn expiry((key, reading): &(Key, Reading), scene: &Scene<'_>) -> Wall {
-    reading.time
-        + Duration::from_millis(scene.rules.ttl_of(scene.region, &key.origin, &key.channel, reading.interval_s))
-}
-
-/// Whether a sensor counts for the group or derived value that an alarm is about.
-pub(in crate::data::alarm) fn is_member(key: &Key, about: &About, groups: &Groups) -> bool {
-    let sensor = Sensor { node: key.origin.clone(), channel: key.channel.clone() };
-    let is_derived = about.group.as_ref().is_some_and(|name| groups.rules().is_derived(name));
-    groups.of(&sensor).iter().any(|(group, region)| about_group(group, region) == *about)
-        || (is_derived && groups.is_shared_input(&sensor))
+    let expiry = scene.expiry(key, reading);
+    scene.losses.stop_of(&key.origin, reading.time, scene.at).map_or(expiry, |stopped| stopped.min(expiry))
 }
 
 /// Evaluates the selected rules for a sensor's groups.
@@ -382,7 +403,7 @@ pub(in crate::data::alarm) fn watching_rules(rules: IndexedRules<'_>, key: &Grou
 }
 
 /// A group as an alarm subject.
-fn about_group(key: &GroupKey, region: &RegionId) -> About {
+pub(super) fn about_group(key: &GroupKey, region: &RegionId) -> About {
     let name = key.rule.clone().unwrap_or_else(|| region.to_string());
     About { group: Some(name), quantity: Some(key.quantity.clone()), ..About::default() }
 }

@@ -10,6 +10,7 @@ use crate::data::alarm::scene::Scene;
 use crate::data::alarm::selection::Selection;
 use crate::data::alarm::{limit_units, queued};
 use crate::data::fusion::units;
+use crate::data::losses::NO_LOSSES;
 
 /// Gives `selection` the findings about the sensors of a scene.
 pub(super) fn select(rules: IndexedRules<'_>, scene: &Scene<'_>, selection: &mut Selection<'_>) {
@@ -47,7 +48,7 @@ fn select_sensor(
     scene: &Scene<'_>,
     selection: &mut Selection<'_>,
 ) {
-    let Sensor { key, reading, aliases } = sensor;
+    let Sensor { key, reading, aliases, has_live_reader } = sensor;
     let names = aliases.iter().chain([about]);
     if !aliases.is_empty() {
         let all: Vec<About> = names.clone().cloned().collect();
@@ -55,7 +56,7 @@ fn select_sensor(
     }
 
     let wanted = selection.wanted().rules_of_sensor(names);
-    let has_value = scene.is_current(key, reading) && reading.usable_value().is_some();
+    let has_value = *has_live_reader && scene.is_current(key, reading);
     let observation = scene.observation(key, reading);
     let is_difference = units::names_difference(key.channel.as_str());
     let is_within_limits = |rule: &Checked| {
@@ -76,7 +77,8 @@ fn select_sensor(
 }
 
 fn finding_of(rule: &Checked, sensor: &Sensor<'_>, scene: &Scene<'_>) -> Finding {
-    let Sensor { key, reading, aliases } = sensor;
+    let Sensor { key, reading, aliases, has_live_reader } = sensor;
+    let scene = &Scene { losses: if *has_live_reader { &NO_LOSSES } else { scene.losses }, ..scene.clone() };
     let mut finding = Finding { aliases: aliases.clone(), ..of_sensor(rule, key, reading, scene) };
     queued::qualify(&mut finding, [(*key, *reading)].into_iter(), true, scene);
     finding
@@ -96,8 +98,9 @@ fn by_pattern<'a>(
         }
     }
 
-    rules.by_pattern().iter().zip(matching).map(|(indices, readings)| {
-        let sensors = readers::sensors(readings.into_iter()).into_iter();
+    let scene = scene.clone();
+    rules.by_pattern().iter().zip(matching).map(move |(indices, readings)| {
+        let sensors = readers::sensors(readings.into_iter(), &scene).into_iter();
         let mut sensors: Vec<_> = sensors.map(|sensor| (About::of_sensor(sensor.key), sensor)).collect();
         sensors.sort_by(|(a, _), (b, _)| a.cmp(b));
         (indices.as_slice(), sensors)

@@ -2,6 +2,7 @@ use super::*;
 use crate::data::alarm::rule::{Rule, When};
 use crate::data::fusion::derived::{DerivedRule, Operation};
 use crate::data::fusion::params::{FusionParams, GroupRule, Rules};
+use crate::data::losses::NO_LOSSES;
 use crate::id::{Channel, NodeId, RegionId};
 use crate::time::Wall;
 
@@ -21,7 +22,15 @@ fn seen(rule: Rule, readings: &[(Key, Reading)]) -> Vec<(String, Verdict, Option
     let region = RegionId::new("main").unwrap();
     let regions = [("bremen", true), ("main", false), ("ulm", false)];
     let regions = regions.map(|(name, is_lost)| (RegionId::new(name).unwrap(), is_lost)).into();
-    let scene = Scene { at: NOW, region: &region, rules: &rules, readings, gateways: &gateways, regions: &regions };
+    let scene = Scene {
+        at: NOW,
+        region: &region,
+        rules: &rules,
+        readings,
+        gateways: &gateways,
+        regions: &regions,
+        losses: &NO_LOSSES,
+    };
     let checked = Rule { name: "n".into(), ..rule }.check().unwrap();
     let found = evaluate(&[checked], &scene).into_iter();
     found.map(|((_, about), finding)| (about.to_string(), finding.verdict, finding.observation.cause)).collect()
@@ -73,7 +82,7 @@ fn a_value_that_is_back_before_the_next_look_is_found_by_rules_without_delay() {
     let checked = [of_sensor, of_group, delayed].map(|rule| rule.check().unwrap());
     let (region, rules) = (RegionId::new("main").unwrap(), Rules::default());
     let (gateways, regions) = (&BTreeMap::new(), &BTreeMap::new());
-    let scene = Scene { at: NOW, region: &region, rules: &rules, readings: &[], gateways, regions };
+    let scene = Scene { at: NOW, region: &region, rules: &rules, readings: &[], gateways, regions, losses: &NO_LOSSES };
     let changes = [0.0, 1.0, 0.0].map(|value| reading("gw-1", "door", value, 0));
     let found = excursions(
         AlarmIndex::new(&checked).with(&checked),
@@ -144,7 +153,7 @@ fn a_difference_is_converted_by_scale_only() {
     let rules = Rules::new(FusionParams { derived: vec![spread], ..FusionParams::default() }).unwrap();
     let readings = [("flow", 42.0), ("return", 40.0), ("delta_t", 2.0)].map(|(it, v)| reading("gw-1", it, v, 1));
     let (region, gateways, regions) = (&RegionId::new("main").unwrap(), &BTreeMap::new(), &BTreeMap::new());
-    let scene = Scene { at: NOW, region, rules: &rules, readings: &readings, gateways, regions };
+    let scene = Scene { at: NOW, region, rules: &rules, readings: &readings, gateways, regions, losses: &NO_LOSSES };
     for (unit, value, limit_in_celsius) in [("K", 2.0, 9.0), ("°F", 3.6, 5.0)] {
         let rule = Rule { name: "n".into(), below: Some(9.0), unit: Some(unit.into()), ..Rule::default() };
         let derived = Rule { group: Some("spread".into()), ..rule.clone() };
@@ -173,7 +182,15 @@ fn a_lost_region_is_reported_by_the_first_other_one() {
 
     let regions = ["bremen", "main", "ulm"].map(|name| (RegionId::new(name).unwrap(), name == "bremen")).into();
     let (ulm, rules, gateways) = (RegionId::new("ulm").unwrap(), Rules::default(), BTreeMap::new());
-    let scene = Scene { at: NOW, region: &ulm, rules: &rules, readings: &[], gateways: &gateways, regions: &regions };
+    let scene = Scene {
+        at: NOW,
+        region: &ulm,
+        rules: &rules,
+        readings: &[],
+        gateways: &gateways,
+        regions: &regions,
+        losses: &NO_LOSSES,
+    };
     let checked = Rule { name: "n".into(), ..rule("bremen") }.check().unwrap();
     let verdicts: Vec<_> = evaluate(&[checked], &scene).into_values().map(|finding| finding.verdict).collect();
     assert_eq!(verdicts, [Verdict::Between]);

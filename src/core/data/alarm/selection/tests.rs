@@ -6,6 +6,7 @@ use crate::data::alarm::rule::{Rule, When};
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::state::Alarms;
 use crate::data::fusion::params::Rules;
+use crate::data::losses::NO_LOSSES;
 use crate::data::state::entry::Key;
 use crate::id::{Channel, NodeId, RegionId};
 use crate::reading::{Quality, Reading};
@@ -42,7 +43,7 @@ impl Table {
     /// Returns the number of findings that the evaluation has kept.
     fn evaluate(&mut self, readings: &[(Key, Reading)], expired: &[(Key, Reading)], at: Wall) -> usize {
         let (region, gateways, regions) = (&RegionId::new("main").unwrap(), &BTreeMap::new(), &BTreeMap::new());
-        let scene = Scene { at, region, rules: &Rules::default(), readings, gateways, regions };
+        let scene = Scene { at, region, rules: &Rules::default(), readings, gateways, regions, losses: &NO_LOSSES };
         let alarmed = self.alarms.active().into_iter().collect();
         let wanted = if self.keeps_all { Wanted::All } else { Wanted::AlarmsAndGroups(alarmed) };
 

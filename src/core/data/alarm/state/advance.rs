@@ -6,7 +6,7 @@ use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::finding::{Finding, Findings, Verdict};
 use crate::data::alarm::gap;
 use crate::data::alarm::rule::Checked;
-use crate::data::alarm::selection::{Discarded, RESERVED_PER_RULE};
+use crate::data::alarm::selection::{Discarded, Overflow, RESERVED_PER_RULE};
 use crate::data::alarm::state::transition::{end, fire, step};
 use crate::data::alarm::state::{ALARMS_MAX, Alarm, Alarms, Delivery, Ending, State, is_later};
 use crate::time::Wall;
@@ -178,7 +178,7 @@ impl Alarms {
             let rule = &rules[index];
             let own = of_rule.entry(rule.rule().name.clone()).or_default();
             if total >= ALARMS_MAX && *own >= RESERVED_PER_RULE {
-                discarded.count(index, finding.grace);
+                discarded.count(index, &finding);
                 continue;
             }
 
@@ -208,7 +208,8 @@ impl Alarms {
                     let value = Some(overflow.count as f64);
                     let observation = Observation { value, cause: Some(Cause::Overflow), ..Observation::default() };
                     let awaits_retry = overflow.grace > gap::grace(None);
-                    Finding { grace: overflow.grace, awaits_retry, ..Finding::new(Verdict::Wrong, observation) }
+                    let Overflow { grace, held_until, .. } = *overflow;
+                    Finding { grace, held_until, awaits_retry, ..Finding::new(Verdict::Wrong, observation) }
                 }
                 None if listed.contains(&rule.rule().name) => Finding::new(Verdict::Right, Observation::default()),
                 None => continue,

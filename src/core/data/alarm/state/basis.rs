@@ -48,6 +48,11 @@ pub struct Basis {
 }
 
 impl Basis {
+    /// The members of an extreme or a room of switches whose excursions its alarm has reported.
+    pub(crate) fn reported(&self) -> impl Iterator<Item = &String> {
+        self.sensors.iter().filter(|(_, excess)| !self.is_of_mean && **excess != 0.0).map(|(name, _)| name)
+    }
+
     fn excess_of(&self, member: &Member) -> Option<f64> {
         member.names.iter().find_map(|name| self.sensors.get(name)).copied()
     }

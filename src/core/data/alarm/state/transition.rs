@@ -58,11 +58,15 @@ pub(super) fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wal
     }
     let Some(next) = next_state(alarm.state, verdict, due, now) else { return false };
 
+    // A loss is no reading, and the readings from before it may end the alarm.
+    let evidence = finding.evidence.filter(|_| finding.held_until.is_none());
     match verdict {
         Verdict::Unknown => {}
         Verdict::Right => {
             debug_assert!(!alarm.is_newer_than(&finding), "only newer evidence resolves an alarm");
-            resolve(alarm, finding.observation, finding.evidence, now);
+            // The all-clear tells the age of a value that was missing.
+            let returned_term = finding.oldest_term.filter(|_| alarm.observation.cause == Some(Cause::CannotTell));
+            resolve(alarm, finding.observation, returned_term.or(finding.evidence), now);
             return true;
         }
         Verdict::Between => {
@@ -76,7 +80,7 @@ pub(super) fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wal
         Verdict::Wrong
             if was_firing && !alarm.is_provisional() && finding.observation.cause != alarm.observation.cause =>
         {
-            alarm.evidence = alarm.evidence.max(finding.evidence).min(Some(now));
+            alarm.evidence = alarm.evidence.max(evidence).min(Some(now));
             if alarm.observation.cause != Some(Cause::CannotTell) {
                 note_lost_value(alarm, rule, &finding, now);
             }
@@ -93,7 +97,7 @@ pub(super) fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wal
             if let Some(recent) = &finding.recent_problems {
                 alarm.retain_problems(recent);
             }
-            alarm.evidence = alarm.evidence.max(finding.evidence).min(Some(now));
+            alarm.evidence = alarm.evidence.max(evidence).min(Some(now));
 
             // The condition has recurred, so the alarm stands for an excursion from now on.
             if alarm.is_provisional() {
@@ -188,7 +192,8 @@ pub fn due(since: Wall, rule: &Checked, finding: &Finding, now: Wall) -> Wall {
     if finding.contradiction.as_ref().is_some_and(|contradiction| contradiction.may_be_spike(since, now)) {
         return Wall::from_millis(u64::MAX);
     }
-    since + if rule.delay().is_zero() { finding.grace } else { rule.delay().max(retry_grace(rule, finding)) }
+    let wait = if rule.delay().is_zero() { finding.grace } else { rule.delay().max(retry_grace(rule, finding)) };
+    (since + wait).max(finding.held_until.unwrap_or_default())
 }
 
 pub(crate) fn fire(alarm: &mut Alarm, now: Wall, last: &mut u64) {

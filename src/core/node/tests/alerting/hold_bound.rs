@@ -7,6 +7,7 @@ use crate::data::alarm::scene::Scene;
 use crate::data::alarm::silence::Silence;
 use crate::data::alarm::state::flapping::Before;
 use crate::data::alarm::state::{Alarm, Alarms};
+use crate::data::losses::NO_LOSSES;
 
 /// The time between two evaluations.
 const STEP_S: u64 = 15;
@@ -38,8 +39,10 @@ impl Table {
         let (region, gateways, regions) = (&region("main"), &BTreeMap::new(), &BTreeMap::new());
 
         let rules = self.alarms.rules();
-        let found =
-            evaluate(&rules, &Scene { at: now, region, rules: &self.fusion, readings: &readings, gateways, regions });
+        let found = evaluate(
+            &rules,
+            &Scene { at: now, region, rules: &self.fusion, readings: &readings, gateways, regions, losses: &NO_LOSSES },
+        );
         let before = Before::new(&self.alarms, &rules, &found, &Default::default());
         self.alarms.advance(&rules, found, now);
         self.alarms.hold_flapping(&rules, &before, now);

@@ -45,29 +45,14 @@ pub(super) fn estimates(
         }
 
         let mut age = Age::of_sensors(&contributions, currency);
-        age.last = if estimate.n == 0 {
-            groups.newest_of(&key, &region).map(|time| (explain(time).0, time))
-        } else if rests_on_offline_sensors(&estimate, &contributions, currency) {
-            estimate.newest.map(|time| (estimate.clone(), time))
-        } else {
-            None
-        };
+        if estimate.n == 0 {
+            age.last = groups.newest_of(&key, &region).map(|time| (explain(time).0, time));
+        }
 
         ages.insert(estimate.subject.clone(), age);
         views.push(EstimateView { estimate, contributions, smoothed: None });
     }
     (by_region(views), ages)
-}
-
-/// Whether all sensors that make up a value are offline. Beside a reference instrument, the others have no weight.
-fn rests_on_offline_sensors(estimate: &Estimate, parts: &[Contribution], currency: &Currency) -> bool {
-    let counts = |part: &&Contribution| part.reason.is_none() && (!estimate.reference || part.weight > 0.0);
-    let mut counting = parts.iter().filter(counts).peekable();
-    counting.peek().is_some() && counting.all(|part| currency.of_part(part) == Some(Stopped::Offline))
-}
-
-fn is_stale(part: &Contribution) -> bool {
-    part.rejection() == Some(Rejection::Stale)
 }
 
 impl Age {
@@ -76,7 +61,7 @@ impl Age {
         for part in parts.iter().filter(|part| part.rejection() != Some(Rejection::Copy)) {
             match currency.of_part(part) {
                 Some(Stopped::Offline) => age.offline.push(part.clone()),
-                Some(Stopped::Replaced) => age.replaced += u64::from(is_stale(part)),
+                Some(Stopped::Replaced) => age.replaced += 1,
                 None => {}
             }
         }
@@ -111,13 +96,7 @@ impl Age {
         });
         let offline = offline.collect();
 
-        RoomRow {
-            stale: row.stale.saturating_sub(self.replaced),
-            lost: self.offline.iter().filter(|part| !is_stale(part)).count() as u64,
-            offline,
-            old,
-            ..row
-        }
+        RoomRow { stale: row.stale.saturating_sub(self.replaced), offline, old, ..row }
     }
 }
 
@@ -139,6 +118,7 @@ mod tests {
     use crate::http::routes::overview::rooms;
     use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules};
     use sensorctl_core::id::{Channel, NodeId};
+    use sensorctl_core::losses::{Loss, Losses, RESTART_MAX};
     use sensorctl_core::reading::Reading;
     use sensorctl_core::state::entry::Key;
     use sensorctl_core::view::MemberView;
@@ -160,9 +140,18 @@ mod tests {
 
     /// The row of a room with these probes: `(gateway, value, age in seconds)`.
     fn room(probes: &[(&str, f64, u64)], currency: &Currency) -> RoomRow {
+        room_with_lost(probes, &[], currency)
+    }
+
+    fn losses(lost: &[&str]) -> Losses {
+        lost.iter().map(|node| (node.parse().unwrap(), Loss::lost(NOW - RESTART_MAX))).collect()
+    }
+
+    fn room_with_lost(probes: &[(&str, f64, u64)], lost: &[&str], currency: &Currency) -> RoomRow {
         let rule = GroupRule { name: "kühlraum".into(), channels: vec!["kühlraum/*".into()], ..GroupRule::default() };
         let params = FusionParams { groups: vec![rule], ttl_ms: TTL_S * 1000, ..FusionParams::default() };
         let mut groups = Groups::new(Rules::new(params).unwrap());
+        groups.set_stops(losses(lost).stops());
         for (node, value, age) in probes {
             let reading = Reading { unit: Some("°C".into()), sigma: Some(0.1), ..Reading::new(*value, ago(*age)) };
             let key = probe_of(node);
@@ -174,8 +163,8 @@ mod tests {
         ages.remove(&view.estimate.subject).unwrap().add_to(rooms::row(view, None, NOW))
     }
 
-    fn with_lost(lost: &[&str]) -> Currency {
-        Currency::assuming(NOW, lost, &[], &[])
+    fn plain() -> Currency {
+        Currency::assuming(NOW, &[], &[])
     }
 
     fn offline(row: &RoomRow) -> Vec<&str> {
@@ -184,7 +173,7 @@ mod tests {
 
     #[test]
     fn a_silent_room_has_its_last_value_and_the_time_of_that() {
-        let row = room(&[("a", -5.0, 7200), ("b", -5.0, 7205), ("c", -20.0, 9000)], &with_lost(&[]));
+        let row = room(&[("a", -5.0, 7200), ("b", -5.0, 7205), ("c", -20.0, 9000)], &plain());
 
         let old = row.old.as_ref().unwrap();
         assert_eq!((row.value, old.value, &old.time), (None, Some(-5.0), &rfc3339(ago(7200))));
@@ -196,38 +185,39 @@ mod tests {
         let probes = [("a", -20.0, 10), ("b", -20.0, 12)];
 
         for lost in ["a", "b"] {
-            let row = room(&probes, &with_lost(&[lost]));
-            assert_eq!((offline(&row), row.lost, &row.old), (vec![lost], 1, &None));
+            let row = room_with_lost(&probes, &[lost], &plain());
+            assert_eq!((offline(&row), row.stale, &row.old), (vec![lost], 1, &None));
         }
-        assert_eq!(room(&probes, &with_lost(&["a", "b"])).old.unwrap().time, rfc3339(ago(10)));
-        assert_eq!(room(&probes, &with_lost(&["other"])).offline, []);
+        let old = room_with_lost(&probes, &["a", "b"], &plain()).old.unwrap();
+        assert_eq!((old.value, old.time), (Some(-20.0), rfc3339(ago(10))));
+        assert_eq!(room_with_lost(&probes, &["other"], &plain()).offline, []);
     }
 
     #[test]
-    fn a_value_with_which_lost_gateways_outvote_the_live_sensor_is_old() {
+    fn lost_gateways_do_not_outvote_the_live_sensor() {
         let probes = [("a", -20.0, 10), ("b", -20.0, 10), ("c", -20.0, 10), ("d", -5.0, 1)];
 
-        assert!(room(&probes, &with_lost(&["a", "b", "c"])).old.is_some());
-        assert!(room(&probes, &with_lost(&["d"])).old.is_none());
+        assert_eq!(room_with_lost(&probes, &["a", "b", "c"], &plain()).value, Some(-5.0));
+        assert_eq!(room_with_lost(&probes, &["d"], &plain()).value, Some(-20.0));
     }
 
     #[test]
     fn a_sensor_that_another_gateway_reads_is_not_offline() {
-        let currency = Currency::assuming(NOW, &["a"], &[probe_of("a")], &[]);
+        let currency = Currency::assuming(NOW, &[probe_of("a")], &[]);
 
         for age in [10, 7200] {
-            let row = room(&[("a", -20.0, age), ("b", -20.0, 1)], &currency);
+            let row = room_with_lost(&[("a", -20.0, age), ("b", -20.0, 1)], &["a"], &currency);
             assert_eq!((row.offline.len(), row.stale, row.lost, row.old), (0, 0, 0, None));
         }
     }
 
     #[test]
     fn the_readings_of_a_metered_site_age_only_up_to_its_last_batch() {
-        let currency = Currency::assuming(NOW, &[], &[], &[(site(), ago(45))]);
+        let currency = Currency::assuming(NOW, &[], &[(site(), ago(45))]);
 
         let row = room(&[("a", -20.0, 46), ("b", -20.0, 46 + TTL_S)], &currency);
         assert_eq!((row.value, offline(&row), &row.old), (Some(-20.0), vec!["b"], &None));
-        assert!(room(&[("a", -20.0, 46)], &with_lost(&[])).old.is_some());
+        assert!(room(&[("a", -20.0, 46)], &plain()).old.is_some());
     }
 
     #[tokio::test]
@@ -236,12 +226,11 @@ mod tests {
         let member = |node: &str| MemberView { node: node.parse().unwrap(), region: site(), ..view.members[0].clone() };
         view.members = vec![member("a"), member("b")];
 
-        let released = serde_json::to_string(&room(&[("a", -20.0, 10)], &with_lost(&[]))).unwrap();
+        let released = serde_json::to_string(&room(&[("a", -20.0, 10)], &plain())).unwrap();
         let old_since = |lost: &[&str]| {
-            let lost = lost.iter().map(|node| node.parse().unwrap()).collect();
             let rules = Rules::new(FusionParams::default()).unwrap().into();
             let mut row: RoomRow = serde_json::from_str(&released).unwrap();
-            mark_if_region_is_lost(&mut row, &Currency::with_lost(&view, lost, rules, NOW), NOW);
+            mark_if_region_is_lost(&mut row, &Currency::with_lost(&view, losses(lost), rules, NOW), NOW);
             row.old.map(|old| old.time)
         };
 
@@ -251,7 +240,7 @@ mod tests {
 
     #[test]
     fn a_current_room_has_no_fields_about_its_age() {
-        let row = serde_json::to_value(room(&[("a", -20.0, TTL_S - 1)], &with_lost(&[]))).unwrap();
+        let row = serde_json::to_value(room(&[("a", -20.0, TTL_S - 1)], &plain())).unwrap();
 
         assert_eq!(["old", "offline", "lost"].map(|field| row.get(field)), [None; 3]);
     }

@@ -22,6 +22,7 @@ use crate::status::currency::Currency;
 use sensorctl_core::fusion::estimate::Subject;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::id::{Index, NodeId};
+use sensorctl_core::losses::{Loss, Losses, RESTART_MAX};
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecMap;
 use sensorctl_core::view::{Liveness, View};
@@ -52,11 +53,13 @@ pub(super) async fn measured(api: &Api, view: &View, region: Option<&RegionId>, 
         member.liveness == Liveness::Dead
             && (missing.contains(member.node.as_str()) || missing.contains(member.region.as_str()))
     });
-    let lost = lost.map(|member| member.node.clone()).collect();
+    let lost = Losses::from_iter(lost.map(|member| (member.node.clone(), Loss::lost(at - RESTART_MAX))));
+    let stops = lost.stops();
     let currency = Currency::with_lost(view, lost, api.node.rules().get(), at);
 
     let measured = task::spawn_blocking(move || {
-        let (groups, at) = replay.advance(start, at);
+        let (mut groups, at) = replay.advance(start, at);
+        groups.set_stops(stops);
         let (rooms, ages) = age::estimates(&groups, groups.subjects(), &currency, at);
 
         let mut sensors = BTreeMap::new();

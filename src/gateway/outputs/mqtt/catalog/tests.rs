@@ -83,6 +83,7 @@ impl Site {
         });
 
         let snapshot = Snapshot {
+            losses: Default::default(),
             entries: self.entries.clone().into_iter().collect(),
             regions: Regions::default(),
             home: main_region(),

@@ -5,6 +5,7 @@ use sensorctl_core::alarm::evaluation::evaluate;
 use sensorctl_core::alarm::finding::Verdict;
 use sensorctl_core::alarm::rule::{Rule, When};
 use sensorctl_core::alarm::scene::Scene;
+use sensorctl_core::losses::NO_LOSSES;
 
 /// The baseline is the rule of version 0.1.6, which rings only while the estimate is inconsistent.
 #[test]
@@ -71,7 +72,7 @@ impl Recording {
                 return own.take(by_status);
             }
             let readings = &Vec::from_iter(row.readings.clone());
-            let scene = Scene { at: row.at, region, rules: row.rules, readings, gateways, regions };
+            let scene = Scene { at: row.at, region, rules: row.rules, readings, gateways, regions, losses: &NO_LOSSES };
             for finding in evaluate(&rules, &scene).values() {
                 own.take(finding.verdict);
             }

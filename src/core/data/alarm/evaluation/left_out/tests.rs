@@ -9,6 +9,7 @@ use crate::data::alarm::scene::Scene;
 use crate::data::alarm::state::flapping::Before;
 use crate::data::alarm::state::{Alarm, Alarms, State};
 use crate::data::fusion::params::{FusionParams, GroupRule, Rules, SensorRule};
+use crate::data::losses::NO_LOSSES;
 use crate::id::{Channel, NodeId, RegionId};
 use crate::reading::{Quality, Reading};
 use crate::time::Wall;
@@ -68,7 +69,8 @@ impl Room {
     fn findings(&self) -> crate::data::alarm::finding::Findings {
         let readings = &Vec::from_iter(self.readings.clone());
         let (region, gateways, regions) = (&RegionId::new("main").unwrap(), &BTreeMap::new(), &BTreeMap::new());
-        let scene = Scene { at: self.now, region, rules: &self.fusion, readings, gateways, regions };
+        let scene =
+            Scene { at: self.now, region, rules: &self.fusion, readings, gateways, regions, losses: &NO_LOSSES };
         evaluate(slice::from_ref(&self.rule), &scene)
     }
 

@@ -1,0 +1,63 @@
+//! Says which gateways are lost, so that their readings have stopped (W17).
+//!
+//! Invariant: the times are those of this gateway's failure detector, so a new leader does not count again.
+
+use crate::data::losses::{Loss, Losses};
+use crate::id::NodeId;
+use crate::interface::view::Liveness;
+use crate::node::Node;
+use crate::node::topology::Topology;
+use crate::time::{Now, Wall};
+
+impl Node {
+    /// The gateways whose readings have stopped by now.
+    pub fn losses(&self, now: Now) -> Losses {
+        let topology = self.topology();
+        let cut_off_since = self.cut_off_since(now);
+
+        let losses = self.replica().origins().filter_map(|node| {
+            // A site keeps the readings of other regions from before it had an uplink.
+            if !self.gets_readings_of(node) {
+                return Some((node.clone(), Loss::lost(Wall::default())));
+            }
+            let cut_off_since = cut_off_since.filter(|_| self.replication.is_remote(node));
+            Some((node.clone(), loss_of(topology, node, cut_off_since, now)?))
+        });
+        losses.collect()
+    }
+
+    /// Since when this region has reached no other: the first death that followed the last entry from outside. A later
+    /// entry shows that some region is within reach, if only through another gateway of this one.
+    fn cut_off_since(&self, now: Now) -> Option<Wall> {
+        let remote = || self.replica().members().map(|(node, _)| node).filter(|node| self.replication.is_remote(node));
+        let dead = Vec::from_iter(remote().filter(|node| self.liveness_of(node) == Some(Liveness::Dead)));
+        if dead.is_empty() || !self.view(now).is_cut_off(&self.params) {
+            return None;
+        }
+
+        let last_entry = remote().filter_map(|node| self.replica().newest_of(node)).max()?.wall();
+        let deaths = dead.into_iter().filter_map(|node| in_state_since(self.topology(), node, now));
+        deaths.filter(|time| last_entry <= *time).min()
+    }
+}
+
+/// The loss of a gateway, once its readings have stopped. `cut_off_since` is set if its region is out of reach: it may
+/// still count as alive then.
+pub(super) fn loss_of(topology: Topology<'_>, node: &NodeId, cut_off_since: Option<Wall>, now: Now) -> Option<Loss> {
+    if *node == topology.me.node {
+        return None;
+    }
+
+    let loss = match topology.replication.liveness_of(node) {
+        Some(Liveness::Alive | Liveness::Suspect) => Loss::lost(cut_off_since?),
+        Some(Liveness::Dead) => Loss::lost(in_state_since(topology, node, now).into_iter().chain(cut_off_since).min()?),
+        Some(Liveness::Left) => Loss::shut_down(in_state_since(topology, node, now)?),
+        // Its readings have outlasted its `@node`, or have come before it.
+        None => Loss::lost(topology.replica().newest_of(node)?.wall().max(topology.replication.began()?)),
+    };
+    (loss.stopped <= now.wall).then_some(loss)
+}
+
+fn in_state_since(topology: Topology<'_>, node: &NodeId, now: Now) -> Option<Wall> {
+    Some(now.wall - now.mono.since(topology.replication.liveness.since(node)?))
+}
