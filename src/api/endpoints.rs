@@ -63,7 +63,7 @@ endpoints! {
     LIVEZ: GET "/livez", ANYBODY => Raw;
     /// the readiness check, for supervisors
     READYZ: GET "/readyz", ANYBODY => Raw;
-    /// for Prometheus (OpenMetrics), with the gateway's own readings; `readings=all` includes the readings of all
+    /// for Prometheus (OpenMetrics), with the cluster's health and the gateway's own readings; `readings=all` includes the readings of all
     /// gateways, and `readings=none` omits readings
     METRICS: GET "/metrics", READER => Raw;
     /// this API as OpenAPI 3.1, from which clients can be generated

@@ -60,6 +60,7 @@ pages! {
     glossary "reference/glossary.md"
     http "reference/http.md"
     messages "reference/messages.md"
+    metrics "reference/metrics.md"
     outputs "reference/outputs.md"
     problems "reference/problems.md"
     profiles "reference/profiles.md"

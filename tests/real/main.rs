@@ -41,6 +41,7 @@ mod local_clusters;
 mod lost_stores;
 mod long_answers;
 mod maintenance;
+mod metrics;
 mod monitor;
 mod moved_api;
 mod outcomes;

@@ -12,6 +12,7 @@ use serde_json::Value;
 use crate::harness::Cluster;
 use crate::single_gateway::SingleGateway;
 use sensorctl_gateway::api::problem::{EXPLANATIONS, Explanation};
+use sensorctl_runtime::telemetry::health;
 
 const UPDATE: &str = "UPDATE_REFERENCE=1 cargo test --test real reference";
 
@@ -92,6 +93,41 @@ fn the_page_of_problems_is_current() {
         }
     }
     check("problems.md", &page);
+}
+
+#[tokio::test]
+async fn the_page_of_metrics_is_current() {
+    let mut page = format!(
+        "# Metrics\n\n\
+        Each gateway serves these at `/metrics`, without asking any other. [Connect][connect] sets up Prometheus.\n\
+        A figure that is not known is left out.\n\n\
+        Of `sensorctl_problem`, `sensorctl_warning` and `sensorctl_cluster_alarm`, a gateway exports at most {} series\n\
+        each: problems of regions before those of gateways, and critical alarms first. [Codes of problems][problems] explains\n\
+        `code`. A region that cannot be reached keeps its last reported alarms. `severity` is that of the rule, or `unknown`.\n\
+        An estimate with an empty `region` combines the regions of its room.\n",
+        health::SERIES_MAX
+    );
+
+    let mut count = 0;
+    for (heading, text) in crate::metrics::examples().await {
+        writeln!(page, "\n## {heading}\n\n| metric | type | labels | holds |\n|---|---|---|---|").unwrap();
+        for family in crate::metrics::families(&text) {
+            let labels = Vec::from_iter(family.labels.iter().map(|label| format!("`{label}`"))).join(", ");
+            writeln!(page, "| `{}` | {} | {labels} | {} |", family.name, family.kind, family.help).unwrap();
+            count += 1;
+        }
+    }
+
+    // A family without a series is not printed, so each needs an example.
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/runtime/telemetry");
+    let files = fs::read_dir(folder).unwrap().flat_map(|file| fs::read_to_string(file.unwrap().path()));
+    let sources: String = files.map(|text| text.split("#[cfg(test)]").next().unwrap().to_owned()).collect();
+    let calls = [".register(", ".register_with_unit(", " add("].map(|call| {
+        let arguments = sources.split(call).skip(1);
+        arguments.filter(|arguments| arguments.trim_start().starts_with('"')).count()
+    });
+    assert_eq!(count, calls.iter().sum::<usize>(), "a metric has no example in tests/real/metrics.rs");
+    check("metrics.md", &(page + "\n[connect]: ../connect.md\n[problems]: problems.md\n"));
 }
 
 #[test]

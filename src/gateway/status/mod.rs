@@ -9,6 +9,7 @@ pub(crate) mod members;
 pub mod readings;
 pub(crate) mod reasons;
 pub mod regions;
+pub(crate) mod ringing;
 pub mod rooms;
 pub(crate) mod rules;
 pub(crate) mod problems;

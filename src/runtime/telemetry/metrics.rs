@@ -75,6 +75,9 @@ impl Default for Metrics {
             checkpoint_index: Gauge::default(),
             converged: Gauge::default(),
         };
+        for direction in ["in", "out"] {
+            metrics.repaired.get_or_create(&[("direction", direction)]).inc_by(0);
+        }
         metrics.register();
         metrics
     }

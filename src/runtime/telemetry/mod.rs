@@ -3,6 +3,7 @@
 pub mod alarms;
 mod logs;
 pub mod fusion;
+pub mod health;
 pub mod messages;
 mod metrics;
 pub mod readings;

@@ -68,6 +68,11 @@ pub struct RulesReport {
 }
 
 impl RulesReport {
+    /// Whether its gateway evaluates the alarms of its region. The empty `ringing` of any other says nothing.
+    pub fn counts_alarms(&self) -> bool {
+        self.flaws.is_some() || self.firing.is_some() || !self.ringing.is_empty()
+    }
+
     /// Whether it says more than which rules its gateway uses.
     pub(crate) fn is_about_alarms(&self) -> bool {
         *self != Self { number: self.number, refused: self.refused.clone(), file: self.file.clone(), ..Self::default() }

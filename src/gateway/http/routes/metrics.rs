@@ -11,6 +11,7 @@ use serde::Deserialize;
 use crate::fusion::{EstimateFilter, EstimateView};
 use crate::http::error::Failure;
 use crate::http::extract::Query;
+use crate::http::routes::health_metrics;
 use crate::http::state::Api;
 use crate::membership::regions::Regions;
 use crate::status::currency::CurrencyInput;
@@ -54,6 +55,7 @@ pub(super) async fn metrics(State(api): State<Api>, Query(query): Query<MetricsQ
     let text = readings::text(&stored)
         + &fusion::text(&estimates, &api.intake.standing_faults())
         + &alarms::text(params.region.as_str(), &fired, &own)
+        + &health_metrics::text(&api).await?
         + &api.node.metrics().text(&view);
     let form = [(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")];
     Ok((form, text).into_response())

@@ -22,6 +22,7 @@ mod fuse;
 mod fuse_changes;
 mod fuse_history;
 mod fuse_regions;
+mod health_metrics;
 mod history;
 mod import;
 pub(super) mod influx;

@@ -25,12 +25,12 @@ use crate::http::routes::effective_rules::alarm_configs;
 use crate::http::routes::fuse::labelled;
 use crate::http::routes::{calibrations, disk};
 use crate::http::state::Api;
+use crate::status::ringing::Firing;
 use crate::status::{history_lag, members, reasons};
 use crate::text::first_few;
 use sensorctl_core::alarm::config::AlarmConfig;
 use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::id::NodeId;
-use sensorctl_core::ledger::rules_report::RulesReport;
 use sensorctl_core::node::Node;
 use sensorctl_core::roster::Roster;
 use sensorctl_core::state::entry::Scope;
@@ -54,35 +54,50 @@ pub(super) struct StatusQuery {
 }
 
 pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQuery>) -> Result<Json<Status>, Failure> {
+    let LocalStatus { mut status, view, .. } = local_status(&api).await?;
+    add_checkpoints(&api, &view, &mut status.regions).await;
+    if query.rejected {
+        status.rejected = rejected(&api).await?;
+    }
+    Ok(Json(status))
+}
+
+/// The status as far as this gateway knows it without asking another, and what it is made from.
+pub(super) struct LocalStatus {
+    pub status: Status,
+    pub view: View,
+    pub firing: Firing,
+}
+
+pub(super) async fn local_status(api: &Api) -> Result<LocalStatus, Failure> {
     api.intake.drop_gone().await;
     let inspect = |node: &Node, now| {
         let view = members::view(node, now);
         let lags: Vec<_> = view.members.iter().map(|member| node.history_lag_of(&member.node)).collect();
-        (view, lags, now, alarm_configs(node))
+        let configs = alarm_configs(node);
+        let firing = Firing::of(node, &view, &configs);
+        (view, lags, now, configs, firing)
     };
-    let (view, lags, now, configs) = api.node.inspect(inspect).await?;
+    let (view, lags, now, configs, firing) = api.node.inspect(inspect).await?;
     let roster = api.keyring.roster();
     let problems = reasons::all(&api.node, &roster, &api.health, &view, now);
 
-    let mut nodes: Vec<_> = view.members.iter().map(|member| member_status(&api, &view, member, now)).collect();
+    let mut nodes: Vec<_> = view.members.iter().map(|member| member_status(api, &view, member, now)).collect();
     for (node, lag) in nodes.iter_mut().zip(lags).filter(|(node, _)| node.is_alive()) {
         node.own.history_copy = lag.as_ref().map(history_lag::copy);
     }
 
     let scope = api.node.params().scope;
-    let mut regions: Vec<_> =
-        view.regions.iter().map(|region| region_status(&view, &roster, region, scope, now)).collect();
-    add_checkpoints(&api, &view, &mut regions).await;
+    let regions = view.regions.iter().map(|region| region_status(&view, &roster, region, scope, now)).collect();
 
     // The flat leader, or the top-level one.
     let agreed = view.top.as_ref().unwrap_or(&view.group);
     let checkpoint = agreed.checkpoint.as_ref().map(|checkpoint| age(checkpoint, now.wall));
-    let (ringing, silenced) = firing(&view, &roster);
 
-    let history = disk::history(&api).await?;
+    let history = disk::history(api).await?;
     let incomplete = history.iter().flat_map(|history| &history.incomplete);
 
-    let mut warnings = notes(&api, &view);
+    let mut warnings = notes(api, &view);
     warnings.extend(single_senders(&view, &configs));
     warnings.extend(history_lag::note(&nodes));
     warnings
@@ -90,16 +105,16 @@ pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQue
     let notes = problem::texts(&warnings);
     warnings.extend(nodes.iter().flat_map(NodeStatus::warnings));
 
-    Ok(Json(Status {
+    let status = Status {
         schema: Status::SCHEMA.into(),
         healthy: problems.is_empty(),
         reasons: problem::texts(&problems),
         notes,
         problems,
         warnings: reasons::completed(warnings, &api.node, &view),
-        ringing,
-        silenced,
-        rejected: if query.rejected { rejected(&api).await? } else { Vec::new() },
+        ringing: firing.by_rule(|rule| rule.ringing),
+        silenced: firing.by_rule(|rule| rule.silenced),
+        rejected: Vec::new(),
         cluster: ClusterRef {
             name: api.node.params().cluster.clone(),
             id: view.cluster.map(|cluster| cluster.to_string()),
@@ -114,34 +129,8 @@ pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQue
         answered_by: api.node.params().node.to_string(),
         forwards: true,
         history,
-    }))
-}
-
-/// The numbers of ringing and of silenced alarms per rule. A region without a leader contributes its last report.
-fn firing(view: &View, roster: &Roster) -> (BTreeMap<String, u64>, BTreeMap<String, u64>) {
-    let mut ringing = BTreeMap::new();
-    let mut silenced = BTreeMap::new();
-    for region in view.regions.iter().filter(|region| !roster.is_region_closed(&region.id)) {
-        let reporters =
-            region.voters.iter().filter(|voter| region.leader.as_ref().is_none_or(|leader| *leader == voter.node));
-        let reports = reporters.filter_map(|voter| view.rules_reports.get(&voter.node)?.read::<RulesReport>().ok());
-        let mut of_region = BTreeMap::new();
-        for report in reports {
-            for (rule, count) in report.ringing {
-                let held_back = report.silenced.get(&rule).copied().unwrap_or(0);
-                of_region.insert(rule, (count.saturating_sub(held_back), held_back));
-            }
-        }
-
-        for (rule, (count, held_back)) in of_region {
-            *ringing.entry(rule.clone()).or_default() += count;
-            *silenced.entry(rule).or_default() += held_back;
-        }
-    }
-
-    ringing.retain(|_, count| *count > 0);
-    silenced.retain(|_, count| *count > 0);
-    (ringing, silenced)
+    };
+    Ok(LocalStatus { status, view, firing })
 }
 
 /// The sensors that an estimate of their own region rejects. Those of other regions measure other rooms.
