@@ -33,6 +33,7 @@ mod harness;
 mod history;
 mod hung;
 mod imports;
+mod json_output;
 mod library;
 mod healthy_cluster;
 #[cfg(feature = "lab")]

@@ -71,7 +71,7 @@ fn a_failing_source_has_the_same_code_and_subject_at_every_gateway() {
 }
 
 /// A cluster with one gateway in each of these regions.
-fn fleet(regions: &[&str]) -> Cluster {
+pub(crate) fn fleet(regions: &[&str]) -> Cluster {
     let (peers, apis) = (free(regions.len()), free(regions.len()));
     let mut text = "name = 'test'\n".to_owned();
     for ((region, listen), api) in regions.iter().zip(&peers).zip(&apis) {

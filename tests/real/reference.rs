@@ -203,14 +203,14 @@ fn check(file: &str, page: &str) {
 }
 
 /// A help text, whatever the terminal and the environment of the test are.
-fn help(c: &Cluster, arguments: &[&str]) -> String {
+pub(crate) fn help(c: &Cluster, arguments: &[&str]) -> String {
     let output = c.command(arguments).env_clear().output().unwrap();
     assert!(output.status.success(), "{arguments:?}: {output:?}");
     String::from_utf8(output.stdout).unwrap().lines().flat_map(|line| [line.trim_end(), "\n"]).collect()
 }
 
 /// The names in a list of commands, without those that only repeat another.
-fn listed_commands(list: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn listed_commands(list: &str) -> impl Iterator<Item = &str> {
     let entries = list.lines().filter(|line| !line.contains("The same as without a subcommand"));
     let names = entries.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     names.filter(|name| !matches!(*name, "" | "help"))

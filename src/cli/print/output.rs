@@ -184,6 +184,14 @@ pub fn print_with<T: Serialize>(
     Ok(out.flush()?)
 }
 
+/// Prints what a command has done, for programs. People get a note instead, which the caller prints.
+pub(crate) fn print_outcome(format: Format, document: &impl Serialize) -> Result<(), CliError> {
+    if format.is_for_people() {
+        return Ok(());
+    }
+    print(format, document, std::slice::from_ref(document), &[])
+}
+
 /// Keeps the kind of an I/O error, by which a closed pipe is recognized.
 fn csv_error(error: csv::Error) -> io::Error {
     match error.kind() {

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
+use serde::Serialize;
 
 use crate::client::Client;
 use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::print_note;
+use crate::print::output::{print_note, print_outcome};
 use crate::verbs::selection::suggestions;
 use crate::verbs::{calibrate, status};
 use sensorctl_gateway::api::baselines::SensorList;
@@ -45,7 +46,7 @@ pub async fn run(cx: &Context, args: ForgetArgs) -> Result<(), CliError> {
                 "their calibration records still apply. For a new sensor: `sensorctl calibrate SENSOR --replaced`",
             );
         }
-        return Ok(());
+        return print_outcome(cx.format, &Forgotten { schema: SCHEMA, what, channels: Some(count) });
     }
 
     forget(&client, &what).await?;
@@ -55,7 +56,19 @@ pub async fn run(cx: &Context, args: ForgetArgs) -> Result<(), CliError> {
     } else {
         print_note(&format!("{what} is being forgotten everywhere; what it wrote before now is refused from here on"));
     }
-    Ok(())
+    let channels = what.contains(':').then_some(1);
+    print_outcome(cx.format, &Forgotten { schema: SCHEMA, what, channels })
+}
+
+const SCHEMA: &str = "sensorctl/forget/v1";
+
+#[derive(Serialize)]
+struct Forgotten {
+    schema: &'static str,
+    /// The gateway, channel or pattern.
+    what: String,
+    /// The number of channels; null for a gateway.
+    channels: Option<usize>,
 }
 
 /// Whether a text has a wildcard, or a `/` where the name of a gateway would be.

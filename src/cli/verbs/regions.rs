@@ -95,15 +95,25 @@ pub async fn run(cx: &Context, args: RegionsArgs) -> Result<(), CliError> {
             print_note(&format!(
                 "region {region} is closed, and raises no alarm until `sensorctl regions open {region}`"
             ));
-            Ok(())
+            print_closed(cx, region, true)
         }
         Some(RegionsVerb::Open { region }) => {
             set(&client, &region, RegionSettings { closed: Some(false), ..Default::default() }).await?;
             print_note(&format!("region {region} is open"));
-            Ok(())
+            print_closed(cx, region, false)
         }
         Some(RegionsVerb::Recover { region }) => recover(&client, &region).await,
     }
+}
+
+fn print_closed(cx: &Context, region: RegionId, closed: bool) -> Result<(), CliError> {
+    #[derive(Serialize)]
+    struct Closed {
+        schema: &'static str,
+        region: RegionId,
+        closed: bool,
+    }
+    output::print_outcome(cx.format, &Closed { schema: "sensorctl/regions-close/v1", region, closed })
 }
 
 async fn set(client: &Client, region: &RegionId, settings: RegionSettings) -> Result<(), CliError> {

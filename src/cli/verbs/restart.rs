@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
@@ -12,7 +13,7 @@ use crate::client::refusal::RequestError;
 use crate::complete;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::print_note;
+use crate::print::output::{print_note, print_outcome};
 use crate::print::progress::Progress;
 use crate::verbs::reload::with_exit_code;
 use crate::verbs::wait::until_complete;
@@ -75,7 +76,15 @@ pub(crate) async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError>
 
     let own = get_when_linked(&current()?, &endpoints::NODE).await?;
     print_note(&format!("{} runs again, with sensorctl {}", own.id, own.version));
-    Ok(())
+    print_outcome(cx.format, &Restarted { schema: "sensorctl/restart/v1", node: own.id, version: own.version })
+}
+
+#[derive(Serialize)]
+struct Restarted {
+    schema: &'static str,
+    node: String,
+    /// The version that it runs now.
+    version: String,
 }
 
 /// Asks for the restart. On its way through other gateways, the request or its answer may be lost, or the wait for the

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand};
+use serde::Serialize;
 
 use crate::client::Client;
 use crate::client::tokens::{made_by, make, wanted};
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::{Column, or_dash, print_note, text};
+use crate::print::output::{Column, Format, or_dash, print_note, text};
 use crate::print::{output, time};
 use crate::verbs::{majority, site_rule, status};
 use sensorctl_core::id::{NodeId, RegionId};
@@ -114,10 +115,10 @@ const COLUMNS: &[Column<TokenRow>] = &[
 pub(crate) async fn run(cx: &Context, args: TokenArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     match args.verb {
-        TokenVerb::Gateway(args) => for_gateway(&client, &args).await,
-        TokenVerb::Read(args) => for_client(&client, TokenRight::Read, args).await,
-        TokenVerb::Write(args) => for_client(&client, TokenRight::Write, args).await,
-        TokenVerb::Admin(args) => for_client(&client, TokenRight::Admin, args).await,
+        TokenVerb::Gateway(args) => for_gateway(cx.format, &client, &args).await,
+        TokenVerb::Read(args) => for_client(cx.format, &client, TokenRight::Read, args).await,
+        TokenVerb::Write(args) => for_client(cx.format, &client, TokenRight::Write, args).await,
+        TokenVerb::Admin(args) => for_client(cx.format, &client, TokenRight::Admin, args).await,
         TokenVerb::Ls => list(cx, &client).await,
         TokenVerb::Rm { made_by: Some(gateway), .. } => {
             let names: VecSet<String> =
@@ -125,13 +126,32 @@ pub(crate) async fn run(cx: &Context, args: TokenArgs) -> Result<(), CliError> {
             if names.is_empty() {
                 print_note(&format!("{gateway} has made no token that is still valid"));
             }
-            for name in names {
-                remove(&client, &name).await?;
-            }
-            Ok(())
+            remove_all(cx.format, &client, names.into_iter().collect()).await
         }
-        TokenVerb::Rm { name, .. } => remove(&client, &name.unwrap_or_default()).await,
+        TokenVerb::Rm { name, .. } => remove_all(cx.format, &client, vec![name.unwrap_or_default()]).await,
     }
+}
+
+/// The JSON of `token rm`.
+#[derive(Serialize)]
+struct Removed {
+    schema: &'static str,
+    names: Vec<String>,
+}
+
+/// The JSON of `token gateway --file`. Only the file has the token.
+#[derive(Serialize)]
+struct Saved {
+    schema: &'static str,
+    file: String,
+    until_ms: Option<u64>,
+}
+
+async fn remove_all(format: Format, client: &Client, names: Vec<String>) -> Result<(), CliError> {
+    for name in &names {
+        remove(client, name).await?;
+    }
+    output::print_outcome(format, &Removed { schema: "sensorctl/token-rm/v1", names })
 }
 
 /// Lists the tokens. Each gateway knows when they were last used there.
@@ -169,7 +189,7 @@ async fn remove(client: &Client, name: &str) -> Result<(), CliError> {
 }
 
 /// Prints the command that joins another gateway to the cluster.
-pub(crate) async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(), CliError> {
+pub(crate) async fn for_gateway(format: Format, client: &Client, args: &GatewayArgs) -> Result<(), CliError> {
     let wanted = WantedToken {
         may: TokenRight::Join,
         name: args.name.as_ref().map(ToString::to_string),
@@ -216,7 +236,14 @@ pub(crate) async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(
         file::replace_with(path, issued.token.as_bytes(), &file::Options { mode: 0o600, ..file::Options::default() })
             .map_err(|error| CliError::because(format!("cannot write {}", path.display()), &error))?;
         print_note(&format!("{} has a token for {who}, until {until}", path.display()));
-        return Ok(());
+        let file = path.display().to_string();
+        return output::print_outcome(
+            format,
+            &Saved { schema: "sensorctl/token-file/v1", file, until_ms: issued.until_ms },
+        );
+    }
+    if !format.is_for_people() {
+        return output::print_outcome(format, &issued);
     }
 
     let is_single_use = args.name.is_none() && args.uses.is_none_or(|uses| uses == 1);
@@ -236,17 +263,20 @@ fn replacement_warning(status: &Status, name: &str) -> Option<String> {
     ))
 }
 
-async fn for_client(client: &Client, may: TokenRight, args: ClientArgs) -> Result<(), CliError> {
+async fn for_client(format: Format, client: &Client, may: TokenRight, args: ClientArgs) -> Result<(), CliError> {
     let wanted = WantedToken { valid_ms: args.valid.map(|valid| valid.0.as_millis() as u64), ..wanted(may, args.name) };
     let issued = make(client, &wanted).await?;
-    let name = issued.name.unwrap_or_default();
+    let name = issued.name.clone().unwrap_or_default();
     if wanted.valid_ms.is_some() && issued.until_ms.is_none() {
         remove(client, &name).await?;
         return Err(CliError::failed("this gateway's version makes no tokens that expire")
             .hint("upgrade it, or leave out --for"));
     }
 
-    println!("{}", issued.token);
+    if format.is_for_people() {
+        println!("{}", issued.token);
+    }
+    output::print_outcome(format, &issued)?;
     print_note(&format!("it is called {name}, and shown only now; `sensorctl token rm {name}` revokes it"));
     let addrs = Client::of_token(&issued.token)?.target.addrs;
     if addrs.iter().all(|addr| addr.parse().is_ok_and(|addr: SocketAddr| addr.ip().is_loopback())) {

@@ -17,22 +17,19 @@ pub(super) fn check(matches: &ArgMatches) -> Result<(), CliError> {
     let has = |id: &str| options.try_contains_id(id).unwrap_or(false);
     let is_given = |id: &str| has(id) && options.value_source(id) == Some(ValueSource::CommandLine);
 
-    let unused: &[&str] = match verb[..] {
+    let of_target: &[&str] = match verb[..] {
         ["bench", _] if is_given("live") => &[],
         ["config", "show"] if is_given("running") => &[],
-        ["init"] => &["node", "context"],
-        ["join"] if !is_given("rejoin") => &["node", "context", "output", "json"],
-        ["setup" | "node" | "completions" | "man"] => &["node", "context", "output", "json"],
+        ["join"] if !is_given("rejoin") => &["node", "context"],
+        ["init" | "setup" | "node" | "completions" | "man"] => &["node", "context"],
         ["bench" | "sim" | "config" | "context", ..] | ["cluster", "list"] => &["node", "context"],
-        ["chaos"] | ["cluster", "status" | "logs"] => &["node"],
-        ["join" | "restore" | "rekey"]
-        | ["cluster", "start" | "stop" | "kill" | "restart" | "add-node" | "destroy" | "recover"] => {
-            &["node", "output", "json"]
-        }
-        ["cluster", "partition" | "heal"] => &["node", "output", "json"],
-        ["leader", "move"] => &["output", "json"],
+        ["chaos" | "join" | "restore" | "rekey"]
+        | ["cluster", "status" | "logs" | "partition" | "heal"]
+        | ["cluster", "start" | "stop" | "kill" | "restart" | "add-node" | "destroy" | "recover"] => &["node"],
         _ => &[],
     };
+    let of_format: &[&str] = if prints_json(&verb, is_given("undo")) { &[] } else { &["output", "json"] };
+    let unused = [of_target, of_format].concat();
 
     let command = verb.join(" ");
     if is_given("node") && matches!(verb[..], ["cluster", "stop" | "destroy"]) {
@@ -46,4 +43,24 @@ pub(super) fn check(matches: &ArgMatches) -> Result<(), CliError> {
         print_note(&format!("warning: --{option} has no effect on `{command}`{meant}"));
     }
     Ok(())
+}
+
+/// Whether a command prints its result in the format of `-o`. A new command warns until it is listed here.
+fn prints_json(verb: &[&str], is_undo: bool) -> bool {
+    match verb {
+        ["secure", "links"] => !is_undo,
+        ["status" | "get" | "fuse" | "plot" | "watch" | "monitor" | "put" | "import" | "backup" | "reload"]
+        | ["doctor" | "calibrate" | "forget" | "wait" | "restart" | "load" | "chaos"]
+        | ["rules" | "token" | "events" | "sensors" | "outputs" | "bench" | "sim", ..]
+        | ["alarms" | "context" | "regions" | "leader"]
+        | ["alarms", "list" | "acknowledge" | "try" | "test" | "silence" | "unsilence"]
+        | ["checkpoint", "ls" | "show" | "latest" | "verify" | "diff"]
+        | ["cluster", "status" | "list" | "logs"]
+        | ["config", "check" | "show"]
+        | ["context", "ls"]
+        | ["history", "verify" | "strike" | "rename"]
+        | ["regions", "list" | "close" | "open"]
+        | ["source", "try" | "add"] => true,
+        _ => false,
+    }
 }

@@ -81,7 +81,8 @@ fn describe_silence(silence: &SilenceRow) -> String {
 pub(super) async fn seen(cx: &Context, args: SeenArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     if is_number(&args.id) {
-        return acknowledge(&client, &args.id).await;
+        acknowledge(&client, &args.id).await?;
+        return print_acknowledged(cx, vec![&args.id]);
     }
 
     let list = client.get(&endpoints::ALARMS, TIMEOUT).await?;
@@ -111,7 +112,16 @@ pub(super) async fn seen(cx: &Context, args: SeenArgs) -> Result<(), CliError> {
         let why = format!("no alarm called {:?} is ringing{}", args.id, did_you_mean(&args.id, &names));
         return Err(CliError::usage(why).hint("`sensorctl alarms` lists names and numbers"));
     }
-    Ok(())
+    print_acknowledged(cx, ids)
+}
+
+fn print_acknowledged(cx: &Context, ids: Vec<&str>) -> Result<(), CliError> {
+    #[derive(serde::Serialize)]
+    struct Acknowledged<'a> {
+        schema: &'static str,
+        ids: Vec<&'a str>,
+    }
+    output::print_outcome(cx.format, &Acknowledged { schema: "sensorctl/alarms-acknowledge/v1", ids })
 }
 
 /// Whether the text has the form `17`, `hamburg:17` or `u3fa2b1c9`.

@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::local::keys::founding_roster;
 use crate::local::process;
-use crate::print::output::print_note;
+use crate::print::output::{Format, print_note};
 use crate::values;
 use crate::verbs::membership::api_address::ApiAddress;
 use crate::verbs::membership::arrival::until;
@@ -98,5 +98,5 @@ pub(crate) async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
         args.cluster, args.name
     ));
     print_location(&node);
-    token::for_gateway(&client, &token::GatewayArgs::default()).await
+    token::for_gateway(Format::Table, &client, &token::GatewayArgs::default()).await
 }
