@@ -15,6 +15,7 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{Column, Format, number, or_dash, print_note, text, value_text};
 use crate::print::time::Since;
 use crate::print::{escape, fields, flat, output, time, wrap};
+use crate::verbs::fuse::all_regions;
 use crate::verbs::fuse::{SHARED_ERROR_NOTE, estimate_text, interval, notes, rests_on_agreement};
 use crate::verbs::get::view::{GapNotes, print_notes};
 use sensorctl_gateway::api::endpoints;
@@ -173,6 +174,7 @@ impl Printer {
                 if let Part::Estimate(row) = part {
                     rows.push(*row);
                 }
+                rows.iter_mut().for_each(|row| all_regions::drop_streamed_verdict(&mut row.estimate));
                 let table = wrap::for_stream(&io::stdout(), &output::table(COLUMNS, &std::mem::take(rows), *is_wide));
                 for line in table.split('\n').skip(std::mem::replace(has_heading, true).into()) {
                     writeln!(out, "{line}")?;
@@ -200,7 +202,7 @@ const COLUMNS: &[Column<PastEstimate>] = &[
     text("from", |row| time::date_time(&row.time)),
     text("quantity", |row| row.estimate.quantity.clone()),
     text("group", |row| row.estimate.group.clone()),
-    text("region", |row| row.estimate.region.clone().unwrap_or_default()),
+    text("region", |row| all_regions::region_label(&row.estimate).to_owned()),
     number("estimate", |row| or_dash(estimate_text(&row.estimate))),
     text("unit", |row| row.estimate.unit.clone().unwrap_or_default()),
     number("safe interval", |row| or_dash(interval(&row.estimate))),

@@ -1,5 +1,6 @@
 //! `sensorctl fuse`: one value from many sensors, its uncertainty, and which sensors were rejected.
 
+pub(crate) mod all_regions;
 mod diagnosis;
 pub mod history;
 pub(super) mod subject;
@@ -71,8 +72,10 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
     }
 
     let mut estimates = fetch(&client, &args, &subject).await?;
+    let contradicts = all_regions::has_contradiction(&estimates.estimates);
     if cx.format.is_for_people() {
         remove_repeated(&mut estimates.estimates);
+        all_regions::drop_verdicts(&mut estimates.estimates);
         estimates.estimates.sort_by_key(is_automatic);
     }
     if args.explain && args.at.is_none() {
@@ -120,7 +123,6 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
         hint(&estimates.estimates, args.explain);
     }
 
-    let contradicts = estimates.estimates.iter().any(|row| row.status == EstimateStatus::Inconsistent);
     if contradicts { Err(CliError::silent(Kind::Unhealthy)) } else { Ok(()) }
 }
 
@@ -253,7 +255,10 @@ async fn watch(cx: &Context, client: &Client, query: &str) -> Result<(), CliErro
             continue;
         }
 
-        let Ok(row) = serde_json::from_slice::<EstimateRow>(data.as_bytes()) else { continue };
+        let Ok(mut row) = serde_json::from_slice::<EstimateRow>(data.as_bytes()) else { continue };
+        if cx.format.is_for_people() {
+            all_regions::drop_streamed_verdict(&mut row);
+        }
         match cx.format {
             Format::Table | Format::Wide => writeln!(stdout(), "{}", output::printable(&line(&row)))?,
             Format::Json | Format::Ndjson => writeln!(stdout(), "{}", json_line("sensorctl/fuse-watch/v1", &row))?,
@@ -266,7 +271,7 @@ const COLUMNS: &[Column<EstimateRow>] = &[
     text("quantity", |row| row.quantity.clone()),
     text("group", |row| row.group.clone()),
     wide(text("label", |row| row.label.clone().unwrap_or_default())),
-    text("region", |row| row.region.clone().unwrap_or_default()),
+    text("region", |row| all_regions::region_label(row).to_owned()),
     number("estimate", |row| or_dash(estimate_text(row))),
     text("unit", |row| row.unit.clone().unwrap_or_default()),
     number("safe interval", |row| or_dash(interval(row))),
@@ -297,11 +302,12 @@ pub(crate) fn estimate_text(row: &EstimateRow) -> Option<String> {
 /// Describes an estimate's problems; empty if there are none.
 pub fn notes(row: &EstimateRow) -> String {
     let mut notes = Vec::new();
-    match row.status {
+    match &row.status {
         EstimateStatus::Inconsistent => {
             notes.push("INCONSISTENT: the sensors contradict each other, and it is unclear which are right".to_owned())
         }
         EstimateStatus::Insufficient => notes.push(no_estimate_reason(row).to_owned()),
+        EstimateStatus::Other(words) if !words.is_empty() => notes.push(words.to_string()),
         _ => {}
     }
 
@@ -395,8 +401,7 @@ fn line(row: &EstimateRow) -> String {
     let unit = row.unit.as_deref().map(|unit| format!(" {unit}")).unwrap_or_default();
     let value = estimate_text(row).unwrap_or_else(|| "?".to_owned());
     let interval = interval(row).unwrap_or_default();
-    let region = row.region.as_ref().filter(|region| **region != row.group);
-    let region = region.map(|region| format!(" ({region})")).unwrap_or_default();
+    let region = if is_automatic(row) { String::new() } else { format!(" ({})", all_regions::region_label(row)) };
     let notes = notes(row);
     let notes = if notes.is_empty() { notes } else { format!("; {notes}") };
     format!(
@@ -477,6 +482,7 @@ mod tests {
         EstimateRow {
             quantity: "lobby/temp".into(),
             group: "main".into(),
+            region: Some("main".into()),
             kind: "amount".into(),
             value: Some(22.4123),
             unit: Some("°C".into()),

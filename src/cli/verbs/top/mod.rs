@@ -252,6 +252,7 @@ impl Top {
     }
 
     fn on_estimates(&mut self, mut estimates: Vec<EstimateRow>) {
+        fuse::all_regions::drop_verdicts(&mut estimates);
         estimates.retain(|row| row.n + row.stale > 1);
         estimates.sort_by_cached_key(|row| fuse::notes(row).is_empty());
         self.estimates = estimates;
