@@ -1,7 +1,7 @@
 """Tries the description of the API: gateways answer as it says, and a client made from it works.
 
-Needs the packages openapi-spec-validator, jsonschema, openapi-python-client and ruff. The ports from PORT to 199 after it must be
-free. SENSORCTL names the program to test.
+Needs the packages openapi-spec-validator, jsonschema, openapi-python-client and ruff, and the programs curl and openssl.
+The ports from PORT to 199 after it must be free. SENSORCTL names the program to test.
 """
 
 import json
@@ -49,19 +49,36 @@ def answers_as_described(described):
     check(f"{len(asked)} paths answer as described", len(asked) > 20 and not found, found[:5])
 
 
-def client(folder):
-    """The guide's commands and its program work."""
-    guide = (Path(__file__).parents[2] / "src/docs/reference/http.md").read_text().replace("http://192.0.2.11:7501", API)
-    (folder / "client.yml").write_text(re.search(r"```yaml\n(content_type_overrides.*?)```", guide, re.DOTALL)[1])
-    tool = Path(sys.executable).with_name("openapi-python-client")
-    command = re.search(r"\$ openapi-python-client (.*)", guide)[1].split()
-    env = {**os.environ, "PATH": f"{tool.parent}:{os.environ['PATH']}"}
-    done = subprocess.run([tool, *command], capture_output=True, text=True, cwd=folder, env=env)
-    said = done.stdout + done.stderr
-    check("a Python client can be made", done.returncode == 0 and "WARNING" not in said, said[:1500])
-    program = re.search(r"```python\n(from sensorctl.*?)```", guide, re.DOTALL)[1]
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, cwd=folder)
-    check("and writes and reads", "gw-1 lobby/temp 21.5 °C" in done.stdout, done.stdout + done.stderr[-600:])
+def manual_client(folder):
+    """The manual's commands and its program work, over TLS, with a cluster from `init`."""
+    home = folder / "closed"
+    home.mkdir()
+    env = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "HOME": str(home), "SENSORCTL_HOME": str(home)}
+
+    def run(*command, **more):
+        return subprocess.run(command, env=env | more, cwd=folder, stdin=subprocess.DEVNULL, capture_output=True, text=True)
+
+    manual = (Path(__file__).parents[2] / "src/docs/reference/http.md").read_text()
+    manual = manual.partition("## A client in Python")[2].replace("192.0.2.11:7501", f"127.0.0.1:{PORT + 150}")
+    (folder / "client.yml").write_text(re.search(r"```yaml\n(.*?)```", manual, re.DOTALL)[1])
+    commands = [command for command in re.findall(r"^\$ (.*)", manual, re.MULTILINE) if not command.startswith("pip ")]
+    program = re.search(r"```python\n(.*?)```", manual, re.DOTALL)[1]
+
+    sensorctl = Path(os.environ["SENSORCTL"]).resolve()
+    try:
+        run(sensorctl, "init", "closed", "--name", "gw-1", "--address", "127.0.0.1", "--port", str(PORT + 50)).check_returncode()
+        token = json.loads(run(sensorctl, "token", "write", "-o", "json").stdout)["token"]
+
+        done = run("sh", "-ec", "\n".join(commands), SENSORCTL_TOKEN=token)
+        said = done.stdout + done.stderr
+        check("a Python client can be made", done.returncode == 0 and "WARNING" not in said, said[-1500:])
+        done = run(sys.executable, "-c", program, SENSORCTL_TOKEN=token)
+        check("and writes and reads over TLS", "gw-1 lobby/temp 21.5 °C" in done.stdout, done.stdout + done.stderr[-600:])
+    finally:
+        run(sensorctl, "cluster", "destroy", "--name", "closed", "--yes")
+
+
+def every_operation(folder):
     done = subprocess.run([sys.executable, Path(__file__).with_name("check_client.py"), API], cwd=folder)
     check("and calls every operation", done.returncode == 0, "see above")
 
@@ -80,7 +97,8 @@ def main():
             validate(described)
             check("the description is valid OpenAPI", True)
             answers_as_described(described)
-            client(folder)
+            manual_client(folder)
+            every_operation(folder)
         finally:
             subprocess.run([*cluster, "destroy", "--name", "api", "--yes"], env=env, stdin=subprocess.DEVNULL, capture_output=True)
     end()

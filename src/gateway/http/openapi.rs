@@ -8,7 +8,9 @@ use axum::http::Method;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::{Map, Value, json};
 
-use crate::api::model::ApiErrorBody;
+use crate::api::endpoints;
+use crate::api::model::{ApiErrorBody, EstimateRow, ReadingRow};
+use crate::api::request::Request;
 use crate::http::signature::Operation;
 use sensorctl_core::roster::Role;
 use sensorctl_core::vec_map::VecMap;
@@ -24,6 +26,12 @@ pub(super) struct Route {
     pub role: Option<Role>,
     pub summary: &'static str,
     pub describe: fn(&mut Operation<'_>),
+}
+
+impl Route {
+    fn serves(&self, request: &Request) -> bool {
+        self.method == request.method && self.path == request.path
+    }
 }
 
 /// The description of these routes.
@@ -46,7 +54,8 @@ pub(super) fn describe(routes: &[Route]) -> Value {
 
         let path = route.path.replace("{*", "{");
         let error = influx_error(&route.path).unwrap_or_else(|| json!(error));
-        let operation = operation_object(route, &path, operation, &error);
+        let mut operation = operation_object(route, &path, operation, &error);
+        describe_events(route, &mut operation, &mut response_schemas);
         paths.entry(path).or_default().insert(route.method.as_str().to_lowercase(), operation);
     }
 
@@ -93,8 +102,10 @@ fn operation_object(
     error: &Value,
 ) -> Value {
     let names = path.split('{').skip(1).filter_map(|rest| rest.split_once('}'));
-    let of_path =
-        names.map(|(name, _)| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }));
+    let of_path = names.map(|(name, _)| {
+        let description = path_parameter(path, name);
+        json!({ "name": name, "in": "path", "description": description, "required": true, "schema": { "type": "string" } })
+    });
     let mut operation = json!({
         "operationId": name(&route.method, path),
         "summary": route.summary,
@@ -126,7 +137,7 @@ fn operation_object(
     }
 
     if let Some(role) = route.role {
-        operation["description"] = json!(format!("Needs the role {}.", json!(role)));
+        operation["description"] = json!(format!("Needs the role {}.{}", json!(role), audience(route)));
     }
     if route.method != Method::GET
         && let Some(body) = body
@@ -134,6 +145,89 @@ fn operation_object(
         operation["requestBody"] = body;
     }
     operation
+}
+
+/// What a parameter of this path names.
+fn path_parameter(path: &str, name: &str) -> Option<&'static str> {
+    let resource = path.split('/').nth(2).unwrap_or_default();
+    Some(match (resource, name) {
+        (_, "node" | "gateway") => "The name of a gateway.",
+        (_, "region") => "The name of a region.",
+        (_, "sensor") => "A sensor, as `GATEWAY:CHANNEL`.",
+        (_, "hash") => "Its SHA-256, in 64 hexadecimal digits.",
+        (_, "token") => "The secret of a link in a notification.",
+        ("checkpoints", "index") => "The index of a checkpoint, or its hash.",
+        ("history", "store") => "The id of the gateway's data directory, as `GET /v1/history/blocks` lists it.",
+        ("history", "number") => "The number of a block in its chain.",
+        ("forget", "what") => "A gateway, or `GATEWAY:CHANNEL`.",
+        ("alarms", "id") => "The `id` of an alarm, as `GET /v1/alarms` lists it.",
+        ("silences", "id") => "The `id` of a silence.",
+        ("removals", "id") => "An id that the caller chooses for its removal.",
+        ("outputs", "name") => "The name of an output.",
+        ("receivers", "name") => "The name of a receiver.",
+        ("tokens", "name") => "The name of a token.",
+        _ => return None,
+    })
+}
+
+/// A sentence for the routes that other programs have no use for.
+fn audience(route: &Route) -> &'static str {
+    let between_gateways = [endpoints::FUSE_SUMMARY.request, endpoints::RESET_BASELINES.request];
+    let of_commands = [
+        endpoints::STAMPS.request,
+        endpoints::TAILS.request,
+        endpoints::TAKE_TURN.request,
+        endpoints::TAKE_REMOVAL_TURN.request,
+        endpoints::END_REMOVAL_TURN.request,
+    ];
+
+    if between_gateways.iter().any(|request| route.serves(request)) {
+        " This operation is between gateways, and not meant for clients."
+    } else if of_commands.iter().any(|request| route.serves(request)) {
+        " This operation is a step of sensorctl's own commands, and not meant for other clients."
+    } else {
+        ""
+    }
+}
+
+/// Adds the events of a watch. OpenAPI 3.1 has no field for them, and generated clients would take a `schema` for that of
+/// the whole answer. So they are in an extension that is named after the `itemSchema` of 3.2.
+fn describe_events(route: &Route, operation: &mut Value, schemas: &mut SchemaGenerator) {
+    let event = |name: &str, description: &str, data: Value| {
+        json!({
+            "type": "object", "description": description, "required": ["event", "data"],
+            "properties": {
+                "event": { "type": "string", "enum": [name] },
+                "data": data,
+            },
+        })
+    };
+    let json_data =
+        |schema: Value| json!({ "type": "string", "contentMediaType": "application/json", "contentSchema": schema });
+
+    let mut events = if route.serves(&endpoints::WATCH.request) {
+        vec![
+            event("reading", "A new reading.", json_data(json!(schemas.subschema_for::<ReadingRow>()))),
+            event(
+                "missed",
+                "The number of changes that the client was too slow for. Ask for the latest readings again.",
+                json_data(json!({ "type": "integer" })),
+            ),
+        ]
+    } else if route.serves(&endpoints::FUSE_WATCH.request) {
+        vec![event("estimate", "A new estimate.", json_data(json!(schemas.subschema_for::<EstimateRow>())))]
+    } else {
+        return;
+    };
+    events.push(event(
+        "unreachable",
+        "The name of a region that is missing until it is back.",
+        json!({ "type": "string" }),
+    ));
+
+    let answer = &mut operation["responses"]["2XX"];
+    answer["description"] = json!("server-sent events, each as `x-itemSchema` describes it");
+    answer["content"]["text/event-stream"]["x-itemSchema"] = json!({ "oneOf": events });
 }
 
 /// The media type of a route whose handler writes its answer itself.
@@ -198,6 +292,10 @@ mod tests {
         assert_eq!(operations.len(), crate::api::endpoints::COUNT);
         for (name, operation) in &operations {
             assert_ne!(operation["summary"], "", "{name} has no summary");
+            assert_eq!(operation.get("tags"), None, "tags would move the modules of generated clients");
+            for parameter in operation["parameters"].as_array().unwrap() {
+                assert!(parameter["description"].is_string(), "{name}: {} has no description", parameter["name"]);
+            }
         }
         let ids: Vec<_> = operations.values().map(|operation| operation["operationId"].as_str().unwrap()).collect();
         assert_eq!(ids.iter().collect::<std::collections::BTreeSet<_>>().len(), ids.len(), "{ids:?}");
@@ -229,6 +327,18 @@ mod tests {
         ] {
             assert!(operations[name]["responses"][status]["content"][media_type].is_object(), "{name}");
         }
+
+        let is_between_gateways = |name: &str| operations[name]["description"].to_string().contains("between gateways");
+        assert!(is_between_gateways("delete /v1/baselines") && !is_between_gateways("get /v1/baselines"));
+
+        let events = &operations["get /v1/watch"]["responses"]["2XX"]["content"]["text/event-stream"]["x-itemSchema"];
+        let events = events["oneOf"].as_array().unwrap();
+        let names = Vec::from_iter(events.iter().map(|event| &event["properties"]["event"]["enum"][0]));
+        assert_eq!(names, ["reading", "missed", "unreachable"]);
+        assert_eq!(events[0]["properties"]["data"]["contentSchema"]["$ref"], "#/components/schemas/ReadingRow");
+
+        let state = &described["components"]["schemas"]["NodeStatus"]["properties"]["liveness"];
+        assert!(state["type"] == "string" && state.get("enum").is_none(), "clients must accept later values: {state}");
 
         let written = &operations["post /v1/readings"]["requestBody"]["content"]["application/json"]["schema"];
         assert_eq!(written["$ref"], "#/components/schemas/Written");

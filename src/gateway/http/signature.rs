@@ -115,7 +115,10 @@ impl<Q: JsonSchema> Extractor for Query<Q> {
         let required = schema["required"].as_array().cloned().unwrap_or_default();
         for (name, schema) in schema["properties"].as_object().into_iter().flatten() {
             let is_required = required.iter().any(|one| one == name);
-            operation.query.push(json!({ "name": name, "in": "query", "required": is_required, "schema": schema }));
+            operation.query.push(json!({
+                "name": name, "in": "query", "description": schema["description"], "required": is_required,
+                "schema": schema,
+            }));
         }
     }
 }

@@ -91,6 +91,7 @@ pub(super) struct HeadersQuery {
     /// Only blocks with a higher number than this.
     #[serde(default)]
     after: u64,
+    /// The most headers to return: 1,000 by default, and at most 10,000.
     limit: Option<u64>,
     /// Only what this gateway holds itself.
     #[serde(default)]
@@ -130,6 +131,7 @@ pub(super) async fn headers(
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PayloadQuery {
+    /// Only what this gateway holds itself.
     #[serde(default)]
     here: bool,
 }

@@ -35,6 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct CalibrationsQuery {
+    /// Only the sensors that match this pattern of `sensorctl get`, such as `*:temp`.
     pattern: Option<String>,
 }
 

@@ -109,7 +109,9 @@ fn holds_body(storage: &Storage, document: &Document) -> Result<bool, ReadError>
 pub(super) struct ListQuery {
     /// The highest index to list.
     to: Option<u64>,
+    /// The most checkpoints to return: 20 by default, and at most 10,000.
     limit: Option<u64>,
+    /// `top` for the global checkpoints; by default those of the gateway's region.
     group: Option<String>,
 }
 
@@ -134,8 +136,10 @@ pub(super) async fn list(State(api): State<Api>, Query(query): Query<ListQuery>)
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct LatestQuery {
+    /// Have a majority confirm that nothing newer is committed.
     #[serde(default)]
     linearizable: bool,
+    /// `top` for the global checkpoints; by default those of the gateway's region.
     group: Option<String>,
 }
 
@@ -167,6 +171,7 @@ async fn await_stored(storage: &Storage, group: &GroupId, index: Index) -> Resul
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct GroupQuery {
+    /// `top` for the global checkpoints; by default those of the gateway's region.
     group: Option<String>,
 }
 

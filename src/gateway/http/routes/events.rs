@@ -21,8 +21,11 @@ pub(super) const LIMIT_MAX: usize = 5000;
 pub(super) struct EventsQuery {
     /// Only events with a higher number than this.
     since: Option<u64>,
+    /// Only events from this time on: a duration before now (`7d`), RFC 3339, or milliseconds since 1970.
     from: Option<String>,
+    /// Only events before this time, in the same forms.
     to: Option<String>,
+    /// The most events to return: 100 by default, and at most 5,000.
     limit: Option<usize>,
     /// Only events about this group.
     room: Option<String>,

@@ -40,11 +40,15 @@ const INTERVALS_MS: std::ops::RangeInclusive<u64> = 50..=3_600_000;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct FuseQuery {
+    /// Only the estimates of this quantity.
     quantity: Option<String>,
+    /// Only the estimates of this region.
     region: Option<String>,
+    /// Only the estimates of this room.
     group: Option<String>,
     /// A committed checkpoint: its index in the region, `top:INDEX`, or its hash.
     at: Option<String>,
+    /// Add each sensor's contribution.
     #[serde(default)]
     explain: bool,
 }
@@ -300,9 +304,13 @@ fn rejected_row(Rejected { node, channel, reason, off, .. }: Rejected) -> Reject
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct WatchQuery {
+    /// Only the estimates of this quantity.
     quantity: Option<String>,
+    /// Only the estimates of this region.
     region: Option<String>,
+    /// Only the estimates of this room.
     group: Option<String>,
+    /// How often the estimates are checked for changes: 50 to 3,600,000, and 1,000 by default.
     interval_ms: Option<u64>,
 }
 

@@ -40,11 +40,17 @@ const TIMES_MAX: u64 = 10_000;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct BandQuery {
+    /// Only the estimates of this quantity.
     quantity: Option<String>,
+    /// Only the estimates of this region.
     region: Option<String>,
+    /// Only the estimates of this room.
     group: Option<String>,
+    /// The start: a duration before now (`7d`), RFC 3339, or milliseconds since 1970.
     since: Option<String>,
+    /// The end, exclusive, in the same forms; by default now.
     until: Option<String>,
+    /// The length of the intervals whose means are fused, such as `1h`.
     every: Option<String>,
     /// The time zone of days, weeks and months; UTC without it.
     tz: Option<String>,

@@ -46,16 +46,21 @@ const EPOCH_MILLIS_MIN: i64 = 100_000_000_000;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct HistoryQuery {
+    /// Only the sensors that match this pattern of `sensorctl get`, such as `*:temp`.
     pattern: Option<String>,
     /// In place of `pattern`: the sensors of this room, also former ones.
     room: Option<String>,
     /// With `room`: only those in this region.
     region: Option<String>,
+    /// The start: a duration before now (`7d`), RFC 3339, or milliseconds since 1970.
     since: Option<String>,
+    /// The end, exclusive, in the same forms; by default now.
     until: Option<String>,
+    /// Summarize the readings of each interval of this length, such as `1h`.
     every: Option<String>,
     /// The time zone of days, weeks and months; UTC without it.
     tz: Option<String>,
+    /// The most rows of a page: 10,000 by default, and at most 100,000.
     limit: Option<usize>,
     /// `json`, `csv` for all pages in one answer, or `packed` for JSON with templates and binary times and values.
     format: Option<String>,

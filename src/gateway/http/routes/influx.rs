@@ -51,8 +51,11 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The query parameters of a write. Clients of all versions send others, which are ignored.
 #[derive(Default, Deserialize, JsonSchema)]
 pub(crate) struct WriteQuery {
+    /// The database, as InfluxDB 1 and 3 name it.
     db: Option<String>,
+    /// The bucket, as InfluxDB 2 names it.
     bucket: Option<String>,
+    /// The unit of the times, such as `ms` or `s`.
     #[serde(default)]
     precision: String,
 }
@@ -176,6 +179,7 @@ fn unpacked(budget: &Budget, headers: &HeaderMap, body: Bytes) -> Result<Bytes, 
 /// What a client asks of its database.
 #[derive(Default, Deserialize, JsonSchema)]
 pub(crate) struct Statements {
+    /// InfluxQL statements, as clients send them to check their connection.
     #[serde(default)]
     q: String,
 }

@@ -28,6 +28,7 @@ use sensorctl_runtime::telemetry::{alarms, fusion, readings};
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct MetricsQuery {
+    /// Whose readings are included; by default the gateway's own.
     #[serde(default)]
     readings: Whose,
 }

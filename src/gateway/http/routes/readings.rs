@@ -44,6 +44,7 @@ pub(super) const DISK: &str = "disk";
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ListQuery {
+    /// Only the sensors that match this pattern of `sensorctl get`, such as `*:temp`.
     pattern: Option<String>,
     /// A committed checkpoint: its index in the region, `top:INDEX`, or its hash.
     as_of: Option<String>,
@@ -205,7 +206,9 @@ pub(crate) fn parse_pattern(text: Option<&str>) -> Result<Pattern, Failure> {
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PushQuery {
+    /// What the answer waits for: `memory`, `disk`, `peers=K`, `mirrored` or `checkpoint`.
     ack: Option<String>,
+    /// How long it waits for that: 10,000 by default, and at most 120,000.
     timeout_ms: Option<u64>,
 }
 

@@ -46,6 +46,7 @@ const EVENT_BYTES: usize = 512;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct WatchQuery {
+    /// Only the sensors that match this pattern of `sensorctl get`, such as `*:temp`.
     pattern: Option<String>,
     /// Begin with the current readings.
     #[serde(default)]

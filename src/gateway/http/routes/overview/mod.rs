@@ -58,6 +58,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct OverviewQuery {
+    /// The time that the charts cover: from `90s` to a year, and `15m` by default.
     span: Option<String>,
     /// Show the cluster as it was at this time.
     at: Option<String>,
