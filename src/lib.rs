@@ -4,12 +4,12 @@
 //!
 //! - [`fuse`] computes estimates from a list of measurements. It needs no cargo feature.
 //! - [`Gateway`] runs a gateway in your own program.
-//! - [`Client`] writes to and reads from running gateways.
+//! - [`Client`] writes to, reads from and watches running gateways.
 //!
-//! The last two need the feature `gateway` and a tokio runtime:
+//! The last two need the feature `gateway` and a tokio runtime. With a clone of the repository beside your project:
 //!
 //! ```toml
-//! sensorctl = { version = "0.2", default-features = false, features = ["gateway"] }
+//! sensorctl = { path = "../sensorctl", default-features = false, features = ["gateway"] }
 //! ```
 //!
 //! [`docs`] is the manual of the program `sensorctl`. To read the code, begin with the
@@ -24,4 +24,9 @@ pub use root::library::error::{Error, ErrorKind};
 pub use root::library::fusion::{Estimate, Status, fuse};
 pub use root::library::measurement::Measurement;
 #[cfg(feature = "gateway")]
-pub use root::library::{client::Client, gateway::Gateway, reading::Reading};
+pub use root::library::{
+    client::Client,
+    gateway::Gateway,
+    reading::Reading,
+    watch::{Watch, WatchEvent},
+};

@@ -168,7 +168,7 @@ pub struct Events(EventStream);
 
 impl Events {
     /// Subscribes.
-    pub(crate) async fn open(client: &Client, pattern: &str, initial: bool) -> Result<Self, CliError> {
+    pub async fn open(client: &Client, pattern: &str, initial: bool) -> Result<Self, CliError> {
         let call = endpoints::WATCH.with("pattern", pattern).with("initial", initial);
         EventStream::open(client, &call).await.map(Self)
     }

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use crate::{Error, ErrorKind, Measurement, Reading};
+use crate::{Error, ErrorKind, Measurement, Reading, Watch};
 use sensorctl_cli::client::{self, Target};
+use sensorctl_cli::verbs::watch::Events;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::config::address;
 
@@ -74,5 +75,29 @@ impl Client {
             return Err(Error::new(ErrorKind::Unavailable, format!("region {region} could not be queried: {why}")));
         }
         Ok(answer.readings.into_iter().map(Reading::of).collect())
+    }
+
+    /// Follows the readings that match a pattern: first the latest ones, then each change.
+    ///
+    /// Gateways share only the newest reading of a channel, so some readings of a fast series may be skipped.
+    ///
+    /// ```no_run
+    /// use sensorctl::{Client, WatchEvent};
+    ///
+    /// # async fn follow(client: Client) -> Result<(), sensorctl::Error> {
+    /// let mut watch = client.watch("*:freezer/*").await?;
+    /// loop {
+    ///     match watch.next().await? {
+    ///         WatchEvent::Reading(reading) => println!("{}: {:?}", reading.channel, reading.value),
+    ///         other => eprintln!("readings are missing: {other:?}"),
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// If the pattern is wrong, or the gateway refuses or does not answer.
+    pub async fn watch(&self, pattern: &str) -> Result<Watch, Error> {
+        Events::open(&self.0, pattern, true).await.map(Watch::new).map_err(Error::of_command)
     }
 }

@@ -1,6 +1,7 @@
 //! Fusion without a gateway.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use crate::{Error, Measurement};
 use sensorctl_core::fusion::estimate;
@@ -19,7 +20,12 @@ pub struct Estimate {
     pub value: Option<f64>,
     /// The standard uncertainty of the value. States such as on and off have none.
     pub sigma: Option<f64>,
-    /// The unit of `value` and `sigma`.
+    /// The safe interval: it contains the true value while at most `tolerates` measurements are wrong. It is wider than
+    /// two sigma.
+    pub interval: Option<RangeInclusive<f64>>,
+    /// How many of the measurements may be wrong, with `interval` still containing the true value.
+    pub tolerates: usize,
+    /// The unit of all numbers.
     pub unit: Option<String>,
     /// Whether the value is reliable.
     pub status: Status,
@@ -80,6 +86,8 @@ pub fn fuse(measurements: &[Measurement]) -> Result<Vec<Estimate>, Error> {
             channel: fused.subject.quantity,
             value: fused.value,
             sigma: fused.sigma,
+            interval: fused.interval.map(|interval| interval.lo..=interval.hi),
+            tolerates: fused.tolerates as usize,
             unit: fused.subject.unit,
             status: match fused.status {
                 estimate::Status::Ok => Status::Ok,
@@ -108,6 +116,16 @@ mod tests {
         assert_eq!(found, [("humidity", 1), ("temp", 3)]);
         assert_eq!(fused[1].unit.as_deref(), Some("°C"));
         assert!((fused[1].value.unwrap() - 20.0).abs() < 1e-9, "{fused:?}");
+    }
+
+    #[test]
+    fn the_safe_interval_has_the_truth_and_not_the_wrong_value() {
+        let room = [21.0, 21.2, 60.0, 21.1].map(|value| Measurement::new("temp", value).sigma(0.2));
+        let estimate = fuse(&room).unwrap().remove(0);
+        let interval = estimate.interval.unwrap();
+        assert!(interval.contains(&21.1) && !interval.contains(&60.0) && estimate.tolerates == 1, "{interval:?}");
+
+        assert_eq!(fuse(&[Measurement::new("temp", 21.0)]).unwrap()[0].interval, None, "its accuracy is unknown");
     }
 
     #[test]

@@ -9,3 +9,5 @@ pub(crate) mod gateway;
 pub(crate) mod measurement;
 #[cfg(feature = "gateway")]
 pub(crate) mod reading;
+#[cfg(feature = "gateway")]
+pub(crate) mod watch;
