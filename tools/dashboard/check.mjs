@@ -1,53 +1,47 @@
 // Whether each panel of the dashboard for Grafana has something to show. See run.
 
-import { spawn } from 'node:child_process';
-import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
 import { Cluster } from '../page/cluster.mjs';
+import { Prometheus, until } from './prometheus.mjs';
 
-const TIMEOUT_MS = 60e3;
 /** What is empty as long as all is well. */
-const OFTEN_EMPTY = ['Faulty sensors'];
+const OFTEN_EMPTY = ['Faulty sensors', 'Alarms by region'];
 /** What panels with one number say after a gateway is killed, while a sensor of another one lies. */
-const NUMBERS = { 'Gateways that do not answer': 1, 'Rooms without a reliable value': 0, 'Rejected readings': 1, 'Silent sensors': 1 };
-/** A room with one sensor, whose quantity has a character that Grafana escapes. */
-const DUST = `
+const NUMBERS = { Cluster: 0, 'Gateways that do not answer': 1, 'Rooms without a reliable value': 0, 'Rejected readings': 1, 'Silent sensors': 1 };
+const office = mean => [1, 2].map(probe =>
+  `{ kind = "simulated", name = "p${probe}", channel = "office/p${probe}/temp", interval = "1s", mean = ${mean}.0, amplitude = 0.0, noise = 0.01 }`);
+/**
+ * A room with one sensor, whose quantity has a character that Grafana escapes. And one that differs between the regions,
+ * which no tile may count.
+ */
+const MORE_ROOMS = `
 [[defaults.fusion.group]]
 name = "dust"
 channels = ["dust/pm2.5"]
 
+[[defaults.fusion.group]]
+name = "office"
+channels = ["office/*/temp"]
+
 [[nodes]]
 id = "hamburg-4"
 region = "hamburg"
-sources = [{ kind = "simulated", channel = "dust/pm2.5", interval = "1s" }]
+sources = [{ kind = "simulated", channel = "dust/pm2.5", interval = "1s" }, ${office(18)}]
+
+[[nodes]]
+id = "porto-4"
+region = "porto"
+sources = [${office(26)}]
 `;
 
 const { panels, templating } = JSON.parse(readFileSync(new URL('../../configs/grafana-dashboard.json', import.meta.url)));
-const folder = mkdtempSync(join(tmpdir(), 'sensorctl-prometheus-'));
-writeFileSync(join(folder, 'cluster.toml'), readFileSync(new URL('../page/harvest.toml', import.meta.url)) + DUST);
+const folder = mkdtempSync(join(tmpdir(), 'sensorctl-dashboard-'));
+writeFileSync(join(folder, 'cluster.toml'), readFileSync(new URL('../page/harvest.toml', import.meta.url)) + MORE_ROOMS);
 const cluster = new Cluster('harvest', 0, '--config', join(folder, 'cluster.toml'));
-const own = `127.0.0.1:${Number(cluster.api.split(':')[1]) + 98}`;
-
-async function ask(path, question) {
-  const answer = await fetch(`http://${own}/api/v1/${path}?${new URLSearchParams(question)}`);
-  const { status, data, error } = await answer.json();
-  if (status !== 'success') throw new Error(`${JSON.stringify(question)}: ${error}`);
-  return data;
-}
-
-/** Waits until `look` gives something. */
-async function until(what, look) {
-  const end = Date.now() + TIMEOUT_MS;
-  for (;;) {
-    const found = await look().catch(() => null);
-    if (found) return found;
-    if (Date.now() > end) throw new Error(`${what} did not happen`);
-    await new Promise(done => setTimeout(done, 250));
-  }
-}
+let prometheus;
 
 /** The text with the values of the variables in it, as Grafana puts them there. */
 const filled = (text, values) => text.replace(/\$(\w+)/g, (_, name) => values[name]);
@@ -61,7 +55,7 @@ async function variables() {
   for (const { name, type, query, includeAll, allValue } of templating.list) {
     if (type !== 'query') continue;
     const [, series, label] = /^label_values\((.*), (\w+)\)$/.exec(filled(query.query, values));
-    const found = await ask(`label/${label}/values`, { 'match[]': series });
+    const found = await prometheus.ask(`label/${label}/values`, { 'match[]': series });
     if (!found.length) throw new Error(`the variable ${name} has no values`);
     values[name] = includeAll ? allValue ?? `(${found.join('|')})` : found[0];
     // A panel that is repeated has one value at a time.
@@ -71,21 +65,17 @@ async function variables() {
 }
 
 let failed = 0;
-const targets = (await (await fetch(`http://${cluster.api}/v1/overview`)).json()).gateways.map(gateway => gateway.api);
-writeFileSync(join(folder, 'prometheus.yml'), JSON.stringify({
-  global: { scrape_interval: '1s' }, scrape_configs: [{ job_name: 'sensorctl', static_configs: [{ targets }] }],
-}));
-const prometheus = spawn(process.env.PROMETHEUS, [`--config.file=${folder}/prometheus.yml`, `--storage.tsdb.path=${folder}/data`, `--web.listen-address=${own}`],
-  { stdio: 'ignore' });
 try {
-  await until('an estimate of all gateways', async () => (await ask('query', { query: 'count(count by (instance) (sensorctl_estimate))' })).result[0]?.value[1] >= targets.length);
-  await until('the estimate of a room with one sensor', async () => (await ask('query', { query: 'sensorctl_estimate{group="dust"}' })).result.length);
+  prometheus = new Prometheus(cluster);
+  await until('an estimate of all gateways', async () => (await prometheus.query('count(count by (instance) (sensorctl_estimate))'))[0]?.value[1] >= prometheus.targets.length);
+  await until('the estimate of a room with one sensor', async () => (await prometheus.query('sensorctl_estimate{group="dust"}')).length);
+  await until('a contradiction between regions', async () => (await prometheus.query('sensorctl_estimate_ok{group="office", region=""} == 0')).length);
   const values = await variables();
   const shown = panels.flatMap(panel => (panel.copies ?? [{}]).map(one => ({ ...panel, one })));
   cluster.kill('porto-3');
   for (const { title, targets: questions, one } of shown) {
     for (const { expr, legendFormat = '' } of questions ?? []) {
-      const look = async () => (await ask('query', { query: filled(expr, { ...values, ...one }) })).result;
+      const look = () => prometheus.query(filled(expr, { ...values, ...one }));
       const number = NUMBERS[title];
       if (number != null) await until(`${title}: ${number}`, async () => Number((await look())[0].value[1]) === number);
       const result = await look();
@@ -96,9 +86,7 @@ try {
     }
   }
 } finally {
-  const ended = once(prometheus, 'exit');
-  prometheus.kill();
-  await ended;
+  await prometheus?.leave();
   rmSync(folder, { recursive: true, force: true });
   cluster.leave();
 }

@@ -75,6 +75,11 @@ const EXAMPLES: &[Example] = &[
         about: "a Grafana dashboard for the gateways' Prometheus metrics",
         files: &[("grafana-dashboard.json", include_bytes!("../../configs/grafana-dashboard.json"))],
     },
+    Example {
+        name: "prometheus-alerts",
+        about: "Prometheus alert rules for the cluster's health",
+        files: &[("prometheus-alerts.yml", include_bytes!("../../configs/prometheus-alerts.yml"))],
+    },
 ];
 
 pub(super) fn run(args: ExampleArgs) -> Result<(), CliError> {
