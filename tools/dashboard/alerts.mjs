@@ -25,8 +25,9 @@ const ALARM = 'SensorctlAlarmRinging critical shop zu wärm';
 const folder = mkdtempSync(join(tmpdir(), 'sensorctl-alerts-'));
 writeFileSync(join(folder, 'cluster.toml'), FLEET);
 const cluster = new Cluster('fleet', 0, '--config', join(folder, 'cluster.toml'));
-let prometheus;
+const prometheus = await Prometheus.of(cluster);
 
+/** @param {import('./prometheus.mjs').Sample} alert */
 const describe = ({ metric: { alertname, severity, region, gateway, rule, code } }) =>
   [alertname, severity, region, gateway, rule, code].filter(Boolean).join(' ');
 
@@ -34,6 +35,11 @@ const describe = ({ metric: { alertname, severity, region, gateway, rule, code }
 const fired = async () => (await prometheus.query('last_over_time(ALERTS{alertstate="firing"}[1h])')).map(describe).sort();
 const firing = async () => (await prometheus.query('ALERTS{alertstate="firing"}')).map(describe).sort();
 
+/**
+ * @param {string} what
+ * @param {string[]} found
+ * @param {string[]} expected
+ */
 function check(what, found, expected) {
   const isWell = isDeepStrictEqual(found, expected);
   if (!isWell) process.exitCode = 1;
@@ -53,7 +59,6 @@ try {
   for (const site of ['shop', 'kiosk']) cluster.run('regions', 'vote', site, 'off');
   cluster.run('put', 'fridge', '4', '--node', 'shop-1');
   cluster.run('wait', 'healthy', '--timeout', '60');
-  prometheus = new Prometheus(cluster);
   await untilQuiet();
 
   for (const gateway of GATEWAYS) cluster.run('restart', '--in-turn', gateway);
@@ -78,7 +83,7 @@ try {
   const atHub = await prometheus.query(`sensorctl_cluster_alarm{instance="${cluster.api}"}`);
   check("the hub keeps the cut-off site's alarm", atHub.map(({ metric }) => metric.region), ['shop']);
 } finally {
-  await prometheus?.leave();
+  await prometheus.leave();
   rmSync(folder, { recursive: true, force: true });
   cluster.leave();
 }

@@ -66,7 +66,7 @@ async function variables() {
 
 let failed = 0;
 try {
-  prometheus = new Prometheus(cluster);
+  prometheus = await Prometheus.of(cluster);
   await until('an estimate of all gateways', async () => (await prometheus.query('count(count by (instance) (sensorctl_estimate))'))[0]?.value[1] >= prometheus.targets.length);
   await until('the estimate of a room with one sensor', async () => (await prometheus.query('sensorctl_estimate{group="dust"}')).length);
   await until('a contradiction between regions', async () => (await prometheus.query('sensorctl_estimate_ok{group="office", region=""} == 0')).length);

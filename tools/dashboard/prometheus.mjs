@@ -9,7 +9,13 @@ import { setTimeout as sleep } from 'node:timers/promises';
 
 const RULES = join(import.meta.dirname, '../../configs/prometheus-alerts.yml');
 
-/** Waits until `look` gives something. */
+/** @typedef {{ metric: Record<string, string>, value: [number, string] }} Sample */
+
+/**
+ * Waits until `look` gives something.
+ * @param {string} what
+ * @param {() => Promise<unknown>} look
+ */
 export async function until(what, look, timeoutMs = 60e3) {
   const end = Date.now() + timeoutMs;
   for (;;) {
@@ -26,10 +32,23 @@ export class Prometheus {
   #process;
   #ended;
 
-  /** Scrapes all gateways of a cluster. It listens on a port of that cluster's range. */
-  constructor(cluster) {
-    this.#address = `127.0.0.1:${Number(cluster.api.split(':')[1]) + 98}`;
-    this.targets = JSON.parse(cluster.run('status', '-o', 'json')).nodes.map(node => node.api);
+  /**
+   * Scrapes all gateways of a cluster. It listens on a port of that cluster's range.
+   * @param {{ api: string }} cluster
+   */
+  static async of({ api }) {
+    const answer = await fetch(`http://${api}/v1/overview`);
+    const { gateways } = /** @type {{ gateways: { api: string }[] }} */ (await answer.json());
+    return new Prometheus(Number(api.split(':')[1]) + 98, gateways.map(gateway => gateway.api));
+  }
+
+  /**
+   * @param {number} port
+   * @param {string[]} targets
+   */
+  constructor(port, targets) {
+    this.#address = `127.0.0.1:${port}`;
+    this.targets = targets;
 
     const file = join(this.#folder, 'prometheus.yml');
     writeFileSync(file, JSON.stringify({
@@ -38,10 +57,14 @@ export class Prometheus {
       scrape_configs: [{ job_name: 'sensorctl', static_configs: [{ targets: this.targets }] }],
     }));
     const options = [`--config.file=${file}`, `--storage.tsdb.path=${this.#folder}/data`, `--web.listen-address=${this.#address}`];
-    this.#process = spawn(process.env.PROMETHEUS, [...options, '--log.level=error'], { stdio: ['ignore', 'ignore', 'inherit'] });
+    this.#process = spawn(process.env.PROMETHEUS ?? 'prometheus', [...options, '--log.level=error'], { stdio: ['ignore', 'ignore', 'inherit'] });
     this.#ended = once(this.#process, 'exit');
   }
 
+  /**
+   * @param {string} path
+   * @param {Record<string, string>} question
+   */
   async ask(path, question) {
     const answer = await fetch(`http://${this.#address}/api/v1/${path}?${new URLSearchParams(question)}`);
     const { status, data, error } = await answer.json();
@@ -49,6 +72,10 @@ export class Prometheus {
     return data;
   }
 
+  /**
+   * @param {string} query
+   * @returns {Promise<Sample[]>}
+   */
   async query(query) {
     return (await this.ask('query', { query })).result;
   }
