@@ -108,7 +108,8 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
 
         let fusing = fuser.clone();
         let rooms = offload(async move { fusing.verdicts_of(candidates).await.map(by_region) });
-        let Ok(rooms) = rooms.await else { return };
+        let Ok(mut rooms) = rooms.await else { return };
+        drop_foreign_sensors(&mut rooms, &view, &node.params().region);
         let mut active = of_gateways(&view);
         active.extend(of_saving(&node, &view, now));
         active.extend(of_sensors(&view, &rules, &rooms, &mut silent_together));
@@ -299,6 +300,18 @@ fn of_saving(node: &NodeHandle, view: &View, now: Now) -> Vec<Condition> {
     leader.into_iter().chain(saved).collect()
 }
 
+/// Takes out the sensors whose readings stay in another region. This gateway may hold placeholders for them, which look
+/// like failures.
+fn drop_foreign_sensors(rooms: &mut Vec<EstimateView>, view: &View, own: &RegionId) {
+    let foreign = view.members.iter().filter(|member| member.regional && member.region != *own);
+    let foreign: VecSet<&NodeId> = foreign.map(|member| &member.node).collect();
+    rooms.retain_mut(|room| {
+        let is_of_sensors = !room.contributions.is_empty();
+        room.contributions.retain(|part| !foreign.contains(&&part.sensor.node));
+        !is_of_sensors || !room.contributions.is_empty()
+    });
+}
+
 /// Conditions on rooms and sensors. Notes in `silent_together` which channels of a gateway share a condition.
 fn of_sensors(
     view: &View,
@@ -331,6 +344,10 @@ fn of_sensors(
         let is_contradiction = room.estimate.status == Status::Inconsistent;
         // Automatic groups may mix unrelated sensors, so their inconsistency is not reported.
         if is_contradiction && !is_automatic(room) {
+            let name = match &subject.region {
+                Some(region) if view.regions.len() > 1 => format!("{name}, {}", region_name(view, region)),
+                _ => name.clone(),
+            };
             let start_event = room_event(
                 EventLevel::Bad,
                 EventKind::SensorsDisagree,

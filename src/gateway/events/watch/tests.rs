@@ -80,6 +80,23 @@ async fn sensors_do_not_agree_because_one_of_them_is_silent() {
     assert!(scene.with_sensors(&["", ""]).contains(&"good lab: the sensors agree again".to_owned()));
 }
 
+#[tokio::test]
+async fn the_placeholder_of_a_sensor_that_stays_in_another_region_is_no_failure() {
+    let mut scene = Scene::new().await;
+    let mut seen_from = |region: &str, is_regional| {
+        scene.view.members[0].regional = is_regional;
+        scene.rooms = vec![room(&["failed"], Status::Insufficient)];
+        drop_foreign_sensors(&mut scene.rooms, &scene.view, &region.parse().unwrap());
+        scene.two_minutes()
+    };
+    let failure = ["warn lab: gw-1 s0 is rejected, failed"];
+
+    assert_eq!(seen_from("other", true), [""; 0]);
+    assert_eq!(seen_from("other", false), failure);
+    assert_eq!(seen_from("other", true), ["info lab: gw-1 s0 is no longer listed"]);
+    assert_eq!(seen_from("main", true), failure);
+}
+
 /// What gw-1 sees, and what it remembers.
 struct Scene {
     view: View,
