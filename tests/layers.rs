@@ -75,7 +75,7 @@ const GATEWAY: Layers = &[
 ];
 
 const HTTP: Layers = &[
-    &["chart_cache", "compress", "error", "region_cache", "ringing_groups", "shutdown"],
+    &["chart_cache", "compress", "error", "first_seen", "region_cache", "ringing_groups", "shared_request", "shutdown"],
     &["budget", "extract", "pattern_limit"],
     &["answers", "auth", "body", "signature"],
     &["openapi", "stream_limit", "tls"],

@@ -26,9 +26,28 @@ pub struct AlarmList {
     /// Regions in which no gateway responds.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<String>,
+    /// What those regions have last reported of the alarms that `alarms` lacks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub last_known: Vec<ReportedAlarms>,
     /// Silences that are active, or begin later.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub silences: Vec<SilenceRow>,
+}
+
+/// The alarms of one rule in a region that does not answer. Only their number is known.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ReportedAlarms {
+    /// The name of their rule.
+    pub name: String,
+    /// The region.
+    pub region: String,
+    /// How many were ringing, and not silenced.
+    pub ringing: u64,
+    /// How many were silenced.
+    pub silenced: u64,
+    /// When the region was last heard of.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub as_of: Option<Time>,
 }
 
 /// An alarm's number as text, or the code of an unconfirmed alarm: `u` and eight hexadecimal digits.
@@ -100,6 +119,9 @@ pub struct AlarmRow {
     /// Whether its region has no leader, so that no majority has agreed on this state.
     #[serde(default)]
     pub unconfirmed: bool,
+    /// If its region does not answer: when that was last heard of. The alarm may have ended since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub as_of: Option<Time>,
     /// Why the alarm ended, unless its condition cleared.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Ending>,

@@ -1,4 +1,4 @@
-//! The JSON of `GET /v1/rules/effective` and `GET /v1/rules/members`.
+//! The JSON of `GET /v1/rules/effective`, `/v1/rules/preview` and `/v1/rules/members`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -37,6 +37,40 @@ pub struct Watched {
     pub count: u64,
     /// The names of the first few.
     pub first: Vec<String>,
+}
+
+/// What an alarm would watch, if it were saved.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct AlarmPreview {
+    /// `sensorctl/alarm-preview/v1`.
+    pub schema: String,
+    /// The number of its sensors, estimates, gateways or regions.
+    pub count: u64,
+    /// The first few.
+    pub first: Vec<WatchedValue>,
+    /// The regions in which it applies, and which do not answer.
+    pub silent: Vec<String>,
+    /// The unit of its limit.
+    pub unit: Option<String>,
+    /// Why `PATCH /v1/rules` would refuse that unit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
+    /// True if the limit has no unit, and would be compared with different kinds of values.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_mixed_units: bool,
+}
+
+/// Something that an alarm watches.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct WatchedValue {
+    /// Its name, for people.
+    pub name: String,
+    /// Its value, if it has a current one.
+    pub value: Option<f64>,
+    /// The standard uncertainty of the value.
+    pub sigma: Option<f64>,
+    /// The unit of both.
+    pub unit: Option<String>,
 }
 
 /// A receiver on one gateway.

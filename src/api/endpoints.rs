@@ -13,7 +13,7 @@ use crate::baselines::{Baselines, SensorList};
 use crate::calibrations::{Calibrations, SensorRecords};
 use crate::corrections::{Corrected, Correction};
 use crate::devices::{DeviceConflicts, Devices};
-use crate::effective_rules::{EffectiveRules, GroupMembers};
+use crate::effective_rules::{AlarmPreview, EffectiveRules, GroupMembers};
 use crate::events::EventList;
 use crate::fleet::{AddRegion, RegionSettings, Reloaded, RosterBackup, RunningConfig};
 use crate::import::ImportReply;
@@ -72,8 +72,11 @@ endpoints! {
     STATUS: GET "/v1/status", READER => Status as "sensorctl/status/v1";
     /// all that the first screen of the page shows: regions, gateways, events, and estimates with their sensors and 90
     /// points of the last `span` (15m); with `at`, as this gateway has recorded it for then. `region`, `group`,
-    /// `quantity` and `find` select rooms, without their points
+    /// `quantity` and `find` select rooms, without their points. `alarms=cached` adds the alarms, and the list of what
+    /// needs somebody
     OVERVIEW: GET "/v1/overview", READER => Overview as "sensorctl/overview/v1";
+    /// the latest readings as of the past time `at`, from the history
+    PAST_READINGS: GET "/v1/overview/readings", READER => Readings;
     /// what happened, as the gateway saw it, newest first. If `since` is an event's `id`, it returns the later events,
     /// oldest first. `room=` and `channel=` filter them; `access=false`, here and in the overview, leaves out keys and
     /// tokens. `cluster=true` merges the lists of all gateways, and names those that it lacks in `silent` and `metered`
@@ -165,6 +168,8 @@ endpoints! {
     /// the alarms and groups in effect, agreed or from files, and the state of each receiver. `watches=true` adds what
     /// each alarm watches
     EFFECTIVE_RULES: GET "/v1/rules/effective", READER => EffectiveRules as "sensorctl/effective-rules/v1";
+    /// what an alarm with this `group`, `quantity` or `sensor` would watch, and whether its `unit` fits
+    ALARM_PREVIEW: GET "/v1/rules/preview", READER => AlarmPreview as "sensorctl/alarm-preview/v1";
     /// the groups of each sensor; with `channels`, the sensors that a group with these patterns would contain
     GROUP_MEMBERS: GET "/v1/rules/members", READER => GroupMembers as "sensorctl/group-members/v1";
     /// the gateways that a test entry of this one should reach, and whether each can answer; with `local=true` those of its

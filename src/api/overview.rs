@@ -4,9 +4,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Time;
+use crate::alarms::{AlarmList, AlarmRow, ReportedAlarms};
 use crate::events::Event;
 use crate::kinds::{EstimateKind, EstimateStatus, GatewayState, RegionState};
 use crate::model::ClusterRef;
+use crate::open_enum::open_enum;
 use crate::problem::Problem;
 
 /// `GET /v1/overview`: what the first screen of the page shows, as of one time.
@@ -16,6 +18,9 @@ pub struct Overview {
     pub schema: String,
     /// The time that the overview shows.
     pub time: Time,
+    /// True if that time is in the past. What the gateway does not know of it is left out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub past: bool,
     /// Name and id of the cluster.
     pub cluster: ClusterRef,
     /// The node that answered.
@@ -35,7 +40,7 @@ pub struct Overview {
     pub top_leader: Option<String>,
     /// Every region.
     pub regions: Vec<RegionRow>,
-    /// All gateways that are known now.
+    /// All gateways that are known now, and were members at that time.
     pub gateways: Vec<GatewayRow>,
     /// Estimates, by region and group.
     pub rooms: Vec<RoomRow>,
@@ -48,6 +53,82 @@ pub struct Overview {
     /// The 12 newest events, newest first.
     #[serde(default)]
     pub events: Vec<Event>,
+    /// With `alarms`: those of all regions. In the past, an alarm's `name` is the text of its event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alarms: Option<AlarmList>,
+    /// With `alarms`: what needs somebody, one entry for each cause, the most urgent first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub needs: Vec<Need>,
+}
+
+/// Something that needs somebody.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Need {
+    /// `alarm`, `last_known`, `region` or `regions` that cannot be reached, `gateway`, `contradiction` in a `room`,
+    /// `missing_alarms` of a region that runs, or `problem`.
+    pub kind: NeedKind,
+    /// Its region; absent if it is about several, or the whole cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// An alarm that rings, and is neither acknowledged nor silenced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alarm: Option<AlarmRow>,
+    /// Alarms that were ringing in a region that does not answer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_known: Option<ReportedAlarms>,
+    /// Many regions that cannot be reached.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub regions: Vec<String>,
+    /// A gateway that is dead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<String>,
+    /// A room whose sensors contradict each other.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub room: Option<RoomRef>,
+    /// Any other problem of `status`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<Problem>,
+}
+
+open_enum! {
+    /// The kinds of a [`Need`].
+    NeedKind {
+        Alarm = "alarm",
+        LastKnown = "last_known",
+        Region = "region",
+        Regions = "regions",
+        Gateway = "gateway",
+        Contradiction = "contradiction",
+        MissingAlarms = "missing_alarms",
+        Problem = "problem",
+    }
+}
+
+/// Names a room within its region. The fields are those of its row.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RoomRef {
+    pub group: String,
+    pub label: Option<String>,
+    pub quantity: String,
+    pub unit: Option<String>,
+    pub n: u64,
+}
+
+impl Need {
+    /// An entry with nothing but its kind and its region.
+    pub fn new(kind: NeedKind, region: Option<&str>) -> Self {
+        let region = region.map(str::to_owned);
+        Self {
+            kind,
+            region,
+            alarm: None,
+            last_known: None,
+            regions: Vec::new(),
+            gateway: None,
+            room: None,
+            problem: None,
+        }
+    }
 }
 
 /// A summary of a region.

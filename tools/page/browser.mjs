@@ -70,6 +70,8 @@ export class Browser {
 class Tab {
   /** What the page complained about, and the addresses that it asked. */
   errors = []; asked = [];
+  /** The questions that it has put, and the answer to the next ones. */
+  questions = []; accepts = true;
 
   constructor(send) {
     this.send = send;
@@ -78,7 +80,10 @@ class Tab {
   hear({ method, params }) {
     if (method === 'Runtime.exceptionThrown') this.errors.push(params.exceptionDetails.exception?.description ?? params.exceptionDetails.text);
     if (method === 'Log.entryAdded' && params.entry.level === 'error') this.errors.push(`${params.entry.text} ${params.entry.url ?? ''}`);
-    if (method === 'Page.javascriptDialogOpening') this.send('Page.handleJavaScriptDialog', { accept: true });
+    if (method === 'Page.javascriptDialogOpening') {
+      this.questions.push(params.message);
+      this.send('Page.handleJavaScriptDialog', { accept: this.accepts });
+    }
     if (method === 'Network.requestWillBeSent') this.asked.push(params.request.url);
   }
 
@@ -109,7 +114,7 @@ class Tab {
   /** Clicks the button or link with this text, in the entry with this key if one is given. */
   click(text, key) {
     const within = key ? `[data-key="${key}"] ` : '';
-    return this.until(`[...document.querySelectorAll('${within}:is(button, a, summary)')].find(one => one.textContent === ${JSON.stringify(text)}).click() ?? true`);
+    return this.until(`[...document.querySelectorAll('${within}:is(button:enabled, a, summary)')].find(one => one.textContent === ${JSON.stringify(text)}).click() ?? true`);
   }
 
   open(url) {
@@ -126,7 +131,7 @@ class Tab {
   /** Presses a key such as `j`, `Enter` or `Escape`. */
   async press(key) {
     const text = { Enter: '\r' }[key] ?? (key.length === 1 ? key : undefined);
-    const event = { key, text, windowsVirtualKeyCode: { Enter: 13, Escape: 27, Tab: 9 }[key] };
+    const event = { key, text, windowsVirtualKeyCode: { Enter: 13, Escape: 27, Tab: 9, ArrowLeft: 37, ArrowRight: 39 }[key] };
     await this.send('Input.dispatchKeyEvent', { type: text ? 'keyDown' : 'rawKeyDown', ...event });
     await this.send('Input.dispatchKeyEvent', { type: 'keyUp', ...event });
   }

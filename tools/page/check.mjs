@@ -13,8 +13,8 @@ import { WRONG, start } from './many.mjs';
 const ELSEWHERE = { 'X-Forwarded-For': '127.0.0.9' };
 /** Budget of the first useful view, over the network. */
 const FIRST_BYTES_MAX = 80 * 1024;
-/** The page, its script, alarms and the overview. A cluster without a past takes two more, to open on an hour. */
-const FIRST_REQUESTS_MAX = 6;
+/** The page, its script and the overview. A cluster without a past takes two more, to open on an hour. */
+const FIRST_REQUESTS_MAX = 5;
 const MARKUP = '<img src=x onerror=alert(1)>';
 
 startBrowser();
@@ -242,6 +242,7 @@ await check('a limit is tried and saved as an alarm, and a room is added, edited
   await tab.sees('Ring when');
   await tab.click('Save');
   await authorize(tab, harvest);
+  await tab.until('location.hash.startsWith("#/alarms")');
   await tab.sees('Watches temp of ');
   await tab.open(room);
   await tab.sees('too high in hamburg” rings above 150');
@@ -368,40 +369,14 @@ await check('the picture of the cluster has its leaders and links, and the path 
   await inspect('probe', tab);
 });
 
-await check('the alarm of a region that does not answer stays, and ends with its next answer', async () => {
+await check('a region that cannot be reached is one line', async () => {
   const tab = await browser.tab();
   await tab.open(there);
-  await tab.sees('One sensor is rejected.');
-  const alarm = { id: 'porto:9', name: 'door open', state: 'ringing', region: 'porto', since: new Date().toISOString() };
-  await tab.get(`window.asked = 0; window.answer = { rules: 1, alarms: [] }; window.realFetch = fetch;
-    window.fetch = (url, ...rest) =>
-      (String(url).includes('v1/alarms') ? (asked += 1, Promise.resolve(Response.json(answer))) : realFetch(url, ...rest)); 0`);
-  const answerWith = answer => tab.get(`window.answer = ${JSON.stringify({ rules: 1, ...answer })}; asked = 0`);
-
-  await answerWith({ alarms: [alarm] });
-  await tab.sees('door open');
-
-  // An answer is drawn with the overview of the next poll.
-  await answerWith({ alarms: [], silent: ['porto'] });
-  await tab.until('asked >= 3');
-  assert.match(await tab.text(), /door open/);
-
-  await answerWith({ alarms: [] });
-  await tab.until('!document.body.innerText.includes("door open")');
-});
-
-await check('a region that cannot be reached is one line, and keeps its alarm', async () => {
-  const tab = await browser.tab();
-  await tab.open(there);
-  await tab.sees('One sensor is rejected.');
-  const alarm = { id: 'porto:9', name: 'door open', state: 'ringing', region: 'porto', since: new Date().toISOString() };
-  await tab.get(`window.realFetch = fetch; window.fetch = (url, ...rest) => (String(url).includes('v1/alarms')
-    ? Promise.resolve(Response.json({ rules: 1, alarms: [${JSON.stringify(alarm)}] })) : realFetch(url, ...rest)); 0`);
-  await tab.sees('door open');
+  await tab.sees('shelf-2 rejected');
 
   for (const gateway of ['porto-1', 'porto-2', 'porto-3']) harvest.kill(gateway);
   const shown = await tab.sees('porto cannot be reached');
-  assert.ok(!shown.includes('Gateway porto') && shown.includes('door open'), shown);
+  assert.ok(!shown.includes('Gateway porto'), shown);
   await inspect('region', tab);
   await tab.open(`${there}#/gateways`);
   await tab.until('document.querySelector(".topology .frame.down")');

@@ -40,7 +40,7 @@ await check('an alarm and a silence from a room are for its region', async () =>
   await tab.sees('Would not have rung');
   await tab.click('Make an alarm of it');
   await tab.fill({ name: 'warm' });
-  assert.doesNotMatch(await tab.sees('Now 4.0 °C'), /15\.0/);
+  assert.doesNotMatch(await tab.sees('in north (now 4.0 °C)'), /15\.0/);
   await inspect('region-form', tab, AXE);
   await tab.click('Save');
   await tab.fill({ token: 'wrong' });
@@ -175,7 +175,7 @@ await check('a filtered site shows what is current and old elsewhere, and its fi
   await shows(tab, lineOf('hub', 'freezer'), /−11\.0 °C, old \([56] min\)/);
   await shows(tab, lineOf('hub', 'hall'), /18\.0 ± [\d.]+ °C/);
   const asked = tab.asked.filter(url => url.includes('/v1/')).map(url => url.split('/v1/')[1]);
-  assert.deepEqual([...new Set(asked)].sort(), ['alarms?cached=true', 'overview?span=1h&access=false']);
+  assert.deepEqual([...new Set(asked)].sort(), ['overview?span=1h&access=false&alarms=cached']);
 
   await tab.open(roomAt(pageOf(filtered), 'hub', 'freezer'));
   await shows(tab, rowOf('hub-1:freezer/probe/temp'), /offline/);
@@ -240,7 +240,7 @@ await check('a room has its safe interval and its rule, and a date is typed to i
 
 await check('the past has the alarms of other regions, and the sensors of that time', async () => {
   const tab = await visit(`${north}#/?at=${rang}`, 'One thing needed you.');
-  assert.match(await tab.text(), /\b8 sensors\.[^]*warm/i);
+  assert.match(await tab.text(), /\b10 sensors\.[^]*warm/i);
 });
 
 await check('the values of a lost gateway are old on every screen, unless another gateway reads the sensor', async () => {

@@ -75,12 +75,11 @@ await check('a room whose rule is only in a file of another region is downloaded
   await tab.sees('This gateway does not have the rule of the room');
 });
 
-await check('an old value has its age, and none in the past if that is not known', async () => {
+await check('an old value has its age, also in the past', async () => {
   const tab = await visit(page, 'answered at');
   await tab.until(`/old \\([3-9] min\\)/.test(${lineOf('barn', 'silent')}.innerText)`);
   const then = await visit(`${roomAt(page, 'barn', 'silent')}?at=${new Date().toISOString()}`, 'There is no current value.');
-  assert.match(await then.text(), /°C, old/);
-  assert.doesNotMatch(await then.get('document.querySelector("main").innerText'), /\d{3} days|last reading/i);
+  assert.match(await then.text(), /°C, old \([3-9] min\)/);
 });
 
 await check('a view of the past recovers from a failure that it noticed while it was hidden', async () => {

@@ -106,6 +106,16 @@ export async function downloadedOnce(tab, hasAll) {
   return csv;
 }
 
+/** Waits until a condition outside the browser holds. */
+export async function eventually(isTrue) {
+  for (const end = Date.now() + 90e3; !(await isTrue()); await new Promise(done => setTimeout(done, 200))) {
+    assert.ok(Date.now() < end, `never true: ${isTrue}`);
+  }
+}
+
+/** The titles in the list of what needs somebody. */
+export const needsOf = tab => tab.get('[...document.querySelectorAll(".needs b")].map(title => title.textContent)');
+
 export const roomAt = (base, region, group) => `${base}#/room/${region}/${encodeURIComponent(group)}/temp/${encodeURIComponent('°C')}`;
 
 /** An expression for the line of a room on the first screen. */

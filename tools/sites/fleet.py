@@ -127,8 +127,7 @@ class Machine:
 
     def poll_as_page(self) -> dict[str, Any]:
         """Asks what the first screen of the page asks, and returns the alarms."""
-        self.get("/v1/overview?span=1h")
-        return dict(self.get("/v1/alarms?cached=true"))
+        return dict(self.get("/v1/overview?span=1h&alarms=cached")["alarms"])
 
     def says(self, command: str, text: str, code: int = 0, seconds: float = 60) -> None:
         """Waits until a command prints this text, and ends with this code."""

@@ -69,6 +69,13 @@ impl Events {
         log.events().filter(|event| wanted(event)).cloned().collect()
     }
 
+    /// All events, oldest first. One that was noted late takes its place by time.
+    pub fn by_time(&self) -> Vec<Event> {
+        let mut events = self.list(|_| true);
+        events.sort_by(|a, b| a.time.cmp(&b.time));
+        events
+    }
+
     /// The latest matching events, newest first. Events that were noted late take their place by time, not by number.
     pub fn newest(&self, most: usize, wanted: impl Fn(&Event) -> bool) -> Vec<Event> {
         let log = self.0.lock();

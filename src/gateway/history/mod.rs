@@ -5,6 +5,7 @@ pub(crate) mod checkpointed;
 pub(crate) mod cursor;
 pub(crate) mod gap_search;
 pub mod gaps;
+pub(crate) mod latest;
 pub(crate) mod local;
 pub(crate) mod members;
 pub(crate) mod merge;

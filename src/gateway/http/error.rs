@@ -92,6 +92,12 @@ impl Failure {
         self
     }
 
+    /// The same failure in other words.
+    pub(super) fn with_message(mut self, message: String) -> Self {
+        self.error.message = message;
+        self
+    }
+
     /// Marks a failure that an election will end.
     pub(super) fn without_leader(mut self, progress: NoLeader) -> Self {
         self.no_leader = Some(progress);

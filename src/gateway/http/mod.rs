@@ -23,6 +23,8 @@ mod openapi;
 mod pattern_limit;
 mod region_cache;
 mod ringing_groups;
+mod shared_request;
+mod first_seen;
 mod leader_requests;
 mod relay;
 mod history;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::api::alarms::{AlarmRow, ReportedAlarms};
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::time::Mono;
 
@@ -25,6 +26,16 @@ pub(in crate::http) struct Cached<T> {
     /// A digest of what was known of the region before it was asked.
     pub revision: u64,
     pub expires: Mono,
+}
+
+/// The alarms of the regions besides this gateway's.
+#[derive(Clone, Default)]
+pub(in crate::http) struct OtherRegions {
+    pub alarms: Vec<AlarmRow>,
+    pub omitted: u64,
+    pub rules: usize,
+    pub silent: Vec<String>,
+    pub last_known: Vec<ReportedAlarms>,
 }
 
 /// Decides when charts may read a history across a metered uplink. In between, each poll adds the current estimates.

@@ -24,8 +24,10 @@ use crate::http::auth::session::Links;
 use crate::http::body::discard;
 use crate::http::budget::Budget;
 use crate::http::chart_cache::ChartCache;
-use crate::http::region_cache::{ChartThrottle, RegionCache};
+use crate::http::first_seen::FirstSeen;
+use crate::http::region_cache::{ChartThrottle, OtherRegions, RegionCache};
 use crate::http::ringing_groups::LastListed;
+use crate::http::shared_request::SharedRequest;
 use crate::http::shutdown::Shutdown;
 use crate::http::tls::Tls;
 use crate::intake::Intake;
@@ -70,6 +72,12 @@ pub struct Parts {
     pub(super) past: ChartCache,
     /// The alarms that each site has last answered with.
     pub(super) site_alarms: RegionCache<AlarmList>,
+    /// The alarms of other regions for the pages that take a site's last answer.
+    pub(super) cached_alarms: SharedRequest<OtherRegions>,
+    /// The same for those that ask each site.
+    pub(super) current_alarms: SharedRequest<OtherRegions>,
+    /// The problems that pages were last asking about.
+    pub(super) first_seen: FirstSeen,
     /// The rooms that each site has last answered with.
     pub(super) site_rooms: RegionCache<Overview>,
     /// The groups that rang when the alarms of all regions were last listed.
@@ -137,6 +145,9 @@ impl Api {
             tls,
             past: ChartCache::default(),
             site_alarms: RegionCache::default(),
+            cached_alarms: SharedRequest::default(),
+            current_alarms: SharedRequest::default(),
+            first_seen: FirstSeen::default(),
             site_rooms: RegionCache::default(),
             ringing_groups: LastListed::default(),
             metered_charts: ChartThrottle::default(),

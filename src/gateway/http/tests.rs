@@ -2,11 +2,13 @@
 
 use axum::http::StatusCode;
 use reqwest::Method;
+use serde_json::{Value, json};
 
 use super::*;
 use crate::api::model::{Readings, Stopped};
 use crate::api::overview::Overview;
 use crate::http::openapi::Route;
+use crate::test_poll::until;
 use crate::testing::{Closed, closed};
 use crate::tls::by_key;
 use sensorctl_core::id::{Channel, Hash};
@@ -196,4 +198,83 @@ async fn finding_the_user_adds_at_most_a_tenth_to_a_request_over_a_new_connectio
         request = request.min(answered.since(start));
     }
     assert!(lookup * 11 <= request, "{lookup:?} of {request:?}");
+}
+
+/// A gateway with the default rooms `temp` and `kühl/temp` in °C and `humidity` in %, once it takes rules.
+async fn with_default_rooms() -> Closed {
+    let closed = closed("").await;
+    let readings = [("temp", "°C"), ("kühl/temp", "°C"), ("humidity", "%")]
+        .map(|(channel, unit)| json!({"channel": channel, "value": 20, "unit": unit, "sigma": 0.1}));
+    until(async || {
+        let body = json!(readings).to_string();
+        closed.send(Method::POST, "/v1/readings?ack=checkpoint", body).await.0.is_success().then_some(())
+    })
+    .await;
+    closed
+}
+
+impl Closed {
+    async fn send(&self, method: Method, path: &str, body: String) -> (StatusCode, String) {
+        let request = self.client().request(method, format!("https://{}{path}", self.addr));
+        let request = request.bearer_auth(self.token(Role::Admin)).header("content-type", "application/json");
+        let answer = request.body(body).send().await.unwrap();
+        (answer.status(), answer.text().await.unwrap())
+    }
+
+    async fn json(&self, path: &str) -> Value {
+        serde_json::from_str(&self.send(Method::GET, path, String::new()).await.1).unwrap()
+    }
+
+    async fn edit_alarm(&self, keys: Value) -> (StatusCode, String) {
+        self.send(Method::PATCH, "/v1/rules", json!({"table": "alarm", "keys": keys}).to_string()).await
+    }
+}
+
+#[tokio::test]
+async fn a_preview_names_what_the_saved_rule_watches() {
+    let closed = with_default_rooms().await;
+
+    for (index, (quantity, count)) in [("temp", 2), ("[t]emp", 1), ("künftig", 0)].into_iter().enumerate() {
+        let preview = closed.json(&format!("/v1/rules/preview?group=main&quantity={quantity}")).await;
+        let names: Value = preview["first"].as_array().unwrap().iter().map(|one| one["name"].clone()).collect();
+        let keys = json!({"name": format!("a{index}"), "group": "main", "quantity": quantity, "above": 30});
+        assert_eq!(closed.edit_alarm(keys).await.0, StatusCode::OK);
+
+        let saved = closed.json("/v1/rules/effective?watches=true").await;
+        assert_eq!(saved["alarms"][index]["watches"], json!({"count": count, "first": names}));
+    }
+}
+
+#[tokio::test]
+async fn only_a_unit_that_cannot_be_compared_is_replaced_or_refused() {
+    let closed = with_default_rooms().await;
+    let offered = async |query: &str| closed.json(&format!("/v1/rules/preview?group=main&{query}")).await;
+    assert_eq!(offered("quantity=temp&preferred_unit=K").await["unit"], "K");
+    assert_eq!(offered("quantity=humidity&preferred_unit=K").await["unit"], "%");
+    assert_eq!(offered("unit=").await["has_mixed_units"], true);
+    assert_eq!(offered("quantity=temp&unit=").await["has_mixed_units"], Value::Null);
+
+    let keys = json!({"name": "warm", "group": "main", "quantity": "temp", "above": 90, "unit": "°F"});
+    assert_eq!(closed.edit_alarm(keys).await.0, StatusCode::OK);
+    let (status, text) = closed.edit_alarm(json!({"name": "warm", "quantity": "humidity"})).await;
+    assert!(status == StatusCode::BAD_REQUEST && text.contains("which is in %"), "{text}");
+
+    // A stored rule that cannot be compared is still applied, and edited.
+    let text = "[[alarm]]\nname = 'all'\ngroup = 'main'\nabove = 30\nunit = '°C'";
+    assert_eq!(closed.send(Method::PUT, "/v1/rules", json!({"text": text}).to_string()).await.0, StatusCode::OK);
+    assert_eq!(closed.edit_alarm(json!({"name": "all", "for": "5m"})).await.0, StatusCode::OK);
+    assert_eq!(closed.edit_alarm(json!({"name": "warm", "for": "5m"})).await.0, StatusCode::NOT_FOUND);
+}
+
+#[tokio::test]
+async fn an_overview_has_the_alarms_only_on_request_and_never_for_a_part_of_the_cluster() {
+    let closed = with_default_rooms().await;
+    closed.edit_alarm(json!({"name": "warm", "sensor": "gw-1:temp", "above": 10})).await;
+
+    let need = until(async || closed.json("/v1/overview?alarms=cached").await["needs"][0].get("alarm").cloned()).await;
+    assert_eq!([&need["name"], &need["region"]], ["warm", "main"]);
+
+    let plain = closed.json("/v1/overview").await;
+    assert!(plain["rooms"].is_array() && plain.get("alarms").or(plain.get("needs")).is_none());
+    assert_eq!(closed.json("/v1/overview?alarms=cached&find=x").await["error"]["kind"], "bad_request");
 }

@@ -27,6 +27,7 @@ use sensorctl_core::view::View;
 const BATCH_TRANSIT_MAX: Duration = Duration::from_secs(12);
 
 /// What decides, at one time, which values are current.
+#[derive(Clone)]
 pub(crate) struct Currency {
     at: Wall,
     rules: Arc<Rules>,
@@ -51,6 +52,10 @@ impl CurrencyInput {
     pub(crate) fn of(node: &Node, view: &View, rules: Arc<Rules>, now: Now) -> Self {
         let home = &node.params().region;
         let mut currency = Currency::with_lost(view, node.losses(now), rules, now.wall);
+        if view.metered {
+            // A site gets no readings of other regions, so all count as lost here. It has their rooms from those that do.
+            currency.lost_regions.clear();
+        }
 
         let metered = view.regions.iter().filter(|region| region.id != *home && region.pays_for_traffic());
         let overdue = now.wall - (BATCH_INTERVAL + BATCH_TRANSIT_MAX);
@@ -75,8 +80,7 @@ impl CurrencyInput {
         let Self { mut currency, of_devices } = self;
         for (region, values) in of_devices {
             let readings = Vec::from_iter(values.into_iter().filter_map(|(key, value)| Some((key, value.reading()?))));
-            let replaced = currency.in_scene(&region, &readings, replaced_sensors);
-            currency.replaced.extend(replaced);
+            currency.find_replaced(&region, &readings);
         }
         currency
     }
@@ -91,6 +95,16 @@ impl Currency {
             gone.into_iter().map(|member| &member.region).filter(|region| !running.contains(region)).cloned().collect();
 
         Self { at, rules, losses, lost_regions, received_until: BTreeMap::new(), replaced: BTreeSet::new() }
+    }
+
+    /// Notes which of a region's readings have stopped while another gateway reads their sensor.
+    pub(crate) fn find_replaced(&mut self, region: &RegionId, readings: &[(Key, Reading)]) {
+        let replaced = self.in_scene(region, readings, replaced_sensors);
+        self.replaced.extend(replaced);
+    }
+
+    pub(crate) fn losses(&self) -> &Losses {
+        &self.losses
     }
 
     /// Whether all gateways of a region are lost.

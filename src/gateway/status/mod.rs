@@ -5,6 +5,7 @@ pub mod health;
 pub(crate) mod history_lag;
 pub(crate) mod lost_store;
 mod links;
+pub(crate) mod last_known;
 pub(crate) mod members;
 pub mod readings;
 pub(crate) mod reasons;

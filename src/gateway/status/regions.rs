@@ -1,6 +1,7 @@
 //! The state of a region, in one word.
 
 use crate::api::kinds::RegionState;
+use sensorctl_core::id::RegionId;
 use sensorctl_core::view::{Liveness, MemberView, RegionView, View};
 
 /// The health of a region.
@@ -20,6 +21,11 @@ pub(crate) fn voters_alive(view: &View, region: &RegionView) -> u64 {
     let votes = |member: &&MemberView| region.voters.iter().any(|v| v.node == member.node && v.store == member.store);
     let alive = view.members.iter().filter(|member| member.liveness == Liveness::Alive);
     alive.filter(votes).count() as u64
+}
+
+/// Whether any gateway of a region is alive.
+pub(crate) fn is_answering(view: &View, region: &RegionId) -> bool {
+    view.members.iter().any(|member| member.region == *region && member.liveness == Liveness::Alive)
 }
 
 /// Whether none of a region's several gateways responds. A region's only gateway counts just as a lost gateway.

@@ -14,7 +14,7 @@ use crate::verbs::status::refuse_lost_store;
 use sensorctl_core::alarm::about::Cause;
 use sensorctl_core::alarm::state::{Ending, State};
 use sensorctl_gateway::api::Time;
-use sensorctl_gateway::api::alarms::{AlarmRow, DeliveryRow, may_be_elsewhere, number_of};
+use sensorctl_gateway::api::alarms::{AlarmRow, DeliveryRow, ReportedAlarms, may_be_elsewhere, number_of};
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::rules::SilenceRow;
 use sensorctl_gateway::config::did_you_mean;
@@ -41,6 +41,9 @@ pub(super) async fn run(cx: &Context) -> Result<(), CliError> {
     }
 
     if is_for_people {
+        if !list.last_known.is_empty() {
+            output::print_list(cx.format, &list, &list.last_known, REPORTED_COLUMNS)?;
+        }
         if list.rules == 0 {
             print_note(
                 "there are no alarms: nobody is notified when something goes wrong. Add one on the page: `sensorctl web`",
@@ -153,6 +156,7 @@ const COLUMNS: &[Column<AlarmRow>] = &[
     text("no", |row| or_dash(row.id.clone())),
     text("state", |row| match row.state {
         State::Waiting => "waiting".to_owned(),
+        State::Ringing if row.as_of.is_some() => format!("ringing (unconfirmed), {}", last_known(row.as_of.as_ref())),
         State::Ringing if row.silenced => "silenced".to_owned(),
         State::Ringing if row.unconfirmed => "ringing (unconfirmed)".to_owned(),
         State::Ringing => "ringing".to_owned(),
@@ -199,6 +203,19 @@ const COLUMNS: &[Column<AlarmRow>] = &[
 fn time_since(time: &Time) -> Option<String> {
     let time = time.timestamp()?;
     Some(duration_ms((Timestamp::now().as_millisecond() - time.as_millisecond()).max(0) as u64))
+}
+
+const REPORTED_COLUMNS: &[Column<ReportedAlarms>] = &[
+    text("region", |row| row.region.clone()),
+    text("alarm", |row| row.name.clone()),
+    text("ringing", |row| row.ringing.to_string()),
+    text("silenced", |row| row.silenced.to_string()),
+    text("state", |row| last_known(row.as_of.as_ref())),
+];
+
+/// Says how old the state of an alarm in a silent region is.
+fn last_known(as_of: Option<&Time>) -> String {
+    as_of.and_then(time_since).map_or_else(|| "last known".to_owned(), |age| format!("last known {age} ago"))
 }
 
 fn describe_delivery(delivery: &DeliveryRow, is_silenced: bool) -> String {

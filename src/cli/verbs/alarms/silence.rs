@@ -7,7 +7,7 @@ use clap::Args;
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::{self, print_note};
+use crate::print::output::{self, print_note, print_notes};
 use crate::print::time;
 use crate::verbs::alarms::list::is_number;
 use crate::verbs::selection;
@@ -149,6 +149,7 @@ pub(super) async fn end(cx: &Context, args: UnsilenceArgs) -> Result<(), CliErro
 
 fn report(cx: &Context, applied: &RulesApplied, words: &str) -> Result<(), CliError> {
     print_note(words);
+    print_notes(&applied.warnings);
     if cx.format.is_for_people() {
         Ok(())
     } else {

@@ -68,7 +68,7 @@ function warnOfSilence(done, silence) {
 
 /** @type {(action: Action, key: string) => Promise<void>} */
 async function send(action, key) {
-  const { method, path, body, done, failed, then = [], next, help = 'It needs a token from “sensorctl token admin”.' } = action;
+  const { method, path, body, done = '', failed, then = [], next, keep, help = 'It needs a token from “sensorctl token admin”.' } = action;
   const { hash } = location;
   const headers = { 'content-type': 'application/json', ...(token && { authorization: `Bearer ${encodeURI(token)}` }) };
   const sent = gatewayNow();
@@ -85,13 +85,14 @@ async function send(action, key) {
   }
   /** @type {{ warnings?: string[], muted_by?: Silence[], tests?: { gateway: string, failed: string | null }[] }} */
   const result = await answer.json();
-  answers.set(path, { ...result, sent });
-  for (const further of then) await send(further, noticeKey(further));
+  answers.set(path, { ...result, ...keep, sent });
+  for (const further of then) await send({ ...further, isQuiet: true }, noticeKey(further));
   const { warnings = [], muted_by: silences = [], tests = [] } = result;
   const failures = tests.filter(test => test.failed).map(test => `${test.gateway}: ${test.failed}`);
   if (failures.length) notify(key, 'bad', `${failed}: ${failures.join('; ')}`);
+  else if (action.isQuiet) dismiss(key);
   else if (warnings.length) notify(key, 'warn', `${done} Note: ${warnings.join('; ')}`);
-  else if (silences.length) dismiss(key);
+  else if (silences.length || !done) dismiss(key);
   else notify(key, 'good', done);
   for (const silence of silences) warnOfSilence(done, silence);
   if (next && location.hash === hash) location.hash = next;

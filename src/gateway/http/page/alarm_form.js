@@ -1,13 +1,13 @@
 // Adds or edits an alarm. Keys that the form lacks, such as `repeat`, are kept.
 
 /** @import { AlarmKeys, Overview, Place, Reading, Rules, Target } from './types.js' */
-import { ask } from './ask.js';
+import { askPreview, previewText, questionOf } from './alarm_preview.js';
+import { askReadings } from './ask.js';
 import { make } from './dom.js';
-import { NUMERIC, choice, draft, field, parseNumber } from './form.js';
-import { regionName } from './names.js';
+import { NUMERIC, choice, draft, field, isEdited, parseNumber } from './form.js';
+import { literal, patternText, regionName, regionNames, selectorOf } from './names.js';
 import { link } from './place.js';
 import { askRules, changedKeys, saveButton } from './rules.js';
-import { list, number, unit } from './words.js';
 
 /** @type {Record<string, { label: string, target: Target, when?: string }>} */
 const KINDS = {
@@ -22,22 +22,29 @@ const KINDS = {
 const TARGETS = { group: 'Room', sensor: 'Sensor', gateway: 'Gateway', region: 'Region' };
 
 export async function askAlarmForm() {
-  const [rules, { readings }] = await Promise.all([askRules(), ask('v1/readings')]);
+  const [rules, { readings }] = await Promise.all([askRules(), askReadings({ at: null })]);
   return { rules, readings };
 }
 
-/** @type {(target: Target, overview: Overview, readings: Reading[]) => { id: string, label?: string, region?: string | null, old?: object, stopped?: string, quantity?: string, value?: number | null, sigma?: number | null, unit?: string | null }[]} */
-function candidates(target, { rooms, gateways, regions }, readings) {
-  if (target === 'group') return rooms.map(row => ({ ...row, id: row.group })).sort((a, b) => Number(b.quantity === 'temp') - Number(a.quantity === 'temp'));
-  if (target === 'sensor') return readings.map(row => ({ ...row, id: `${row.node}:${row.channel}` }));
-  return target === 'gateway' ? gateways : regions;
+/** @typedef {{ id: string, label?: string, region?: string | null, quantity?: string }} Candidate something to watch, by its pattern */
+
+/** @type {(target: Target, overview: Overview, readings: Reading[]) => Candidate[]} */
+function candidates(target, overview, readings) {
+  if (target === 'sensor') return readings.map(({ node, channel, region }) => ({ id: literal(`${node}:${channel}`), region }));
+  if (target !== 'group') return target === 'gateway' ? overview.gateways : overview.regions;
+
+  return overview.rooms.toSorted((a, b) => Number(b.quantity === 'temp') - Number(a.quantity === 'temp')).map(row => {
+    const { group, quantity } = selectorOf(row, overview);
+    return { id: group, quantity, region: row.region, label: row.group === row.region ? `Default rooms of ${regionName(overview, row.region)}` : row.label };
+  });
 }
 
-/** @type {(saved: AlarmKeys | undefined, place: Place) => Record<string, unknown>} */
-function initialValues(saved, { of: [kind, name, quantity, above, until, delay = '1m', region, unit] }) {
+/** @type {(saved: AlarmKeys | undefined, place: Place, overview: Overview) => Record<string, unknown>} */
+function initialValues(saved, { of: [kind, name, quantity, above, until, delay = '1m', region, unit] }, overview) {
   if (!saved) {
-    return { kind: 'group', for: delay, severity: 'warning', ...(Object.hasOwn(TARGETS, kind) && { kind, [kind]: name }), ...(quantity && { quantity }),
-      in: region, ...(unit != null && { unit }), ...(above && { above, until, name: `${name} ${quantity} too high${region && region !== name ? ` in ${region}` : ''}` }) };
+    const subject = kind === 'group' && quantity ? selectorOf({ group: name, quantity }, overview) : { [kind]: name && literal(name) };
+    return { kind: 'group', for: delay, severity: 'warning', ...(Object.hasOwn(TARGETS, kind) && { kind, ...subject }),
+      in: region, unit, ...(above && { above, until, name: `${name} ${quantity} too high${region && region !== name ? ` in ${region}` : ''}` }) };
   }
   return { quantity: '', unit: '', severity: 'warning', ...saved, ...Object.fromEntries((saved.send ?? []).map(name => [`send ${name}`, 'on'])),
     kind: Object.keys(KINDS).find(kind => saved[KINDS[kind].target] != null && saved.when === KINDS[kind].when) ?? 'group' };
@@ -45,16 +52,26 @@ function initialValues(saved, { of: [kind, name, quantity, above, until, delay =
 
 /**
  * What can be chosen: everything that is known, and the pattern that a rule has already.
- * @type {(all: { id: string, label?: string }[], chosen?: string) => string[][]}
+ * @type {(all: Candidate[], target: Target, chosen?: string) => string[][]}
  */
-function options(all, chosen = '') {
-  const known = new Map([['', 'Choose…'], ['*', 'all']]);
-  for (const { id, label } of all) known.set(id, label ? `${label} (${id})` : id);
+function options(all, target, chosen = '') {
+  const known = new Map([['', 'Choose…'], ['*', target === 'group' ? 'all named rooms' : 'all']]);
+  for (const { id, label } of all) known.set(id, label && !label.endsWith(id) ? `${label} (${id})` : label ?? patternText(id));
   if (!known.has(chosen)) known.set(chosen, chosen);
   return [...known];
 }
 
-/** @type {(values: Record<string, string>, receivers: string[]) => object} */
+/**
+ * The regions that a new alarm can be limited to. An empty name stands for all, which a default room does not span.
+ * @type {(target: Target, values: Record<string, string>, overview: Overview) => string[]}
+ */
+function regionChoices(target, { group }, { regions }) {
+  const ids = regions.map(({ id }) => id).sort();
+  if (ids.length < 2 || !['group', 'sensor'].includes(target)) return [];
+  return target === 'group' && ids.includes(group) ? [group] : ['', ...ids];
+}
+
+/** @type {(values: Record<string, string>, receivers: string[]) => Record<string, unknown>} */
 function keysOf(values, receivers) {
   const { target, when = null } = KINDS[values.kind];
   /** @param {string} name */
@@ -66,41 +83,60 @@ function keysOf(values, receivers) {
     severity: values.severity === 'warning' ? null : values.severity, send: receivers.filter(name => values[`send ${name}`]) };
 }
 
-/** @param {{ answer: { rules: Rules, readings: Reading[] }, overview: Overview, place: Place }} view */
-export function alarmForm({ answer: { rules, readings }, overview, place }) {
+/** @param {{ answer: { rules: Rules, readings: Reading[] }, overview: Overview, place: Place, redraw: () => void }} view */
+export function alarmForm({ answer: { rules, readings }, overview, place, redraw }) {
   const isNew = place.screen === 'new-alarm';
   const saved = isNew ? undefined : rules.alarms.find(({ keys }) => [keys.name, ...(keys.regions ?? [])].join() === place.of.join())?.keys;
   if (!isNew && !saved) return make('h1', {}, 'There is no such alarm.');
-  const values = draft(initialValues(saved, place));
+  const values = draft(initialValues(saved, place, overview));
   const { target, when } = KINDS[values.kind];
-  const hasChoiceOfRegion = isNew && target === 'group' && overview.regions.length > 1;
-  const regions = hasChoiceOfRegion && values.in ? [values.in] : saved?.regions;
-  const all = candidates(target, overview, readings).filter(({ region }) => !regions || !region || target === 'gateway' || regions.includes(region));
-  const named = all.filter(({ id }) => id === values[target]?.trim() || id.endsWith(`:${values[target]}`));
-  values.quantity ??= named[0]?.quantity ?? '';
-  const watched = named.filter(row => !row.quantity || !values.quantity || row.quantity === values.quantity);
-  values.unit ??= watched[0]?.unit ?? '';
-  const quantities = new Set([...(named.length ? named : all).map(row => row.quantity ?? ''), values.quantity, '']);
+
+  const regionIds = isNew ? regionChoices(target, values, overview) : [];
+  const droppedRegion = regionIds.length ? '' : values.in;
+  values.in = regionIds.find(id => id === values.in) ?? regionIds[0] ?? '';
+  const regions = values.in ? [values.in] : saved?.regions;
+  const isNarrowed = regions && target !== 'gateway' && regionIds.length !== 1;
+  const all = candidates(target, overview, readings).filter(({ region }) => !isNarrowed || !region || regions.includes(region));
+
+  // The quantity follows the room.
+  const named = all.filter(({ id }) => id === values[target]?.trim());
+  const offered = (named.length ? named : all.filter(({ id, region }) => id !== region)).map(row => row.quantity ?? '');
+  const isFormer = isEdited('group') && !isEdited('quantity') && !offered.includes(values.quantity);
+  if (values.quantity == null || isFormer) values.quantity = named[0]?.quantity ?? '';
+
+  // The unit follows what is watched, until one is typed. A saved rule keeps its own while it watches the same.
   const receivers = [...new Set([...rules.receivers.map(({ name }) => name), ...(saved?.send ?? [])])];
+  const { group, sensor, gateway, region, quantity } = keysOf(values, receivers);
+  const subject = { group, sensor, gateway, region, quantity, when };
+  const isSameSubject = Boolean(saved) && !Object.keys(changedKeys(subject, saved)).length;
+  const isUnitFixed = isEdited('unit') || isSameSubject;
+  const unit = when ? {} : { [isUnitFixed ? 'unit' : 'preferred_unit']: values.unit?.trim() ?? '' };
+  const preview = values[target] ? askPreview({ ...subject, regions: regions?.join(), ...unit }, redraw) : null;
+  if (!isUnitFixed && preview?.answer) values.unit = preview.answer.unit ?? '';
+
   const keys = { ...changedKeys(keysOf(values, receivers), saved), name: saved?.name ?? values.name?.trim(), regions };
-  const isUnknown = Boolean(values[target]) && !watched.length && !/[*?[]/.test(values[target]);
-  const current = watched.filter(row => row.value != null && !row.old && !row.stopped).slice(0, 4).map(row => number(row.value, row.sigma) + unit(row));
+  const isRefused = Boolean(preview?.answer?.refusal) && (!isSameSubject || 'unit' in keys);
+  const isPending = Boolean(preview && !preview.answer && !preview.error);
   const back = link({ screen: 'alarms' });
+  const resets = { 'data-resets': 'unit' };
   return [
     make('h1', {}, saved ? `Edit “${saved.name}”` : 'Add an alarm'),
     make('form', { class: 'editor', 'data-key': place.hash },
       isNew && field('Name', 'name', values, { required: true, maxlength: 100 }),
-      choice('Ring when', 'kind', values, Object.entries(KINDS).map(([kind, { label }]) => [kind, label])),
-      make('div', { class: 'row' }, choice(TARGETS[target], target, values, options(all, values[target]), { required: true }),
-        target === 'group' && choice('Quantity', 'quantity', values, [...quantities].map(name => [name, name || 'all'])),
-        hasChoiceOfRegion && choice('Region', 'in', values, [['', 'all'], ...overview.regions.map(({ id }) => [id, regionName(overview, id)]).sort()])),
-      make('p', { class: isUnknown ? 'warn' : 'soft', role: 'status' }, isUnknown ? 'Nothing that is known now matches this.' : current.length > 0 && `Now ${current.join(', ')}`),
-      saved?.regions && make('p', { class: 'soft' }, `It applies only in ${list(saved.regions.map(id => regionName(overview, id)))}.`),
+      choice('Ring when', 'kind', values, Object.entries(KINDS).map(([kind, { label }]) => [kind, label]), resets),
+      make('div', { class: 'row' }, choice(TARGETS[target], target, values, options(all, target, values[target]), { required: true, 'data-resets': 'unit quantity' }),
+        target === 'group' && choice('Quantity', 'quantity', values, [...new Set([...offered, values.quantity, ''])].map(name => [name, patternText(name) || 'all']), resets),
+        regionIds.length > 0 && choice('Region', 'in', values, regionIds.map(id => [id, id ? regionName(overview, id) : 'all']))),
+      make('p', { class: 'soft', role: 'status' }, preview && previewText(preview, overview)),
+      make('p', { class: 'soft' }, saved?.regions && `It applies only in ${regionNames(saved.regions, overview)}.`,
+        droppedRegion && `This kind of alarm is not limited to ${regionName(overview, droppedRegion)}.`),
       make('div', { class: 'row' }, !when && [field('Above', 'above', values, { ...NUMERIC, required: !values.below }), field('Below', 'below', values, NUMERIC),
         field('Clears at', 'until', values, { ...NUMERIC, placeholder: 'the limit' }), field('Unit', 'unit', values)]),
       make('div', { class: 'row' }, field('Delay (30s, 5m, 1h)', 'for', values, { placeholder: 'none' }), choice('Severity', 'severity', values, [['info'], ['warning'], ['critical']])),
       receivers.length > 0 && make('fieldset', {}, make('legend', {}, 'Notify (all, if none is chosen)'),
         receivers.map(name => make('label', { 'data-key': name }, make('input', { type: 'checkbox', name: `send ${name}`, checked: Boolean(values[`send ${name}`]) }), name))),
-      make('div', { class: 'buttons' }, saveButton('Save', { table: 'alarm', keys, create: isNew }, back), make('a', { class: 'button', href: back }, 'Cancel'))),
+      make('div', { class: 'buttons' },
+        saveButton('Save', { table: 'alarm', keys, create: isNew }, { next: back, question: preview ? questionOf(preview, overview) : undefined, disabled: isPending || isRefused }),
+        make('a', { class: 'button', href: back }, 'Cancel'))),
   ];
 }

@@ -1,38 +1,10 @@
 // Alarms that ring: what is wrong, since when, and a button for whoever has seen it.
 
 import { button } from './actions.js';
-import { ask } from './ask.js';
-import { regionName } from './names.js';
+import { ageOf } from './age.js';
+import { nameOf, regionName } from './names.js';
 import { link, roomLink } from './place.js';
-import { clock, length, number, sentence, span, sure, unit } from './words.js';
-
-/** The newest answer about alarms. Gateways that are cut off are waited for, so it may come later than the rest. */
-let known = { rules: 0, alarms: [], unavailable: 'Loading the active alarms…' };
-let isAsked = false;
-
-/** What is known by now; at first it is waited for, but no longer than `patience` milliseconds. `isFresh` asks every site. */
-export async function askAlarms(patience, isFresh) {
-  const answer = isAsked ? null : fetchAlarms(isFresh);
-  await Promise.race([answer, new Promise(done => setTimeout(done, patience))]);
-  return known;
-}
-
-async function fetchAlarms(isFresh) {
-  isAsked = true;
-  try {
-    const answer = await (isFresh ? ask('v1/alarms') : ask('v1/alarms?cached=true'));
-
-    // Silence ends no alarm. The gateway lists those of a region again only once that counts as lost.
-    const isMissing = ({ region }) => answer.silent?.includes(region) && !answer.alarms.some(alarm => alarm.region === region);
-    known = { ...answer, alarms: [...answer.alarms, ...known.alarms.filter(isMissing)] };
-  } catch (error) {
-    known = { ...known, unavailable: `The list of active alarms may be out of date: ${error.message}` };
-  } finally {
-    isAsked = false;
-  }
-}
-
-export const isRinging = alarm => alarm.state === 'ringing' && !alarm.seen && !alarm.silenced;
+import { clock, count, length, moment, number, sentence, sure, unit } from './words.js';
 
 const isAbout = (alarm, row) => ['region', 'group', 'quantity'].every(name => alarm[name] === row[name]);
 
@@ -57,24 +29,44 @@ export function waits(alarm, overview) {
 
 const CAUSES = { disagree: 'the sensors disagree', 'cannot-tell': 'no reliable value' };
 
-/** An alarm as something that needs somebody. */
-export function ring(alarm, overview) {
-  const now = Date.parse(overview.time);
-  const region = id => id && regionName(overview, id);
-  const group = overview.rooms.find(row => row.group === alarm.group)?.label ?? alarm.group;
-  const about = alarm.gateway ?? alarm.sensor ?? region(alarm.other_region) ?? [(overview.regions.length > 1 || !group) && region(alarm.region), alarm.group === alarm.region ? null : group].filter(Boolean).join(', ');
-  const act = alarm.id && (!alarm.seen || alarm.changed_since_seen) && button('Acknowledge', { method: 'POST', path: `v1/alarms/${encodeURIComponent(alarm.id)}/seen`, done: `Acknowledged “${alarm.name}”.`,
-    failed: 'Not acknowledged', help: 'It needs a link from “sensorctl web --share --acknowledge”, or a token from “sensorctl token write”.' });
-  const screen = ['sensor', 'gateway'].find(name => alarm[name]);
-  const room = overview.rooms.find(row => isAbout(alarm, row)) ?? (alarm.group && alarm.quantity && alarm);
-  const since = Date.parse(alarm.since);
-  const isWaiting = alarm.state === 'waiting';
-  const next = isWaiting ? ` ${sentence(ringsIn(alarm, overview))}.` : '';
-  return { key: `alarm ${alarm.id ?? [alarm.name, about, alarm.quantity]}`, level: isWaiting ? 'warn' : 'bad', title: [alarm.name, about].filter(Boolean).join(', '), more: `${what(alarm)} Since ${clock(since)}, ${span(Math.max(now - since, 2000))}.${next}`, act, to: room ? roomLink(room) : screen && link({ screen, of: [alarm[screen]] }) };
+/** Who has dealt with an alarm, if anybody. */
+export const handling = ({ seen, silenced }) => [seen && `acknowledged at ${clock(seen)}`, silenced && 'silenced'].filter(Boolean).join(' and ');
+
+const lastKnown = ({ region, as_of: time }, overview) =>
+  `Last known${time ? `, ${ageOf(time, overview)} ago` : ''}: ${regionName(overview, region)} does not answer.`;
+
+/** The alarms of which only the rule and the number are known, as something that needs somebody. */
+export function ringReported(row, overview) {
+  const numbers = [row.ringing > 0 && `${count(row.ringing, 'alarm was', 'alarms were')} ringing.`, row.silenced > 0 && `${count(row.silenced, 'alarm was', 'alarms were')} silenced.`];
+  return { key: `reported ${row.region} ${row.name}`, title: `${row.name}, ${regionName(overview, row.region)}`,
+    more: [...numbers, lastKnown(row, overview)].filter(Boolean).join(' '), to: link({ screen: 'gateways' }) };
 }
 
-function what(alarm) {
-  const value = alarm.value == null ? '' : `${number(alarm.value, alarm.sigma)}${sure(alarm)}${unit(alarm)}`;
+/** An alarm as something that needs somebody. */
+export function ring(alarm, overview) {
+  const region = id => id && regionName(overview, id);
+  const room = overview.rooms.find(row => isAbout(alarm, row)) ?? (alarm.group && alarm.quantity && alarm);
+  const group = room ? nameOf(room) : alarm.group;
+  const about = alarm.gateway ?? alarm.sensor ?? region(alarm.other_region) ?? [(overview.regions.length > 1 || !group) && region(alarm.region), group].filter(Boolean).join(', ');
+  const screen = ['sensor', 'gateway'].find(name => alarm[name]);
+  const to = room ? roomLink(room) : screen && link({ screen, of: [alarm[screen]] });
+  const since = `Since ${moment(alarm.since)}, ${ageOf(alarm.since, overview)}.`;
+  const handled = handling(alarm) && `It is ${handling(alarm)}.`;
+  const key = `alarm ${alarm.id ?? [alarm.name, about, alarm.quantity]}`;
+  // The record of a past alarm is one sentence.
+  if (overview.past) return { key, title: alarm.name, more: [since, handled].filter(Boolean).join(' '), act: null, to };
+
+  const act = alarm.id && (!alarm.seen || alarm.changed_since_seen) && button('Acknowledge', { method: 'POST', path: `v1/alarms/${encodeURIComponent(alarm.id)}/seen`, done: `Acknowledged “${alarm.name}”.`,
+    failed: 'Not acknowledged', help: 'It needs a link from “sensorctl web --share --acknowledge”, or a token from “sensorctl token write”.' });
+  const isWaiting = alarm.state === 'waiting';
+  const isSilent = overview.alarms.silent?.includes(alarm.region);
+  const more = [what(alarm, overview), since, isWaiting && `${sentence(ringsIn(alarm, overview))}.`, handled, isSilent && lastKnown(alarm, overview)];
+  return { key, level: isWaiting ? 'warn' : 'bad', title: [alarm.name, about].filter(Boolean).join(', '), more: more.filter(Boolean).join(' '), act, to };
+}
+
+function what(alarm, overview) {
+  const measured = `${number(alarm.value, alarm.sigma)}${sure(alarm)}${unit(alarm)}`;
+  const value = alarm.value == null ? '' : alarm.last_known ? `Last known value ${measured}, ${ageOf(alarm.last_known, overview)} ago` : measured;
   const detail = alarm.detail ? ` (${alarm.detail})` : '';
   const beyond = `${value}, limit ${alarm.limit}${detail}.`;
   const told = { above: beyond, below: beyond, silent: `The sensor is offline${detail}.`,

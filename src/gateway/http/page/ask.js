@@ -36,9 +36,15 @@ export async function refusal(answer) {
   return new Refused(answer.status, error);
 }
 
-/** What all screens need, as of now or of another time. */
-export async function askOverview({ at, span }) {
-  return ask(`v1/overview?${new URLSearchParams({ span, access: false, ...(at && { at: new Date(at).toISOString() }) })}`);
+/** What all screens need, as of now or of another time. `alarms` is `cached`, or `current` to ask every site for them. */
+export async function askOverview({ at, span }, alarms) {
+  return ask(`v1/overview?${new URLSearchParams({ span, access: false, alarms, ...(at && { at: new Date(at).toISOString() }) })}`);
+}
+
+/** The latest reading of each sensor, now or at another time, and the regions or gateways that could not be asked. */
+export async function askReadings({ at }) {
+  const { readings, forwarded = [] } = await (at == null ? ask('v1/readings') : ask(`v1/overview/readings?at=${new Date(at).toISOString()}`, HISTORY_PATIENCE_MS));
+  return { readings, silent: forwarded.filter(({ error }) => error).map(({ region }) => region) };
 }
 
 /** The rooms with a `region`, `group` and `quantity`, or with the words in `find`: also those that an overview omits. */

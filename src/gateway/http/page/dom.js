@@ -18,37 +18,61 @@ export const breakable = name => name.split(/(?<=[/:_])/).map(part => [part, mak
 
 /** Gives `element` these children, and keeps those that are the same: focus, selection and scrolling survive. */
 export function show(element, ...children) {
-  const fresh = document.createElement('div');
+  const [fresh, focused] = [document.createElement('div'), document.activeElement];
   fresh.append(...children.flat(Infinity).filter(child => child != null && child !== false));
   adopt(element, fresh);
+  // An element that has moved has lost the focus.
+  if (focused?.isConnected && focused !== document.activeElement) focused.focus({ preventScroll: true });
 }
 
+const identity = node => (node.dataset?.key == null ? null : `${node.nodeName} ${node.dataset.key}`);
+
+/** A child with a key is found wherever it stands, and any other by its place. */
 function adopt(old, fresh) {
-  const [before, after] = [[...old.childNodes], [...fresh.childNodes]];
-  after.forEach((child, place) => {
-    const present = before[place];
-    if (!present) old.append(child);
-    else if (!isSame(present, child)) present.replaceWith(child);
-    else if (present.nodeType === Node.TEXT_NODE) {
-      if (present.data !== child.data) present.data = child.data;
-    } else {
-      copyAttributes(present, child);
-      // A chart draws its own children.
-      if (child.spec) present.update(child.spec);
-      else adopt(present, child);
+  const after = [...fresh.childNodes];
+  const wanted = new Set(after.map(identity));
+  const keyed = new Map();
+  for (const child of [...old.childNodes].filter(identity)) {
+    if (wanted.has(identity(child)) && !keyed.has(identity(child))) keyed.set(identity(child), child);
+    else child.remove();
+  }
+
+  let next = old.firstChild;
+  for (const child of after) {
+    const key = identity(child);
+    const unkeyed = !key && next && !identity(next) ? next : null;
+    if (unkeyed && unkeyed.nodeName !== child.nodeName) {
+      next = unkeyed.nextSibling;
+      unkeyed.replaceWith(child);
+      continue;
     }
-  });
-  before.slice(after.length).forEach(child => child.remove());
+
+    const present = unkeyed ?? keyed.get(key);
+    keyed.delete(key);
+    if (present && present === next) next = next.nextSibling;
+    else old.insertBefore(present ?? child, next);
+    if (present) update(present, child);
+  }
+  while (old.childNodes.length > after.length) old.lastChild.remove();
 }
 
-function isSame(a, b) {
-  return a.nodeName === b.nodeName && a.dataset?.key === b.dataset?.key;
+function update(old, fresh) {
+  if (old.nodeType === Node.TEXT_NODE) {
+    if (old.data !== fresh.data) old.data = fresh.data;
+    return;
+  }
+  copyAttributes(old, fresh);
+  // A chart draws its own children.
+  if (fresh.spec) old.update(fresh.spec);
+  else adopt(old, fresh);
 }
 
 function copyAttributes(old, fresh) {
   for (const { name, value } of fresh.attributes) {
     // Setting the value of a field would disturb whoever is typing in it.
     if (name === 'value' && old === document.activeElement) continue;
+    // Once somebody has chosen an option, the attribute alone no longer selects it.
+    if (name === 'selected' && !old.hasAttribute(name)) old.selected = true;
     if (old.getAttribute(name) !== value) old.setAttribute(name, value);
     if (name === 'value' && old.value !== value) old.value = value;
   }

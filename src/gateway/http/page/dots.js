@@ -45,6 +45,9 @@ export function rejected(row) {
   return (row.status === 'ok' ? Math.max(row.n - row.used, row.rejected.length) : row.rejected.length) - offline;
 }
 
+/** Whether the sensors of a room measure one value. Doors and detectors are counted instead. */
+export const isCompared = row => !['state', 'alarm'].includes(row.kind);
+
 /** What to think of a room, in a few words, and how bad it is. */
 export function verdict(row, gateways) {
   const [out, gone, all] = [rejected(row), offlineCount(row), row.n + row.stale];
@@ -59,5 +62,6 @@ export function verdict(row, gateways) {
   const down = gateways.filter(({ id, liveness }) => liveness === 'dead' && row.sensors.some(({ node }) => node === id));
   if (down.length) return [down.length > 1 ? `${down.length} gateways do not answer` : `${down[0].id} does not answer`, 'soft'];
   if (row.value == null) return [row.kind === 'counter' ? count(row.n, 'counter') : 'accuracy unknown', 'soft'];
-  return [row.n === 1 ? 'one sensor' : `all ${row.n} agree`, 'soft'];
+  if (row.n === 1) return ['one sensor', 'soft'];
+  return [isCompared(row) ? `all ${row.n} agree` : count(row.n, 'sensor'), 'soft'];
 }

@@ -1,4 +1,4 @@
-// Form fields. What was typed outlasts redrawing, until the address changes.
+// Form fields. What was typed outlasts redrawing, until the address changes, or a field that names it in `data-resets`.
 
 import { make } from './dom.js';
 
@@ -7,6 +7,9 @@ let edits = {};
 
 /** @type {(initial: Record<string, unknown>) => Record<string, string>} */
 export const draft = initial => ({ ...Object.fromEntries(Object.entries(initial).map(([name, value]) => [name, String(value ?? '')])), ...edits });
+
+/** @param {string} name */
+export const isEdited = name => Object.hasOwn(edits, name);
 
 /** @type {(label: string, name: string, values: Record<string, string>, attributes?: object) => Element} */
 export const field = (label, name, values, attributes) =>
@@ -20,10 +23,10 @@ export const choice = (label, name, values, options, attributes) => make('label'
  * The attributes of a field for a number with a decimal point or comma. Some browsers drop the comma in a field of the type `number`.
  * `1,000` could be either, and is refused.
  */
-export const NUMERIC = { pattern: String.raw`\s*(?![+\-]?[1-9]\d{0,2},\d{3}\s*$)[+\-]?(\d+[.,]?\d*|[.,]\d+)([eE][+\-]?\d{1,2})?\s*`, title: 'A number such as -2.5, without thousands separators' };
+export const NUMERIC = { pattern: String.raw`\s*(?![+\-−]?[1-9]\d{0,2},\d{3}\s*$)[+\-−]?(\d+[.,]?\d*|[.,]\d+)([eE][+\-]?\d{1,2})?\s*`, title: 'A number such as -2.5, without thousands separators' };
 
 /** @type {(text?: string) => number | null} */
-export const parseNumber = (text = '') => (new RegExp(`^${NUMERIC.pattern}$`).test(text) ? Number(text.replace(',', '.')) : null);
+export const parseNumber = (text = '') => (new RegExp(`^${NUMERIC.pattern}$`).test(text) ? Number(text.replace(',', '.').replace('−', '-')) : null);
 
 /** @param {() => void} draw */
 export function listenToForms(draw) {
@@ -31,6 +34,7 @@ export function listenToForms(draw) {
   document.addEventListener('input', ({ target }) => {
     if (!(target instanceof HTMLInputElement || target instanceof HTMLSelectElement) || !target.closest('.editor')) return;
     edits[target.name] = target.matches('[type=checkbox]:not(:checked)') ? '' : target.value;
+    for (const name of target.dataset.resets?.split(' ') ?? []) delete edits[name];
     draw();
   });
 }

@@ -1,7 +1,7 @@
 // The times in which a room's sensors have no readings: as words, and as holes in lines.
 
 /** @import { Annotation } from './types.js' */
-import { list, moment } from './words.js';
+import { list, period } from './words.js';
 
 /** @typedef {{ from: string, until: string }} Time */
 /** @typedef {Time & { sensor: string }} Gap */
@@ -36,7 +36,7 @@ export function gapNotes(gaps) {
   const bySensor = new Map();
   for (const { sensor, from, until } of gaps) {
     if (!bySensor.has(sensor)) bySensor.set(sensor, []);
-    bySensor.get(sensor)?.push(`from ${moment(from)} to ${moment(until)}`);
+    bySensor.get(sensor)?.push(period(from, until));
   }
 
   /** @type {Map<string, string[]>} */

@@ -7,7 +7,7 @@ import { spare } from './needs.js';
 import { link } from './place.js';
 import { cell, head } from './table.js';
 import { topology } from './topology.js';
-import { Count, clock, span } from './words.js';
+import { Count, clock, list, moment, span } from './words.js';
 
 const STATES = { alive: ['up', 'good'], suspect: ['suspect', 'warn'], dead: ['offline', 'bad'], left: ['stopped', 'soft'] };
 
@@ -27,14 +27,20 @@ export function gateways({ overview, answer, place, width }) {
   const { gateways, saved, answered_by: by } = overview;
   // By name, so that regions keep their places when one fails.
   const regions = [...overview.regions].sort((a, b) => a.id.localeCompare(b.id, 'en', { numeric: true }));
-  const worst = ['offline', 'unreachable', 'suspect', 'stopped'].map(state => [gateways.filter(gateway => stateOf(gateway)[0] === state).length, state]).find(([n]) => n > 0);
+  if (overview.past && !gateways.length) return [make('h1', {}, 'No gateway is on record.'), make('p', { class: 'sum' }, `${by} has no record of the cluster at ${moment(overview.time)}.`)];
+  const missing = gateways.filter(({ liveness }) => liveness !== 'alive');
+  const states = [...Map.groupBy(missing, gateway => stateOf(gateway)[0])];
+  const [is, are] = overview.past ? ['was', 'were'] : ['is', 'are'];
+  const allUp = gateways.length === 1 ? `The gateway ${is} up` : `All gateways ${are} up`;
   const selected = place.at == null ? gateways.find(({ id }) => id === place.of[0])?.id : undefined;
   // Only the present links are known.
   if (place.at != null) reports.clear();
   return [
-    make('h1', {}, worst ? `${Count(worst[0], 'gateway is', 'gateways are')} ${worst[1]}` : gateways.length === 1 ? 'The gateway is up' : 'All gateways are up'),
-    make('p', { class: 'sum' }, 'Readings spread by gossip over these links. A ring marks a leader, which proposes checkpoints', regions.length > 1 && ', and two rings the top-level leader', '. ',
-      saved ? `The latest checkpoint is from ${clock(saved)}.` : 'There is no checkpoint yet.'),
+    make('h1', {}, overview.past && make('span', { class: 'then' }, `${clock(overview.time)} `),
+      missing.length ? `${Count(missing.length, `gateway ${is}`, `gateways ${are}`)} ${states.length > 1 ? 'out of reach' : states[0][0]}` : allUp),
+    make('p', { class: 'sum' }, states.length > 1 && `${list(states.map(([state, all]) => `${all.length} ${state}`))}. `,
+      'Readings spread by gossip over these links. A ring marks a leader, which proposes checkpoints', regions.length > 1 && ', and two rings the top-level leader', '. ',
+      saved ? `The latest ${regions.length > 1 ? 'global ' : ''}checkpoint ${is} from ${moment(saved)}.` : !overview.past && 'There is no checkpoint yet.'),
     make('div', { class: 'columns picture' }, make('div', {}, topology({ ...overview, regions }, width > PANEL_BESIDE ? width - PANEL_WIDTH : width, selected)),
       selected ? panel(selected, overview, answer?.targets) : make('aside', { class: 'soft' }, 'Select a gateway to see its neighbours', regions.length > 1 && ' and its spare links to other regions (dashed)', ', or to send a test entry.')),
     regions.map(region => {

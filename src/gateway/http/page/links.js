@@ -1,6 +1,6 @@
 // The gossip links of the gateways, and the panel of the selected one: its neighbours, anti-entropy, and a test entry.
 
-/** @import { Arrival, Cluster, Comparison, Gateway, Links, Place, TestEntry } from './types.js' */
+/** @import { Arrival, Cluster, Comparison, Gateway, Links, Place, Targets, TestEntry } from './types.js' */
 import { answers, button } from './actions.js';
 import { ageOf } from './age.js';
 import { ask } from './ask.js';
@@ -31,7 +31,7 @@ export const testEntryFrom = id => /** @type {TestEntry | undefined} */ (answers
 
 /**
  * Refreshes `reports`, and returns the gateways that a test entry from the selected one should reach. Over a metered uplink, only the selected gateway is asked.
- * @type {(place: Place, overview: Cluster) => Promise<{ targets: string[] }>}
+ * @type {(place: Place, overview: Cluster) => Promise<{ targets: Targets }>}
  */
 export async function askLinks({ of: [selected] }, { gateways, regions, answered_by: here }) {
   /** @param {string} id */
@@ -51,10 +51,10 @@ export async function askLinks({ of: [selected] }, { gateways, regions, answered
       else reports.delete(id);
     }
   };
-  /** @type {{ gateways: { node: string, state: string }[] } | null} */
+  /** @type {Targets | null} */
   const known = selected ? await ask(via(selected, 'probes')).catch(() => null) : null;
   await Promise.all(Array.from({ length: CONCURRENT }, worker));
-  return { targets: known?.gateways.filter(({ state }) => state === 'online').map(({ node }) => node) ?? [] };
+  return { targets: known ?? { gateways: [] } };
 }
 
 /** @param {number} ms */
@@ -64,19 +64,20 @@ const selectLink = id => make('a', { href: link({ screen: 'gateways', of: [id] }
 /** @param {Comparison} comparison */
 const when = ({ with: other, age_ms: age }) => `with ${other}, ${age < 1500 ? 'just now' : `${span(age)} ago`}`;
 
-/** @type {(id: string, overview: Cluster, targets?: string[]) => Element} */
+/** @type {(id: string, overview: Cluster, targets?: Targets) => Element} */
 export function panel(id, overview, targets) {
   const { regions, top_leader: top } = overview;
   const report = reports.get(id);
   const led = regions.find(region => region.leader === id);
   const roles = [led && `leads ${led.label ?? led.id}`, id === top && 'is the top-level leader'].filter(Boolean).join(' and ');
   const testEntry = testEntryFrom(id);
-  const request = { method: 'POST', path: via(id, 'probes'), body: { wait_for: targets, timeout_ms: TEST_ENTRY_TIMEOUT_MS }, done: 'The test entry was sent.', failed: 'No test entry was sent' };
+  const online = targets?.gateways.filter(({ state }) => state === 'online').map(({ node }) => node);
+  const request = { method: 'POST', path: via(id, 'probes'), body: { wait_for: online, timeout_ms: TEST_ENTRY_TIMEOUT_MS }, keep: { targets }, failed: 'No test entry was sent' };
   return make('aside', { class: 'selected', 'data-key': id }, make('h2', {}, roles ? `${id} ${roles}` : id),
     report ? facts(report) : make('p', { class: 'soft' }, targets ? 'It does not answer, so its links are not known.' : 'Loading…'),
-    make('div', { class: 'buttons' }, Boolean(targets?.length) && button('Send a test entry', request),
+    make('div', { class: 'buttons' }, Boolean(online?.length) && button('Send a test entry', request),
       make('a', { class: 'button', href: link({ screen: 'gateway', of: [id] }) }, 'Sources and outputs'), make('a', { class: 'button', href: link({ screen: 'gateways' }) }, 'Close')),
-    testEntry && arrivals(testEntry, id, overview));
+    make('div', { role: 'status' }, testEntry && arrivals(testEntry, id, overview)));
 }
 
 /** @param {Links} report */
@@ -91,7 +92,7 @@ function facts({ neighbours, lag_ms: lag, last_comparison: compared, last_repair
 }
 
 /** @type {(testEntry: TestEntry, origin: string, overview: Cluster) => unknown} */
-function arrivals({ arrivals, silent, sent }, origin, overview) {
+function arrivals({ arrivals, targets, sent }, origin, overview) {
   const senders = new Map(arrivals.map(({ node, from }) => [node, from]));
   /** @param {Arrival} arrival */
   const path = ({ node }) => {
@@ -102,12 +103,12 @@ function arrivals({ arrivals, silent, sent }, origin, overview) {
   const reached = arrivals.filter(({ from }) => from).sort((a, b) => a.after_us - b.after_us);
   const rows = reached.map(arrival => make('tr', { title: `± ${duration(arrival.error_us / 1000)}` },
     cell([path(arrival), arrival.repaired && ' (by anti-entropy)']), cell(duration(arrival.after_us / 1000), 'right')));
-  // The gateway does not wait for those that it knows to be offline, or that get no entries from it.
-  const missed = [...new Set([...silent, ...overview.gateways.map(({ id }) => id)])].filter(id => id !== origin && !senders.has(id)).sort();
+  const missed = targets.gateways.map(({ node }) => node).filter(id => id !== origin && !senders.has(id)).sort();
   const named = missed.length > NAMED_MAX ? [...missed.slice(0, NAMED_MAX), `${missed.length - NAMED_MAX} more`] : missed;
   return [
     make('p', { class: missed.length ? 'bad' : 'soft' }, `The test entry reached ${count(reached.length, 'gateway')}.`,
-      missed.length > 0 && ` It did not reach ${count(missed.length, 'gateway')}: ${list(named)}.`),
+      missed.length > 0 && ` It did not reach ${count(missed.length, 'gateway')}: ${list(named)}.`,
+      targets.regional && ' The entries of this gateway stay in its region.'),
     make('p', { class: 'soft' }, `Sent at ${moment(sent)}, ${ageOf(new Date(sent).toISOString(), overview)} ago.`),
     rows.length > 0 && make('div', { class: 'paths', tabindex: 0 }, make('table', {}, head([['Path'], ['After', 'right']]), make('tbody', {}, rows))),
   ];

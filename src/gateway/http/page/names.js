@@ -1,13 +1,30 @@
 // What rooms and sensors are called.
 
 import { sensorsOf } from './age.js';
-import { quantity } from './words.js';
+import { list, quantity } from './words.js';
 
 /** A group that nobody has made: the gateways of a region that have the same channel. */
 export const isAutomatic = row => row.group === row.region;
 
 /** What people call a region. */
 export const regionName = ({ regions }, id) => regions.find(region => region.id === id)?.label ?? id;
+
+export const regionNames = (ids, overview) => list(ids.map(id => regionName(overview, id)));
+
+/** A pattern that matches just this name. */
+export const literal = name => name.replace(/[[*?]/g, '[$&]');
+
+/** A pattern for people: `[t]emp` is `temp`. */
+export const patternText = pattern => pattern.replace(/\[([^!])\]/gu, '$1');
+
+/**
+ * The `group` and `quantity` of a rule that watches only this room. A plain quantity also matches the end of a channel, so under the name of a region
+ * it would take in other sensors.
+ */
+export function selectorOf({ group, quantity }, { regions }) {
+  const isOfRegion = regions.some(({ id }) => id === group);
+  return { group: literal(group), quantity: isOfRegion ? literal(quantity).replace(/^[^[!]/u, '[$&]') : literal(quantity) };
+}
 
 /** A room's label, or else its name. */
 export const nameOf = row => (isAutomatic(row) ? quantity(row.quantity) : (row.label ?? row.group));

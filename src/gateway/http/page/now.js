@@ -16,8 +16,8 @@ import { Count, clock, count, number, quantity, sure, unit, length } from './wor
 export function now({ overview, alarms, wanted, place }) {
   const step = overview.rooms[0]?.past?.step_ms;
   return [
-    make('h1', {}, place.at && make('span', { class: 'then' }, `${clock(overview.time)} `), headline(wanted.length, overview, alarms, place.at)),
-    make('p', { class: 'sum' }, summary(overview, place.at), !alarms.rules && !alarms.unavailable && !place.at && ' No alarm is set up.'),
+    make('h1', {}, overview.past && make('span', { class: 'then' }, `${clock(overview.time)} `), headline(wanted.length, overview, alarms, overview.past)),
+    make('p', { class: 'sum' }, summary(overview, overview.past), !alarms.rules && !alarms.silent && !overview.past && ' No alarm is set up.'),
     make('div', { class: 'columns' },
       make('div', {},
         wanted.length > 0 && make('ul', { class: 'needs' }, wanted.map(need)),
@@ -37,11 +37,11 @@ export function now({ overview, alarms, wanted, place }) {
 }
 
 /** The worst that the screen shows. */
-function headline(wanted, { rooms }, { alarms }, isPast) {
+function headline(wanted, { rooms }, { alarms, last_known: reported = [] }, isPast) {
   if (wanted) return `${isPast ? `${Count(wanted, 'thing')} needed` : Count(wanted, 'thing needs', 'things need')} you.`;
   const [is, are] = isPast ? ['was', 'were'] : ['is', 'are'];
   const found = [
-    [alarms.filter(alarm => alarm.state === 'ringing').length, 'alarm', 'ringing'],
+    [alarms.filter(alarm => alarm.state === 'ringing').length + sum(reported, row => row.ringing + row.silenced), 'alarm', 'ringing'],
     [alarms.filter(alarm => alarm.state === 'waiting').length, 'alarm', 'waiting to ring'],
     [rooms.filter(row => row.status === 'inconsistent' && !row.old).length, 'group', 'inconsistent'],
     [sum(rooms, rejected), 'sensor', 'rejected'],
@@ -56,6 +56,7 @@ const sum = (rows, of) => rows.reduce((total, row) => total + of(row), 0);
 
 function summary({ gateways, rooms, answered_by: recorder }, isPast) {
   const [is, are] = isPast ? ['was', 'were'] : ['is', 'are'];
+  if (isPast && !gateways.length) return `${recorder} has no record of gateways at that time.`;
   const there = gateways.filter(gateway => gateway.liveness !== 'left');
   const up = there.filter(gateway => gateway.liveness === 'alive').length;
   const sensors = sum(there, gateway => gateway.sensors);
@@ -68,7 +69,7 @@ function summary({ gateways, rooms, answered_by: recorder }, isPast) {
 export const need = ({ key, level = 'bad', title, more, to, act }) => make('li', { 'data-key': key, 'data-level': level }, mark(level),
   make(to ? 'a' : 'div', { href: to, class: 'plain' }, make('b', {}, title), more && make('small', {}, more)), act);
 
-const nothing = overview => make('p', {}, overview.gateways.some(gateway => gateway.sensors > 0)
+const nothing = overview => make('p', {}, overview.past ? 'There are no rooms with readings at that time.' : overview.gateways.some(gateway => gateway.sensors > 0)
   ? ['No two sensors measure the same, so there is nothing to compare. ', make('a', { href: link({ screen: 'sensors' }) }, 'All sensors')]
   : ['There are no readings yet. ', make('code', {}, 'sensorctl config example node'), ' shows how to add a sensor.']);
 
@@ -109,6 +110,7 @@ function byName(a, b) {
 function state(region, gateways) {
   if (region.state === 'unreachable') return make('span', { class: 'bad' }, 'cannot be reached');
   const own = gateways.filter(gateway => gateway.region === region.id && gateway.liveness !== 'left');
+  if (!own.length) return null;
   const up = own.filter(gateway => gateway.liveness === 'alive').length;
   return make('span', { class: up < own.length ? 'bad' : 'soft' }, up < own.length ? `${up} of ${count(own.length, 'gateway')}` : count(up, 'gateway'));
 }
@@ -118,7 +120,7 @@ export function roomLine(row, overview, alarms, { before, withRegion }) {
   const isSame = before && !isAutomatic(row) && nameOf(before) === nameOf(row);
   const isUnreachable = overview.regions.some(({ id, state }) => id === row.region && state === 'unreachable');
   const [[ringing], [waiting]] = [ringingIn(row, alarms), waitingIn(row, alarms)];
-  const [words, level] = isUnreachable ? ['unreachable', 'warn'] : ringing ? [`alarm: ${ringing.name}`, 'bad'] : waiting ? [waits(waiting, overview), 'warn'] : verdict(row, overview.gateways);
+  const [words, level] = isUnreachable ? ['unreachable', 'warn'] : ringing ? [overview.past ? 'alarm' : `alarm: ${ringing.name}`, 'bad'] : waiting ? [waits(waiting, overview), 'warn'] : verdict(row, overview.gateways);
   const kind = [nameOf(row) !== quantity(row.quantity) && quantity(row.quantity), withRegion && regionName(overview, row.region)];
   return make('a', { class: `room${isSame ? ' same' : ''}${ringing ? ' ringing' : waiting ? ' waiting' : ''}`, href: roomLink(row), 'data-key': roomLink(row) },
     make('div', { class: 'what' }, breakable(nameOf(row))),

@@ -4,8 +4,7 @@ import { listenToActions } from './actions.js';
 import { gatewayNow, setClock } from './age.js';
 import { alarmForm, askAlarmForm } from './alarm_form.js';
 import { alarmList } from './alarm_list.js';
-import { askAlarms } from './alarms.js';
-import { Refused, ask, askOverview, askRoomsWith, hasOlderReadings } from './ask.js';
+import { Refused, ask, askOverview, askReadings, askRoomsWith, hasOlderReadings } from './ask.js';
 import { closed, unknown, unopened } from './closed.js';
 import { make, show } from './dom.js';
 import { askEvents, events } from './events.js';
@@ -17,25 +16,23 @@ import { icon } from './marks.js';
 import { needs } from './needs.js';
 import { now } from './now.js';
 import { listenToPeriod } from './period.js';
-import { hasPast, read, roomOf, setDefaultSpan } from './place.js';
+import { hasPast, link, read, roomOf, setDefaultSpan } from './place.js';
 import { askPast, find, room } from './room.js';
 import { askRoomForm, roomForm } from './room_form.js';
 import { askRooms, roomList } from './room_list.js';
 import { askWatched } from './rules.js';
 import { askSensor, sensor } from './sensor.js';
-import { askSensors, sensors } from './sensors.js';
+import { sensors } from './sensors.js';
 import { listenToSilences } from './silences.js';
 import { timeBar } from './time.js';
 import { listen, top } from './top.js';
-import { clock, span } from './words.js';
+import { clock, moment, span } from './words.js';
 
 const INTERVAL_MS = 2000;
 /** After this time without an answer the page says so. */
 const OLD_MS = 7000;
 /** A hidden page asks this often whether its gateway still answers, for the icon of its tab. */
 const HIDDEN_MS = 10000;
-/** The first view waits for alarms no longer than this. */
-const ALARMS_MS = 1000;
 /** The past of a room is asked for again after this time. */
 const PAST_MS = 10000;
 /** Thousands of sensors are a long answer. */
@@ -50,44 +47,43 @@ const omitted = ([region, group, quantity], overview) =>
 
 /**
  * What a screen shows, and what it asks for besides the overview. An early one is drawn before that has come. `selects` gives a filter
- * for the rooms that it needs.
+ * for the rooms that it needs. A form asks only once.
  */
 const SCREENS = {
   now: { draw: now },
   room: { draw: room, ask: (place, overview) => find(overview, place.of) && askPast(find(overview, place.of), place, overview), every: PAST_MS, isEarly: true,
     selects: ({ of }, overview) => omitted(of, overview) },
   sensor: { draw: sensor, ask: askSensor, every: SENSORS_MS, isEarly: true },
-  sensors: { draw: sensors, ask: askSensors, every: SENSORS_MS, selects: ({ find }) => find.trim() && { find } },
+  sensors: { draw: sensors, ask: askReadings, every: SENSORS_MS, selects: ({ find }) => find.trim() && { find } },
   gateways: { draw: gateways, ask: askGateways, every: SENSORS_MS, isEarly: true },
   gateway: { draw: gateway, ask: askGateway, every: SENSORS_MS, isEarly: true },
-  alarms: { draw: alarmList, ask: askWatched },
-  'new-alarm': { draw: alarmForm, ask: askAlarmForm, every: PAST_MS,
+  alarms: { draw: alarmList, ask: askWatched, alarms: 'current' },
+  'new-alarm': { draw: alarmForm, ask: askAlarmForm, every: Infinity,
     selects: ({ of: [kind, group, quantity, , , , region] }, overview) => kind === 'group' && omitted([region, group, quantity], overview) },
-  'edit-alarm': { draw: alarmForm, ask: askAlarmForm, every: PAST_MS },
+  'edit-alarm': { draw: alarmForm, ask: askAlarmForm, every: Infinity },
   rooms: { draw: roomList, ask: askRooms, every: SENSORS_MS },
-  'edit-room': { draw: roomForm, ask: askRoomForm, every: PAST_MS },
+  'edit-room': { draw: roomForm, ask: askRoomForm, every: Infinity },
   events: { draw: events, ask: askEvents, every: PAST_MS },
 };
 
 const at = id => document.getElementById(id);
 
-/** The newest answers, what was asked for them, and when they came; the reasons in the overview before; why there is no answer. */
-const held = { overview: null, alarms: { rules: 1, alarms: [] }, of: null, heard: 0, selected: null, before: null, answer: null, answerOf: null, due: 0, request: null, trouble: null, failure: null };
+/** The newest answers, what was asked for them, and when they came; why there is no answer. */
+const held = { overview: null, of: null, order: 0, heard: 0, selected: null, answer: null, answerOf: null, due: 0, request: null, trouble: null, failure: null };
 
 /** The page opens on a day, or on an hour if the cluster has no older readings. */
 let isSpanChosen = location.hash.includes('span=');
 
-async function look() {
+/** `alarms` says how recent those of sites must be, if not as the screen has it. */
+async function look(alarms) {
   const place = read();
   const screen = SCREENS[place.screen] ?? SCREENS.now;
   try {
     const of = `${place.at} ${place.span}`;
     if (place.at == null || held.of !== of || held.failure) {
-      const alarms = place.at == null ? askAlarms(held.overview ? 0 : ALARMS_MS, place.screen === 'alarms') : { rules: 1, alarms: [] };
-      const askedAt = Date.now();
-      const overview = await askOverview(place);
+      const [askedAt, order] = [Date.now(), performance.now()];
+      const overview = await askOverview(place, alarms ?? screen.alarms ?? 'cached');
       if (place.at == null) setClock(overview.time, askedAt);
-      held.alarms = await alarms;
       if (!isSpanChosen) {
         isSpanChosen = true;
         if (!(await hasOlderReadings(overview))) {
@@ -95,8 +91,13 @@ async function look() {
           return await look();
         }
       }
-      held.before = place.at == null && held.of === of ? held.overview?.reasons : null;
-      Object.assign(held, { overview, of, heard: Date.now(), failure: null });
+      // While the time bar is dragged, answers overtake each other.
+      if (held.overview && (read().at !== place.at || order < held.order)) return;
+      Object.assign(held, { overview, of, order, heard: Date.now(), failure: null });
+    } else if (Date.now() - held.heard >= INTERVAL_MS) {
+      // The past does not change, but its gateway may fail.
+      await ask('v1/node');
+      held.heard = Date.now();
     }
     await select(screen, place);
     if (location.hash !== place.hash) return;
@@ -105,7 +106,7 @@ async function look() {
     draw();
   } catch (error) {
     if (error instanceof Refused && error.status < 500) refuse(error);
-    else fade((held.failure = error));
+    else fail(error);
   }
 }
 
@@ -143,30 +144,33 @@ async function more(screen, place) {
   Object.assign(held, { request, due: Infinity }, isNew && { answer: null, answerOf: of, trouble: null });
   const outcome = await Promise.resolve(screen.ask(place, withSelected(screen, place).overview)).then(answer => ({ answer, trouble: null }), trouble => ({ trouble }));
   if (held.request !== request) return;
-  const pause = Math.max(screen.every ?? 0, PAUSE_FACTOR * (Date.now() - request.began));
-  Object.assign(held, outcome, { due: place.at != null && !outcome.trouble ? Infinity : Date.now() + pause });
+  const pause = Math.max(Math.min(screen.every ?? 0, PAST_MS), PAUSE_FACTOR * (Date.now() - request.began));
+  const isFinal = place.at != null || screen.every === Infinity;
+  Object.assign(held, outcome, { due: isFinal && !outcome.trouble ? Infinity : Date.now() + pause });
   draw();
 }
 
 function draw() {
   const place = read();
   const { overview } = held;
-  const { answer, trouble } = held.answerOf === askedOf(place) ? held : {};
+  const { answer, trouble: ownTrouble } = held.answerOf === askedOf(place) ? held : {};
+  const trouble = ownTrouble ?? (held.failure && !answer ? new Error('The gateway does not answer.') : null);
   const screen = SCREENS[place.screen] ?? SCREENS.now;
   if (!overview || (screen.ask && !answer && !trouble && !screen.isEarly)) return;
-  const wanted = needs(overview, held.alarms, held.before);
+  const wanted = needs(overview);
   const name = overview.cluster.name;
   top(at('top'), { cluster: name, place }, go);
-  show(at('lost'), answer && trouble && make('p', {}, `Parts of this screen are out of date: ${trouble.message}`));
-  const isEmpty = trouble && !answer && !screen.isEarly;
-  show(at('main'), isEmpty ? unknown(trouble) : screen.draw({ ...withSelected(screen, place), alarms: held.alarms, answer, trouble, place, wanted, redraw: draw, width: at('main').clientWidth }));
+  show(at('lost'), answer && trouble && make('p', {}, `Parts of this screen are out of date: ${trouble.message}`),
+    place.chosenAt !== place.at && make('p', {}, `This screen shows the present, not ${moment(place.chosenAt)}. `, make('a', { href: link({ at: null }) }, 'Back to now')));
+  const isEmpty = screen.ask && trouble && !answer && !screen.isEarly;
+  show(at('main'), isEmpty ? unknown(trouble) : screen.draw({ ...withSelected(screen, place), alarms: overview.alarms, answer, trouble, place, wanted, redraw: draw, width: at('main').clientWidth }));
   show(at('foot'), make('span', {}, `${overview.answered_by} answered at ${new Date(overview.time).toLocaleTimeString([], { hour12: false })}`),
     make('span', {}, 'Keys: / find, j k move, Enter open, Esc back'),
     make('span', {}, '± is the standard uncertainty. Without a calibration, it lacks any error that the sensors share'));
   at('time').hidden = !hasPast(place.screen);
   drawTimeBar(false);
   document.title = (wanted.length ? `(${wanted.length}) ` : '') + name;
-  at('icon').href = icon(wanted.length ? 'bad' : held.alarms.alarms.some(({ state }) => state === 'waiting') ? 'warn' : 'good');
+  at('icon').href = icon(wanted.length ? 'bad' : overview.alarms.alarms.some(({ state }) => state === 'waiting') ? 'warn' : 'good');
   document.documentElement.classList.remove('old');
   if (held.failure) fade(held.failure);
 }
@@ -176,11 +180,18 @@ function drawTimeBar(isOld) {
   timeBar(at('time'), { events, place, now: place.at == null ? Date.parse(time) : gatewayNow(), isOld }, go);
 }
 
-/** Shows another address, without a step of the browser's history for each letter or each pixel. */
-function go(address) {
-  history.replaceState(null, '', address);
+/** Shows another address. The browser's history gets no step for each letter or each pixel, but only if `isStep`. */
+function go(address, isStep) {
+  if (isStep) history.pushState(null, '', address);
+  else history.replaceState(null, '', address);
   draw();
   look();
+}
+
+function fail(error) {
+  held.failure = error;
+  if (held.overview) draw();
+  else fade(error);
 }
 
 function refuse(error) {
@@ -242,16 +253,17 @@ if (location.pathname.endsWith('/login')) {
   listenToSilences(draw);
   addEventListener('hashchange', ({ oldURL, newURL }) => {
     if (oldURL.split('?')[0] !== newURL.split('?')[0]) scrollTo(0, 0);
+    // A form that is opened again must not show the rule as it was before.
+    if (SCREENS[read().screen]?.every === Infinity) held.answerOf = null;
     if (document.activeElement?.id !== 'find') at('main').focus({ preventScroll: true });
     draw();
     look();
   });
   addEventListener('resize', draw);
   document.addEventListener('input', event => event.target.closest('.try') && draw());
-  listenToActions(async () => {
+  listenToActions(() => {
     held.due = 0;
-    await askAlarms(ALARMS_MS, true);
-    look();
+    look('current');
   });
   document.addEventListener('submit', event => event.preventDefault());
   document.querySelector('.skip').addEventListener('click', event => {

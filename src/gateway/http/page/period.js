@@ -56,13 +56,15 @@ export function listenToPeriod(go, draw) {
     if (!wanted) return;
     const { sensors, listed } = JSON.parse(wanted);
     const { hash } = location;
+    const period = periodOf(read());
+    if (period.from >= period.to) return notify('download', 'bad', 'No download: the period ends before it begins.');
     /** @param {string} text */
     const report = text => {
       status = { hash, text };
       draw();
     };
     report('Downloading…');
-    const lacks = await download(sensors, listed, periodOf(read())).catch(error => notify('download', 'bad', `No download: ${error.message}`));
+    const lacks = await download(sensors, listed, period).catch(error => notify('download', 'bad', `No download: ${error.message}`));
     if (lacks?.length) notify('download', 'warn', lacks.join(' '));
     report('');
   });

@@ -6,6 +6,7 @@ import { askEventsOf, fromEstimates, fromEvents, isAboutRoom } from './annotatio
 import { ask } from './ask.js';
 import { boundsOf, chart, sketch } from './chart.js';
 import { breakable, make } from './dom.js';
+import { isCompared } from './dots.js';
 import { gapNotes, outageMark, withHoles } from './gaps.js';
 import { askHistory, extremes, onGrid, selectSensor } from './history.js';
 import { isAutomatic, rejection, spotOf, titleOf } from './names.js';
@@ -43,7 +44,7 @@ export async function askPast(row, place, overview) {
   const gaps = fused.gaps ?? [];
   const outages = (fused.outages ?? []).filter(one => one.quantity === row.quantity && one.region === (row.region ?? null));
   const drawn = await Promise.all(sensors.map(async sensor => {
-    const { rows, ...flags } = await askHistory(selectSensor(keyOf(sensor)), { from: Date.parse(fused.since), to: grid.to }, step);
+    const { rows, ...flags } = await askHistory({ ...selectSensor(keyOf(sensor)), ...(row.unit && { unit: row.unit }) }, { from: Date.parse(fused.since), to: grid.to }, step);
     const values = withHoles(onGrid(grid, rows.filter(isOwn), one => one.value), grid, gaps.filter(gap => gap.sensor === keyOf(sensor)));
     return { name: spotOf(row)(sensor), ...flags, isWrong: sensor.isWrong, values };
   }));
@@ -130,11 +131,11 @@ function table(row, overview) {
   const signed = off => `${off > 0 ? '+' : ''}${number(off, sigma)}`;
   const line = ({ node, channel, value: says, weight, off, reason, time }) => {
     const fault = time ? `offline${isKnown(time) ? `, last reading ${ageOf(time, overview)} ago` : ''}` : reason && `rejected: ${rejection(reason)}`;
-    const distance = time || row.old ? null : off ?? (says == null || row.value == null ? null : says - row.value);
+    const distance = time || row.old || !isCompared(row) ? null : off ?? (says == null || row.value == null ? null : says - row.value);
     return make('tr', { 'data-key': `${node}:${channel}`, title: channel },
       cell([make('a', { href: sensorLink({ node, channel }) }, breakable(spot({ node, channel }))), make('small', {}, node), fault && make('small', { class: 'warn' }, fault)], 'name'),
       cell(node, 'wide soft'), cell(says == null ? '–' : number(says, sigma) + unit(row), time ? 'right gone' : 'right'), cell(distance == null ? '–' : signed(distance), 'right'),
-      cell(fault ? '–' : `${Math.round(weight * 100)} %`, 'right'), cell(fault ?? 'used', `wide ${fault ? 'warn' : 'soft'}`));
+      cell(fault || !isCompared(row) ? '–' : `${Math.round(weight * 100)} %`, 'right'), cell(fault ?? 'used', `wide ${fault ? 'warn' : 'soft'}`));
   };
   const { offline, rejected, used } = sensorsOf(row);
   const rows = [...offline, ...rejected, ...used];

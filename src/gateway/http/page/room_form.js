@@ -1,12 +1,13 @@
 // Adds or edits a room, and lists the sensors that match while its patterns are typed.
 
-/** @import { GroupKeys, Member, Place } from './types.js' */
+/** @import { GroupKeys, Member, Overview, Place } from './types.js' */
 import { ask } from './ask.js';
 import { make } from './dom.js';
 import { draft, field } from './form.js';
+import { regionNames } from './names.js';
 import { link } from './place.js';
 import { askRules, changedKeys, saveButton } from './rules.js';
-import { Count, list } from './words.js';
+import { Count } from './words.js';
 
 const TYPING_PAUSE_MS = 200;
 const LISTED_MAX = 40;
@@ -15,8 +16,8 @@ const LISTED_MAX = 40;
 let preview = {};
 addEventListener('hashchange', () => (preview = {}));
 
-/** @type {(query: string, redraw: () => void) => unknown} */
-function matches(query, redraw) {
+/** @type {(query: string, overview: Overview, redraw: () => void) => unknown} */
+function matches(query, overview, redraw) {
   if (preview.query !== query) {
     const current = (preview = { query });
     setTimeout(async () => {
@@ -28,7 +29,7 @@ function matches(query, redraw) {
   const { members, silent = [], error } = preview;
   if (!members) return make('p', { class: error ? 'bad' : 'soft' }, error ?? 'Searching…');
   return [
-    make('p', { class: members.length ? 'good' : 'warn' }, `${Count(members.length, 'sensor matches', 'sensors match')}.`, silent.length > 0 && ` No answer from ${list(silent)}.`),
+    make('p', { class: members.length ? 'good' : 'warn' }, `${Count(members.length, 'sensor matches', 'sensors match')}.`, silent.length > 0 && ` No answer from ${regionNames(silent, overview)}.`),
     make('ul', {}, members.slice(0, LISTED_MAX).map(({ node, channel }) => make('li', {}, channel, make('span', { class: 'soft' }, ` on ${node}`))),
       members.length > LISTED_MAX && make('li', {}, `and ${members.length - LISTED_MAX} more`)),
   ];
@@ -49,24 +50,30 @@ export async function askRoomForm({ of: [room, region] }) {
   return { saved: named(members.find(({ group }) => group === room)?.rule) };
 }
 
-/** @param {{ answer: { saved?: GroupKeys }, place: Place, redraw: () => void }} view */
-export function roomForm({ answer: { saved }, place, redraw }) {
+/** @param {{ answer: { saved?: GroupKeys }, overview: Overview, place: Place, redraw: () => void }} view */
+export function roomForm({ answer: { saved }, overview, place, redraw }) {
   const back = link({ screen: 'rooms' });
   if (place.of.length && !saved) return [make('h1', {}, 'This room has no rule of its own.'), make('p', {}, make('a', { href: back }, 'See the rules of all rooms'))];
   const values = draft({ name: saved?.name, label: saved?.label, channels: saved?.channels.join(', '), nodes: saved?.nodes?.join(', ') });
   const [channels, nodes] = [values.channels, values.nodes].map(text => text.split(',').map(part => part.trim()).filter(Boolean));
   const keys = { name: saved?.name ?? values.name.trim(), regions: saved?.regions, ...changedKeys({ label: values.label.trim() || null, channels, nodes }, saved) };
-  const query = new URLSearchParams({ channels: channels.join(), nodes: nodes.join() });
+  const query = new URLSearchParams({ channels: channels.join(), nodes: nodes.join(), regions: saved?.regions?.join() ?? '' });
+  const matched = channels.length > 0 && matches(String(query), overview, redraw);
+  const question = preview.silent?.length ? `No answer from ${regionNames(preview.silent, overview)}: the room arrives there when the link is back. Save it anyway?`
+    : preview.members?.length === 0 ? 'No sensor matches now. Save it anyway?' : undefined;
+  const isPending = Boolean(matched) && !preview.members && !preview.error;
+  const isShared = saved && overview.regions.length > 1 && saved.regions?.length !== 1;
   return [
     make('h1', {}, saved ? `Edit “${saved.name}”` : 'Add a room'),
     saved && saved.name !== place.of[0] && make('p', { class: 'sum' }, `This rule makes “${place.of[0]}” and the rooms like it. A change applies to all of them.`),
+    isShared && make('p', { class: 'sum' }, `A change applies in ${saved.regions ? regionNames(saved.regions, overview) : 'all regions'}.`),
     make('form', { class: 'editor', 'data-key': place.hash },
       make('div', { class: 'row' }, !saved && field('Name', 'name', values, { required: true }), field('Label (optional)', 'label', values)),
       field('Sensors', 'channels', values, { required: true, placeholder: 'cold/*/temp, probe/temp' }),
       make('p', { class: 'soft' }, 'Channels, separated by commas. * is any text between two slashes, and ** is any number of such parts.',
-        saved?.regions && ` Only sensors in ${list(saved.regions)} count.`),
-      make('div', { class: 'matches', role: 'status', tabindex: 0 }, channels.length > 0 && matches(String(query), redraw)),
+        saved?.regions && ` Only sensors in ${regionNames(saved.regions, overview)} count.`),
+      make('div', { class: 'matches', role: 'status', tabindex: 0 }, matched),
       field('Only on these gateways (optional)', 'nodes', values),
-      make('div', { class: 'buttons' }, saveButton('Save', { table: 'fusion.group', keys, create: !saved }, back), make('a', { class: 'button', href: back }, 'Cancel'))),
+      make('div', { class: 'buttons' }, saveButton('Save', { table: 'fusion.group', keys, create: !saved }, { next: back, question, disabled: isPending }), make('a', { class: 'button', href: back }, 'Cancel'))),
   ];
 }

@@ -20,9 +20,9 @@ export const askWatched = () => ask('v1/rules/effective?watches=true');
  */
 export const changedKeys = (keys, saved = {}) => Object.fromEntries(Object.entries(keys).filter(([name, value]) => String(value ?? '') !== String(saved[name] ?? '')));
 
-/** @type {(label: string, body: { table: string, keys: RuleKeys, create?: boolean }, next?: string) => Element} */
-export const saveButton = (label, body, next) =>
-  button(label, { method: 'PATCH', path: 'v1/rules', body, next, done: `Saved “${body.keys.name}”.`, failed: 'Not saved' }, { type: 'submit', class: 'primary' });
+/** @type {(label: string, body: { table: string, keys: RuleKeys, create?: boolean }, options?: { next?: string, question?: string, disabled?: boolean }) => Element} */
+export const saveButton = (label, body, { next, question, disabled } = {}) =>
+  button(label, { method: 'PATCH', path: 'v1/rules', body, next, question, done: `Saved “${body.keys.name}”.`, failed: 'Not saved' }, { type: 'submit', class: 'primary', disabled });
 
 /** @type {(table: string, rule: Rule<RuleKeys>, consequence?: string) => Element | null} */
 export function deleteButton(table, { keys: { name, regions }, agreed, in_file: isInFile }, consequence = '') {

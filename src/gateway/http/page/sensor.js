@@ -3,7 +3,7 @@
 /** @import { Alarm, Alarms, Overview, Reading } from './types.js' */
 import { whyStopped } from './age.js';
 import { ring } from './alarms.js';
-import { ask } from './ask.js';
+import { askReadings } from './ask.js';
 import { askBaselines, baselines } from './baselines.js';
 import { askCalibrations, calibrations } from './calibrations.js';
 import { chart, emptyChart } from './chart.js';
@@ -14,7 +14,7 @@ import { periodBar, periodOf } from './period.js';
 import { keyOf, link } from './place.js';
 import { askSensorRooms, sensorRooms } from './sensor_rooms.js';
 import { cell, head } from './table.js';
-import { number, span, sure, unit, zone } from './words.js';
+import { clock, number, span, sure, unit, zone } from './words.js';
 
 /** @typedef {import('./history.js').Row} Row */
 /** @typedef {import('./period.js').Place & { of: string[] }} Place */
@@ -39,7 +39,7 @@ export async function askSensor(place, overview) {
   const histories = from < to ? place.of.slice(0, COMPARED_MAX).map(key => askHistory(selectSensor(key), grid, step)) : [];
   const keys = place.of.slice(0, COMPARED_MAX);
   const rooms = Promise.all(keys.map(key => askSensorRooms(key, grid, overview).catch(() => null)));
-  const [{ readings }, records, diagnoses, ...past] = await Promise.all([ask('v1/readings'), askCalibrations(keys), askBaselines(keys), ...histories]);
+  const [{ readings }, records, diagnoses, ...past] = await Promise.all([askReadings(place), askCalibrations(keys), askBaselines(keys), ...histories]);
   /** @type {(Row & Reading & { age_ms: number })[]} */
   const latest = readings;
   return { grid, latest, records, diagnoses, past, rooms: await rooms };
@@ -49,17 +49,16 @@ export async function askSensor(place, overview) {
 export function sensor({ answer, trouble, place, alarms, overview }) {
   const keys = place.of.slice(0, COMPARED_MAX);
   const active = alarms.alarms.filter(alarm => alarm.state !== 'over' && keys.includes(alarm.sensor ?? ''));
-  const isOffline = (/** @type {string} */ key) => answer?.latest.some(row => keyOf(row) === key && row.stopped === 'offline');
   const waiting = trouble ? `The history is not available: ${trouble.message}` : 'Loading the history…';
   return [
     make('p', {}, make('a', { class: 'plain back', href: link({ screen: 'sensors' }) }, '← Sensors')),
     make('div', { class: 'title' }, make('h1', {}, keys.length === 1 ? breakable(keys[0]) : `${keys.length} sensors compared`),
       keys.length === 1 && make('a', { class: 'button', href: link({ screen: 'new-alarm', of: ['sensor', keys[0]] }) }, 'Add an alarm')),
-    make('div', {}, answer?.rooms.map((rooms, index) => make('p', {}, keys.length > 1 && `${keys[index]}: `, place.at != null && 'Now: ', sensorRooms(rooms, isOffline(keys[index]))))),
+    make('div', {}, answer?.rooms.map((rooms, index) => make('p', {}, keys.length > 1 && `${keys[index]}: `, place.at != null && 'Now: ', sensorRooms(rooms)))),
     make('div', {}, active.length > 0 && make('ul', { class: 'needs' }, active.map(alarm => need(ring(alarm, overview))))),
     periodBar(place, keys.map(key => selectSensor(key))),
     make('div', {}, answer ? charts(answer, keys, active) : make('p', { class: 'chart soft' }, waiting)),
-    answer && table(keys, answer),
+    answer && table(keys, answer, overview),
     answer && baselines(answer.diagnoses),
     answer && calibrations(answer.records),
     answer && keys.length < COMPARED_MAX && others(keys, answer),
@@ -88,18 +87,18 @@ function charts({ grid, past, rooms }, keys, active) {
   ];
 }
 
-/** @type {(keys: string[], answer: Answer) => Element} */
-function table(keys, { latest, rooms }) {
+/** @type {(keys: string[], answer: Answer, overview: Overview) => Element} */
+function table(keys, { latest, rooms }, overview) {
   const rows = keys.map((key, index) => {
     const row = latest.find(row => keyOf(row) === key);
-    const isRejected = rooms[index]?.rooms.some(({ part }) => part.reason);
+    const isRejected = overview.past ? overview.rooms.some(room => room.rejected.some(part => keyOf(part) === key)) : rooms[index]?.rooms.some(({ part }) => part.reason);
     const state = !row ? 'no latest reading' : whyStopped(row) ?? row.note ?? (isRejected ? 'rejected' : row.quality);
     const remove = keys.length > 1 && make('a', { href: link({ of: keys.filter(other => other !== key) }), 'aria-label': `Remove ${key}` }, 'remove');
     return make('tr', { 'data-key': key }, cell([make('span', { class: `swatch series-${index}` }), breakable(key), ' ', remove, row?.stopped && make('small', { class: 'warn' }, state)], 'name'),
       cell(row ? number(row.value, row.sigma) + sure(row) + unit(row) : '–', row?.stopped ? 'right gone' : 'right'),
       cell(row ? span(row.age_ms) : '–', 'right soft'), cell(state, row?.stopped === 'offline' ? 'wide warn' : 'wide soft'));
   });
-  return make('table', {}, head([['Sensor'], ['Latest', 'right'], ['Age', 'right'], ['State', 'wide']]), make('tbody', {}, rows));
+  return make('table', {}, head([['Sensor'], [overview.past ? `At ${clock(overview.time)}` : 'Latest', 'right'], ['Age', 'right'], ['State', 'wide']]), make('tbody', {}, rows));
 }
 
 /** @type {(keys: string[], answer: Answer) => Element} */

@@ -36,15 +36,15 @@ export async function askSensorRooms(key, { from, to }, overview) {
   return { members, rooms, annotations, isPartial: !events || !past };
 }
 
-/** @type {(found: Awaited<ReturnType<typeof askSensorRooms>> | null, isOffline?: boolean) => unknown} */
-export function sensorRooms(found, isOffline) {
+/** @type {(found: Awaited<ReturnType<typeof askSensorRooms>> | null) => unknown} */
+export function sensorRooms(found) {
   if (!found) return make('span', { class: 'warn' }, 'Its room is not available.');
   if (!found.rooms.length && found.members.length) return `In ${found.members.map(member => member.group).join(', ')}.`;
   if (!found.rooms.length) return ['It is in no ', make('a', { href: link({ screen: 'rooms' }) }, 'room'), '.'];
   return found.rooms.map(({ room, part: { reason, value, weight } }) => {
     const off = reason && value != null && room.value != null ? value - room.value : 0;
     const distance = off ? ` (${number(Math.abs(off), room.sigma)}${unit(room)} ${off > 0 ? 'above' : 'below'} the estimate)` : '';
-    const problem = isOffline ? 'it is offline. ' : reason ? `it is rejected: ${rejection(reason)}${distance}. ` : room.status === 'inconsistent' && 'the sensors contradict each other. ';
-    return ['In ', make('a', { href: roomLink(room) }, nameOf(room)), ' ', problem ? make('b', { class: 'warn' }, problem) : `it has a weight of ${Math.round(weight * 100)} %. `];
+    const problem = reason === 'stale' ? 'it is offline. ' : reason ? `it is rejected: ${rejection(reason)}${distance}. ` : room.status === 'inconsistent' && 'the sensors contradict each other. ';
+    return ['In ', make('a', { href: roomLink(room) }, nameOf(room)), ' ', problem ? make('b', { class: 'warn' }, problem) : weight > 0 ? `it has a weight of ${Math.round(weight * 100)} %. ` : 'it is used. '];
   });
 }

@@ -4,7 +4,7 @@
 import { button, endSilence } from './actions.js';
 import { gatewayNow } from './age.js';
 import { make } from './dom.js';
-import { regionName } from './names.js';
+import { literal, regionName } from './names.js';
 
 const HOURS = { '1 hour': 1, '8 hours': 8, '1 day': 24, '7 days': 168 };
 
@@ -13,9 +13,6 @@ const HOURS = { '1 hour': 1, '8 hours': 8, '1 day': 24, '7 days': 168 };
  * @type {Map<string, string>}
  */
 const chosen = new Map();
-
-/** @param {string} name */
-const literal = name => name.replace(/[[*?]/g, '[$&]');
 
 /**
  * The silences that were made for just this rule.

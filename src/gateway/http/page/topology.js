@@ -36,7 +36,7 @@ const label = (kind, [x, y], text) => make('text', { class: `below ${kind}`, x, 
 const cut = (text, most) => (text.length > most ? `${text.slice(0, most / 2 - 1)}…${text.slice(-most / 2)}` : text);
 
 /** @type {(overview: Cluster, width: number, selected?: string) => unknown} */
-export function topology({ gateways, regions, top_leader: top, checkpoint, saved }, width, selected) {
+export function topology({ gateways, regions, top_leader: top, checkpoint, saved, past }, width, selected) {
   const [gapX, gapY] = regions.length > 1 ? [GAP_X, GAP_Y] : [0, 0];
   const columns = Math.max(1, Math.min(regions.length, Math.floor(width / (WIDTH_MIN + gapX))));
   const wide = Math.min(WIDTH_MAX, width / columns - gapX);
@@ -64,10 +64,10 @@ export function topology({ gateways, regions, top_leader: top, checkpoint, saved
     return { frame: frame(region, [x, y], wide), nodes };
   });
 
-  const summary = regions.map(region => `${region.label ?? region.id}: ${STATES[region.state] ?? `${region.leader} leads`}`).join('; ');
+  const summary = regions.map(region => `${region.label ?? region.id}: ${STATES[region.state] ?? (region.leader ? `${region.leader} leads` : 'its leader is not known')}`).join('; ');
   const newest = saved ? `global checkpoint ${checkpoint ? `${checkpoint} ` : ''}at ${clock(saved)}` : 'no global checkpoint';
   return [
-    regions.length > 1 && make('p', { class: 'top-level' }, make('b', {}, top ? `top-level leader ${top}` : 'no top-level leader'), `, ${newest}`),
+    regions.length > 1 && make('p', { class: 'top-level' }, make('b', {}, top ? `top-level leader ${top}` : `no top-level leader${past ? ' on record' : ''}`), (saved || !past) && `, ${newest}`),
     make('svg', { class: 'topology', width: columns * (wide + gapX), height: Math.ceil(regions.length / columns) * (HEIGHT + gapY), role: 'group', 'aria-label': summary },
       make('g', {}, boxes.map(box => box.frame)), make('g', {}, edges(positions, new Set(gateways.filter(({ liveness }) => liveness === 'alive').map(({ id }) => id)), selected)),
       make('g', {}, boxes.map(box => box.nodes))),

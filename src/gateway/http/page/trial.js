@@ -4,6 +4,7 @@
 import { ask } from './ask.js';
 import { make } from './dom.js';
 import { NUMERIC, parseNumber } from './form.js';
+import { selectorOf } from './names.js';
 import { link } from './place.js';
 import { list, moment, number, unit } from './words.js';
 
@@ -32,7 +33,7 @@ function typed() {
  */
 export function trial(row, overview, period, redraw) {
   const limit = typed();
-  if (limit) request(ruleText(row, limit), period, redraw);
+  if (limit) request(ruleText({ ...row, ...selectorOf(row, overview) }, limit), period, redraw);
   else latest = { key: '' };
   /** @type {(name: string, label: string) => Element} */
   const field = (name, label) => make('input', { id: `limit-${name}`, ...NUMERIC, 'aria-label': label });

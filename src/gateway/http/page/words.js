@@ -2,17 +2,17 @@
 
 const NUMBERS = ['No', 'One', 'Two', 'Three', 'Four', 'Five', 'Six', 'Seven', 'Eight', 'Nine'];
 /** What lies beyond is written with a power of ten. */
-const [SMALL, LARGE] = [1e-4, 1e9];
+const [SMALL, LARGE] = [1e-4, 1e12];
 
 /** Uses the typographic minus sign. A number that was rounded to zero has no sign. */
 const minus = text => text.replace('-', Number(text) === 0 ? '' : '−');
 
-/** A number with six digits, or as many as its uncertainty gives a meaning. */
+/** A number with as many digits as its uncertainty gives a meaning. Without one it has six, and a meter keeps two decimals. */
 export function number(value, sigma) {
   if (value == null) return '–';
   const size = Math.max(Math.abs(value), sigma || 0);
   if (size >= LARGE || (size > 0 && size < SMALL)) return minus(value.toExponential(2));
-  return minus(sigma > 0 ? value.toFixed(decimals(sigma)) : String(Number(value.toPrecision(6))));
+  return minus(sigma > 0 ? value.toFixed(decimals(sigma)) : String(Number(size < 1e4 ? value.toPrecision(6) : value.toFixed(2))));
 }
 
 /** Places behind the point that an uncertainty leaves a meaning: down to its first digit, or the second if the first is 1. */
@@ -45,6 +45,13 @@ export const date = time => new Date(time).toLocaleDateString([], { day: 'numeri
 
 /** The time of today, or with its date. */
 export const moment = time => (day(time) === day(Date.now()) ? clock(time) : `${date(time)} ${clock(time)}`);
+
+/** `from 13:46 to 14:00`, with both dates unless both are today. */
+export function period(from, to) {
+  const isToday = [from, to].every(time => day(time) === day(Date.now()));
+  const [start, end] = [from, to].map(time => (isToday ? clock(time) : `${date(time)} ${clock(time)}`));
+  return `from ${start} to ${end}`;
+}
 
 /** `a, b and c`. */
 export const list = parts => [parts.slice(0, -1).join(', '), parts.at(-1)].filter(Boolean).join(' and ');

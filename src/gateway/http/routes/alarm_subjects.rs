@@ -3,21 +3,24 @@
 use serde_json::{Map, Value};
 
 use crate::api::effective_rules::Watched;
-use crate::api::model::{EstimateRow, ReadingRow};
+use crate::api::model::{EstimateRow, ReadingRow, Readings};
 use crate::fusion::EstimateFilter;
 use crate::http::error::Failure;
 use crate::http::routes::{fuse, readings};
 use crate::http::state::Api;
 use crate::names::{Names, PrefixIndex};
+use crate::status::members;
+use crate::status::regions::is_answering;
 use sensorctl_core::alarm::about::About;
 use sensorctl_core::alarm::rule::Rule;
 use sensorctl_core::alarm::silence::Silence;
+use sensorctl_core::id::RegionId;
 use sensorctl_core::ledger::rules::{ALARM, Table};
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::view::View;
 
 /// Maximum number of subjects that are named for one alarm.
-const NAMED_MAX: usize = 5;
+pub(super) const NAMED_MAX: usize = 5;
 /// The keys of an alarm that decide what it watches.
 const KEYS: [&str; 9] = ["name", "group", "sensor", "gateway", "region", "quantity", "above", "below", "when"];
 
@@ -25,16 +28,29 @@ const KEYS: [&str; 9] = ["name", "group", "sensor", "gateway", "region", "quanti
 pub(super) struct Subjects {
     readings: Vec<ReadingRow>,
     estimates: Vec<EstimateRow>,
+    /// The regions that were asked for their readings, and did not answer.
+    silent: Vec<String>,
     view: View,
     by_channel: PrefixIndex,
     by_group: PrefixIndex,
 }
 
 /// One thing that an alarm watches.
-struct Subject<'a> {
-    name: String,
+pub(super) struct Subject<'a> {
+    pub name: String,
     region: &'a str,
     about: About,
+    /// `None` for a gateway or a region.
+    pub measured: Option<Measured<'a>>,
+}
+
+/// What a sensor or a room measures.
+#[derive(Clone, Copy)]
+pub(super) struct Measured<'a> {
+    /// `None` if it has no current one.
+    pub value: Option<f64>,
+    pub sigma: Option<f64>,
+    pub unit: Option<&'a str>,
 }
 
 impl Subjects {
@@ -42,11 +58,14 @@ impl Subjects {
         let all = EstimateFilter::default();
         let (readings, estimates) =
             tokio::join!(readings::latest(api, readings::parse_pattern(None)?, false), fuse::latest(api, &all, false));
-        let (readings, estimates) = (readings?.readings, estimates?.estimates);
+        let Readings { readings, forwarded, .. } = readings?;
+        let estimates = estimates?.estimates;
+        let silent = forwarded.into_iter().filter(|asked| asked.node.is_none()).map(|asked| asked.region).collect();
+        let view = api.node.inspect(members::view).await?;
 
         let by_channel = PrefixIndex::new(readings.iter().map(|row| &row.channel));
         let by_group = PrefixIndex::new(estimates.iter().map(|row| &row.group));
-        Ok(Self { readings, estimates, view: api.node.view().await?, by_channel, by_group })
+        Ok(Self { readings, estimates, silent, view, by_channel, by_group })
     }
 
     /// Replaces a word or a label in these alarms by the pattern or room that it stands for. Returns a note for each.
@@ -101,12 +120,26 @@ impl Subjects {
         is_for_all || self.of_alarm(keys).iter().any(covers)
     }
 
-    fn of_alarm(&self, keys: &Map<String, Value>) -> Vec<Subject<'_>> {
-        let known = keys.iter().filter(|(key, _)| KEYS.contains(&key.as_str()));
+    /// The regions in which the alarm with these keys would watch sensors, and which do not answer.
+    pub(super) fn silent_regions(&self, keys: &Map<String, Value>) -> Vec<RegionId> {
+        let text = |key: &str| keys.get(key).and_then(Value::as_str);
+        let pattern = text("sensor").and_then(|text| Pattern::parse(text).ok());
+        let gateway = pattern.as_ref().and_then(Pattern::only_node);
+        let home = self.view.members.iter().find(|member| Some(member.node.as_str()) == gateway);
+
+        let regions = self.view.regions.iter().map(|region| &region.id).filter(|id| {
+            let is_silent = self.silent.iter().any(|name| name == id.as_str()) || !is_answering(&self.view, id);
+            is_silent && applies_in(keys, id.as_str()) && home.is_none_or(|home| home.region == **id)
+        });
+        if text("group").or(text("sensor")).is_some() { regions.cloned().collect() } else { Vec::new() }
+    }
+
+    /// The subjects of the alarm with these keys; none if the keys are no valid rule.
+    pub(super) fn of_alarm(&self, keys: &Map<String, Value>) -> Vec<Subject<'_>> {
+        let known = keys.iter().filter(|(key, value)| KEYS.contains(&key.as_str()) && !value.is_null());
         let rule = serde_json::from_value::<Rule>(known.map(|(key, value)| (key.clone(), value.clone())).collect());
         let Some(rule) = rule.ok().and_then(|rule| rule.check().ok()) else { return Vec::new() };
-        let regions = keys.get("regions").and_then(Value::as_array).filter(|regions| !regions.is_empty());
-        let applies_in = |region: &str| regions.is_none_or(|regions| regions.iter().any(|listed| listed == region));
+        let applies_in = |region: &str| applies_in(keys, region);
 
         let mut found = Vec::new();
         if let Some(pattern) = rule.rule().sensor.as_deref().and_then(|text| Pattern::parse(text).ok()) {
@@ -115,7 +148,10 @@ impl Subjects {
             let rows = rows.filter(|row| pattern.matches(&row.region, &row.node, &row.channel));
             found.extend(rows.filter(|row| applies_in(&row.region)).map(|row| {
                 let name = format!("{}:{}", row.node, row.channel);
-                Subject { about: About { sensor: Some(name.clone()), ..About::default() }, region: &row.region, name }
+                let about = About { sensor: Some(name.clone()), ..About::default() };
+                let value = if row.stopped.is_some() { None } else { row.value };
+                let measured = Some(Measured { value, sigma: row.sigma, unit: row.unit.as_deref() });
+                Subject { about, region: &row.region, name, measured }
             }));
         } else if let Some(glob) = &rule.rule().group {
             let rows = self.by_group.candidates(glob).into_iter().map(|index| &self.estimates[index]);
@@ -128,6 +164,7 @@ impl Subjects {
                 name: self.name_of(row),
                 region: row.region.as_deref().unwrap_or_default(),
                 about: About { group: Some(row.group.clone()), ..About::default() },
+                measured: Some(Measured { value: row.value, sigma: row.sigma, unit: row.unit.as_deref() }),
             }));
         } else {
             let gateways = self.view.members.iter().filter(|member| applies_in(member.region.as_str()));
@@ -139,7 +176,7 @@ impl Subjects {
             let watched = gateways.chain(regions).filter(|(region, about)| rule.matches(region, about));
             found.extend(watched.filter_map(|(region, about)| {
                 let name = about.gateway.as_ref().or(about.other_region.as_ref())?.clone();
-                Some(Subject { name, region: region.as_str(), about })
+                Some(Subject { name, region: region.as_str(), about, measured: None })
             }));
         }
         found
@@ -149,9 +186,16 @@ impl Subjects {
     fn name_of(&self, row: &EstimateRow) -> String {
         match &row.region {
             Some(region) if self.view.regions.len() > 1 && *region != row.group => {
+                let known = self.view.regions.iter().find(|known| known.id.as_str() == region);
+                let region = known.and_then(|known| known.label.as_ref()).unwrap_or(region);
                 format!("{} of {} in {region}", row.quantity, row.group)
             }
             _ => format!("{} of {}", row.quantity, row.group),
         }
     }
+}
+
+fn applies_in(keys: &Map<String, Value>, region: &str) -> bool {
+    let regions = keys.get("regions").and_then(Value::as_array).filter(|regions| !regions.is_empty());
+    regions.is_none_or(|regions| regions.iter().any(|listed| listed == region))
 }

@@ -17,18 +17,23 @@ use crate::api::rules::SilenceRow;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
+use crate::http::region_cache::OtherRegions;
 use crate::http::remote::polling::{self, Poll};
-use crate::http::remote::regions::Survey;
+use crate::http::remote::regions::{Region, Survey};
 use crate::http::remote::{self, regions};
 use crate::http::routes::commands;
 use crate::http::routes::rule_changes::ActorQuery;
+use crate::http::shared_request;
 use crate::http::state::Api;
+use crate::status::last_known;
+use crate::status::ringing::Firing;
 use sensorctl_core::alarm::about::Cause;
 use sensorctl_core::alarm::rule::Checked;
 use sensorctl_core::alarm::silence::Silence;
 use sensorctl_core::alarm::state::{Alarm, HANDLE_BIT, State as Ring};
 use sensorctl_core::event::Command;
 use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::ledger::rules::ALARM;
 use sensorctl_core::message::uplink::BATCH_INTERVAL;
 use sensorctl_core::node::Node;
 use sensorctl_core::time::Now;
@@ -57,34 +62,94 @@ pub(super) async fn list(
     Query(AlarmsQuery { here, cached }): Query<AlarmsQuery>,
 ) -> Result<Json<AlarmList>, Failure> {
     let view = api.node.view().await?;
-    let mut list = as_known_here(&api, &view).await?;
-
-    if !here {
-        let (of_leader, others) = tokio::join!(from_leader(&api, &view), of_other_regions(&api, &view, cached));
-        if let Some(of_leader) = of_leader {
-            list.alarms = of_leader.alarms;
-            list.omitted = of_leader.omitted;
-        }
-
-        let others = others?;
-        list.alarms.extend(others.alarms);
-        list.omitted = list.omitted.saturating_add(others.omitted);
-        list.rules = list.rules.max(others.rules);
-        list.silent = others.silent;
-        api.ringing_groups.note(&list);
+    if here {
+        let mut list = as_known_here(&api, &view).await?;
+        sort(&mut list);
+        return Ok(Json(list));
     }
 
-    list.alarms.sort_by_key(|alarm| (alarm.state != Ring::Ringing, alarm.since.clone()));
-    Ok(Json(list))
+    let (of_leader, others) =
+        tokio::join!(from_leader(&api, &view, TIMEOUT), Box::pin(of_other_regions(&api, &view, cached)));
+    Ok(Json(of_all_regions(&api, &view, of_leader, others?).await?))
 }
 
-/// The alarms of the regions besides this gateway's.
-#[derive(Default)]
-struct OtherRegions {
-    alarms: Vec<AlarmRow>,
-    omitted: u64,
-    rules: usize,
-    silent: Vec<String>,
+/// The list for a page, in about a second. A region that takes longer has its answer to the poll before, or else counts
+/// as silent.
+pub(super) async fn polled(api: &Api, cached: bool) -> Result<AlarmList, Failure> {
+    let view = api.node.view().await?;
+    let request = {
+        let (api, view) = (api.clone(), view.clone());
+        async move {
+            let mut others = Box::pin(of_other_regions(&api, &view, cached));
+            api.node.guard().run_async(others.as_mut()).await.ok()?.ok()
+        }
+    };
+    let shared = if cached { &api.cached_alarms } else { &api.current_alarms };
+
+    let (of_leader, others) = tokio::join!(from_leader(api, &view, shared_request::PATIENCE), shared.answer(request));
+    let others = match others {
+        Some(others) => others,
+        None => none_answers(api, &regions::others(api).await?),
+    };
+    of_all_regions(api, &view, of_leader, others).await
+}
+
+async fn of_all_regions(
+    api: &Api,
+    view: &View,
+    of_leader: Option<AlarmList>,
+    others: OtherRegions,
+) -> Result<AlarmList, Failure> {
+    let mut list = as_known_here(api, view).await?;
+    if let Some(of_leader) = of_leader {
+        list.alarms = of_leader.alarms;
+        list.omitted = of_leader.omitted;
+    }
+
+    list.alarms.extend(others.alarms);
+    list.omitted = list.omitted.saturating_add(others.omitted);
+    list.rules = list.rules.max(others.rules);
+    list.silent = others.silent;
+    list.last_known = others.last_known;
+
+    if !list.silent.is_empty() {
+        add_last_known(api, &mut list).await?;
+    }
+    if list.rules == 0 {
+        // The only rules may be for a region that does not answer.
+        let agreed = api.node.inspect(|node, _| node.newest_rules().clone()).await?;
+        list.rules = agreed.tables.iter().filter(|table| table.kind == ALARM).count();
+    }
+
+    api.ringing_groups.note(&list);
+    sort(&mut list);
+    Ok(list)
+}
+
+fn sort(list: &mut AlarmList) {
+    list.alarms.sort_by_key(|alarm| (alarm.state != Ring::Ringing, alarm.since.clone()));
+}
+
+/// Adds what this gateway holds of the alarms of silent regions: the incidents of their senders, and the numbers in
+/// their last reports. A site's hub may have added its own already.
+async fn add_last_known(api: &Api, list: &mut AlarmList) -> Result<(), Failure> {
+    let held = api.node.inspect(|node, now| {
+        let view = node.view(now);
+        (node.alarms_of_lost_regions(now.wall), Firing::of(node, &view, &[]).rules, last_known::heard(node, &view, now))
+    });
+    let (incidents, firing, heard) = held.await?;
+
+    for name in list.silent.clone() {
+        let Ok(region) = RegionId::new(&name) else { continue };
+        if let Some(table) = incidents.get(&region)
+            && list.alarms.iter().all(|alarm| alarm.region != name)
+        {
+            list.alarms.extend(table.alarms.iter().map(|alarm| row(alarm, &region, false, true)));
+            list.omitted = list.omitted.saturating_add(table.omitted);
+        }
+        last_known::add(list, &firing, &region, heard.get(&region).copied());
+    }
+    Ok(())
 }
 
 /// The alarms of this region as this gateway knows them.
@@ -113,44 +178,41 @@ async fn as_known_here(api: &Api, view: &View) -> Result<AlarmList, Failure> {
         alarms: rows.collect(),
         omitted: known.omitted,
         silent: Vec::new(),
+        last_known: Vec::new(),
         silences,
     })
 }
 
 /// Only the leader has a region's current values. `None` if that is this gateway, or there is none that answers.
-async fn from_leader(api: &Api, view: &View) -> Option<AlarmList> {
+async fn from_leader(api: &Api, view: &View, timeout: Duration) -> Option<AlarmList> {
     let params = api.node.params();
     let leader = leader_of(view, &params.region).filter(|leader| *leader != params.node)?;
     if api.node.inspect(|node, _| node.are_alarms_unconfirmed()).await.ok()? {
         return None;
     }
 
-    remote::json(api, &leader, &of_own_region(), TIMEOUT).await.ok()
+    remote::json(api, &leader, &of_own_region(), timeout).await.ok()
 }
 
 async fn of_other_regions(api: &Api, view: &View, cached: bool) -> Result<OtherRegions, Failure> {
     let others = regions::others(api).await?;
     if !cached {
         let survey = regions::ask(api, others, regions::PRESENT, TIMEOUT, |_| of_own_region()).await;
-        return Ok(combine(api, survey).await);
+        return Ok(combine(survey));
     }
 
     // The hub hears of a new alarm before a metered site does, and asks each site once for all pages.
     if let Some(hub) = polling::hub_of(api, view) {
         let call = endpoints::ALARMS.with("cached", true);
         let poll = Poll { call, timeout: HUB_TIMEOUT, cache: &api.site_alarms, lifetime };
-        match poll.ask_hub(api, view, &hub).await {
-            Ok(list) => return Ok(without_region(list, &api.node.params().region)),
-            Err(_) => {
-                let open = others.iter().filter(|region| !regions::was_closed(api, &region.id, regions::PRESENT));
-                let silent = open.map(|region| region.id.to_string()).collect();
-                return Ok(OtherRegions { silent, ..OtherRegions::default() });
-            }
-        }
+        return Ok(match poll.ask_hub(api, view, &hub).await {
+            Ok(list) => without_region(list, &api.node.params().region),
+            Err(_) => none_answers(api, &others),
+        });
     }
 
     let poll = Poll { call: of_own_region(), timeout: TIMEOUT, cache: &api.site_alarms, lifetime };
-    Ok(combine(api, poll.ask(api, others).await).await)
+    Ok(combine(poll.ask(api, others).await))
 }
 
 /// For how long a list that has crossed an uplink is reused. The values in its alarms stay as recent as a site's readings.
@@ -164,14 +226,13 @@ fn lifetime(pays_for_traffic: bool, list: &AlarmList) -> Duration {
     }
 }
 
-async fn combine(api: &Api, survey: Survey<AlarmList>) -> OtherRegions {
-    let mut all = OtherRegions { silent: survey.silent_names(), ..OtherRegions::default() };
-    for (region, _) in &survey.silent {
-        let (rows, omitted) = of_lost_region(api, region).await.unwrap_or_default();
-        all.alarms.extend(rows);
-        all.omitted = all.omitted.saturating_add(omitted);
-    }
+fn none_answers(api: &Api, others: &[Region]) -> OtherRegions {
+    let open = others.iter().filter(|region| !regions::was_closed(api, &region.id, regions::PRESENT));
+    OtherRegions { silent: open.map(|region| region.id.to_string()).collect(), ..OtherRegions::default() }
+}
 
+fn combine(survey: Survey<AlarmList>) -> OtherRegions {
+    let mut all = OtherRegions { silent: survey.silent_names(), ..OtherRegions::default() };
     for (_, _, theirs) in survey.answers {
         all.alarms.extend(theirs.alarms);
         all.omitted = all.omitted.saturating_add(theirs.omitted);
@@ -183,7 +244,10 @@ async fn combine(api: &Api, survey: Survey<AlarmList>) -> OtherRegions {
 fn without_region(mut list: AlarmList, own: &RegionId) -> OtherRegions {
     list.alarms.retain(|alarm| alarm.region != own.as_str());
     list.silent.retain(|region| region != own.as_str());
-    OtherRegions { alarms: list.alarms, omitted: list.omitted, rules: list.rules, silent: list.silent }
+    list.last_known.retain(|reported| reported.region != own.as_str());
+
+    let AlarmList { alarms, omitted, rules, silent, last_known, .. } = list;
+    OtherRegions { alarms, omitted, rules, silent, last_known }
 }
 
 /// A region's alarms, from its leader or else from any of its gateways. `None` if none responds.
@@ -256,6 +320,7 @@ fn row(alarm: &Alarm, region: &RegionId, is_alone: bool, unconfirmed: bool) -> A
         severity: alarm.severity.unwrap_or_default(),
         silenced: alarm.silenced,
         unconfirmed,
+        as_of: None,
         ended: alarm.ended,
     }
 }

@@ -15,6 +15,8 @@ use crate::http::routes::alarm_subjects::Subjects;
 use crate::http::routes::readings;
 use crate::http::state::Api;
 use crate::offload::offload;
+use crate::status::members;
+use crate::status::regions::is_answering;
 use crate::status::rules::Reports;
 use sensorctl_core::alarm::config::AlarmConfig;
 use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules};
@@ -122,6 +124,9 @@ pub(super) struct MembersQuery {
     /// The gateways of that group, separated by commas.
     #[serde(default)]
     nodes: String,
+    /// The regions in which that group applies, separated by commas; all if empty.
+    #[serde(default)]
+    regions: String,
 }
 
 pub(super) async fn members(
@@ -142,7 +147,8 @@ pub(super) async fn members(
     let stated: VecMap<_, _> = stated.collect();
 
     let mut members = Vec::new();
-    for row in &latest.readings {
+    let is_wanted = |region: &str| query.regions.is_empty() || query.regions.split(',').any(|name| name == region);
+    for row in latest.readings.iter().filter(|row| is_wanted(&row.region)) {
         let (Ok(node), Ok(channel)) = (NodeId::new(&row.node), Channel::new(&row.channel)) else { continue };
         if rules.excludes(&channel) {
             continue;
@@ -158,7 +164,17 @@ pub(super) async fn members(
         }));
     }
 
-    let silent = latest.forwarded.into_iter().filter(|asked| asked.node.is_none()).map(|asked| asked.region).collect();
+    let mut silent: Vec<String> =
+        latest.forwarded.into_iter().filter(|asked| asked.node.is_none()).map(|asked| asked.region).collect();
+    if query.channels.is_some() {
+        // This gateway may hold the last readings of a region that a new group does not reach.
+        let view = api.node.inspect(members::view).await?;
+        let open = view.regions.iter().filter(|region| !api.keyring.roster().is_region_closed(&region.id));
+        silent.extend(open.filter(|region| !is_answering(&view, &region.id)).map(|region| region.id.to_string()));
+        silent.sort();
+        silent.dedup();
+    }
+    silent.retain(|region| is_wanted(region));
     Ok(Json(GroupMembers { schema: GroupMembers::SCHEMA.into(), members, silent }))
 }
 

@@ -32,6 +32,7 @@ use crate::http::state::Api;
 use crate::spans::Spans;
 use sensorctl_core::fusion::calibration::Record;
 use sensorctl_core::fusion::params::{Rules, SensorRule};
+use sensorctl_core::fusion::units::{Conversion, names_difference};
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::{FAST_MAX, Wall};
 
@@ -64,6 +65,8 @@ pub(super) struct HistoryQuery {
     limit: Option<usize>,
     /// `json`, `csv` for all pages in one answer, or `packed` for JSON with templates and binary times and values.
     format: Option<String>,
+    /// Convert the values that can be converted to this unit.
+    unit: Option<String>,
     /// Give struck readings with their values.
     #[serde(default)]
     struck: bool,
@@ -92,7 +95,7 @@ pub(super) async fn history(
     };
 
     let room = room(&api, &mut query)?;
-    let reader = Reader { api: api.clone(), here: query.here, room };
+    let reader = Reader { api: api.clone(), here: query.here, room, unit: query.unit.take() };
     let request = parse_query(query, present(&api).await?)?;
     let mut first = reader.page(request.clone()).await?;
     first.head.calibrated = calibrated(&api.node.rules().get(), &first.rows, &request);
@@ -110,6 +113,7 @@ struct Reader {
     api: Api,
     here: bool,
     room: Option<RoomRows>,
+    unit: Option<String>,
 }
 
 impl Reader {
@@ -118,8 +122,26 @@ impl Reader {
         if let Some(room) = &self.room {
             page.rows.retain(|row| room.has(row));
         }
+        if let Some(unit) = &self.unit {
+            for row in page.rows.iter_mut().filter(|row| row.template.unit.as_ref() != Some(unit)) {
+                convert(row, unit);
+            }
+        }
         Ok(page)
     }
+}
+
+/// Converts a row to another unit, if that is of the same dimension.
+fn convert(row: &mut PageRow, unit: &str) {
+    let Ok(conversion) = Conversion::between(row.template.unit.as_deref(), unit) else { return };
+    let conversion = conversion.for_differences(names_difference(&row.template.channel));
+    let template = Arc::make_mut(&mut row.template);
+
+    for value in [&mut row.value, &mut template.min, &mut template.max, &mut template.last].into_iter().flatten() {
+        *value = conversion.value(*value);
+    }
+    template.sigma = template.sigma.map(|sigma| conversion.sigma(sigma));
+    template.unit = Some(unit.to_owned());
 }
 
 /// The room that a query names. The query gets its pattern.

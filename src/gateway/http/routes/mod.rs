@@ -2,6 +2,7 @@
 
 mod access_mode;
 mod acknowledge;
+mod alarm_preview;
 mod alarm_subjects;
 mod alarms;
 mod backtest;
@@ -68,6 +69,7 @@ pub(super) fn all() -> Routes {
         .route(endpoints::OPENAPI, openapi)
         .route(endpoints::STATUS, status::status)
         .route(endpoints::OVERVIEW, overview::overview)
+        .route(endpoints::PAST_READINGS, overview::readings)
         .route(endpoints::EVENTS, events::events)
         .route(endpoints::NODE, status::node)
         .route(endpoints::TOKENS, tokens::list)
@@ -109,6 +111,7 @@ pub(super) fn all() -> Routes {
         .route(endpoints::TRY_ALARMS, backtest::run)
         .route(endpoints::RULES, rules::show)
         .route(endpoints::EFFECTIVE_RULES, effective_rules::list)
+        .route(endpoints::ALARM_PREVIEW, alarm_preview::preview)
         .route(endpoints::GROUP_MEMBERS, effective_rules::members)
         .route(endpoints::TEST_ENTRY_TARGETS, test_entries::targets)
         .route(endpoints::WRITE, readings::push)

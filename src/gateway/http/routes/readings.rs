@@ -187,7 +187,7 @@ async fn latest_if_admitted(
     Ok(Readings { forwarded, ..answer_with(api, readings) })
 }
 
-fn answer_with(api: &Api, readings: Vec<ReadingRow>) -> Readings {
+pub(super) fn answer_with(api: &Api, readings: Vec<ReadingRow>) -> Readings {
     let answered_by = api.node.params().node.to_string();
     Readings {
         schema: Readings::SCHEMA.into(),

@@ -16,16 +16,23 @@ use crate::http::error::{Failure, NO_LEADER, NOT_BEGUN};
 use crate::http::remote::{self, SendError};
 use crate::http::routes::rule_trial;
 use crate::http::state::Api;
+use crate::status::members;
+use crate::status::regions::is_answering;
+use crate::text::first_few;
+use sensorctl_core::alarm::silence::Silence;
 use sensorctl_core::event::{Command, RefusedCommand, Reply};
-use sensorctl_core::id::NodeId;
+use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::ledger::rules::{RuleSet, Table};
 use sensorctl_core::time::Wall;
+use sensorctl_core::view::View;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout and polling interval for this gateway to apply the new rules before it responds.
 const IN_USE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const ACTOR_CHARS_MAX: usize = 150;
+/// Regions that a warning names.
+const NAMED_MAX: usize = 5;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -107,11 +114,35 @@ impl<'a> Change<'a> {
         let set = Arc::new(if rules::are_large(&next.tables) { next.with_body() } else { next });
         let applied = match self.api.node.ask(Command::ApplyRules { set: set.clone() }, TIMEOUT).await? {
             Reply::Redirect { .. } => self.forward(forward).await?,
+            Reply::Refused { why: RefusedCommand::NoLeader } => return Err(self.without_leader().await),
             Reply::Refused { why } => return Err(why.into()),
             _ => RulesApplied { number: set.number, changed: true, ..self.compare(&set.tables) },
         };
         self.wait_until_in_use(applied.number).await;
-        Ok(applied)
+
+        let view = self.api.node.inspect(members::view).await?;
+        let mut waiting = unreached(&view, &self.base, &set);
+        waiting.retain(|region| !self.api.keyring.roster().is_region_closed(region));
+        let warnings = (!waiting.is_empty()).then(|| {
+            format!(
+                "no answer from {}: the change arrives there when the region is back",
+                first_few(waiting, NAMED_MAX)
+            )
+        });
+        Ok(RulesApplied { warnings: warnings.into_iter().collect(), ..applied })
+    }
+
+    /// Why nobody decides on rules. An election ends within seconds, and a cut does not.
+    async fn without_leader(&self) -> Failure {
+        let failure = Failure::from(RefusedCommand::NoLeader);
+        let is_cut_off = self.api.node.inspect(|node, now| node.view(now).is_cut_off(node.params()));
+        if !is_cut_off.await.unwrap_or(false) {
+            return failure;
+        }
+
+        failure
+            .with_message(format!("region {} is cut off from the others", self.api.node.params().region))
+            .hint("make the change at a gateway of another region, or when the link is back")
     }
 
     /// Forwards the request to the deciding gateway, with the caller's name.
@@ -152,7 +183,10 @@ impl<'a> Change<'a> {
         let me = &self.api.node.params().node;
         let view = self.api.node.view().await?;
         let leader = view.top.unwrap_or(view.group).leader.filter(|leader| leader != me);
-        Ok(leader.ok_or(RefusedCommand::NoLeader)?)
+        match leader {
+            Some(leader) => Ok(leader),
+            None => Err(self.without_leader().await),
+        }
     }
 
     /// Waits until the new rules are in effect, so that the client's next request sees its change.
@@ -166,4 +200,22 @@ impl<'a> Change<'a> {
             let _ = tokio::time::timeout(IN_USE_TIMEOUT, in_use).await;
         }
     }
+}
+
+/// The regions that a change is for, and in which no gateway answers.
+fn unreached<'a>(view: &'a View, before: &RuleSet, after: &RuleSet) -> Vec<&'a RegionId> {
+    let differences = rules::differences(&before.tables, &after.tables);
+    let tables: Vec<&Table> = differences.iter().flat_map(|it| [it.before, it.after]).flatten().collect();
+
+    // Each change drops the silences that are over.
+    let now = after.history.last().map(|change| change.at).unwrap_or_default();
+    let begun = after.silences.iter().filter(|silence| !before.silences.contains(silence));
+    let ended = before.silences.iter().filter(|silence| now < silence.until && !after.silences.contains(silence));
+    let silences: Vec<&Silence> = begun.chain(ended).collect();
+
+    let is_meant = |id: &RegionId| {
+        tables.iter().any(|table| table.applies_in(id))
+            || silences.iter().any(|silence| silence.region.as_ref().is_none_or(|region| region == id))
+    };
+    view.regions.iter().map(|region| &region.id).filter(|id| !is_answering(view, id) && is_meant(id)).collect()
 }

@@ -19,7 +19,7 @@ use crate::http::extract::{JsonBody, Query};
 use crate::http::remote::regions;
 use crate::http::routes::alarm_subjects::Subjects;
 use crate::http::routes::rule_changes::{ActorQuery, Change};
-use crate::http::routes::{sensor_edits, silences};
+use crate::http::routes::{alarm_preview, sensor_edits, silences};
 use crate::http::state::Api;
 use crate::status::rules::Reports;
 use sensorctl_core::alarm::config::AlarmConfig;
@@ -33,6 +33,8 @@ use sensorctl_runtime::task;
 
 /// Maximum further rules per `PATCH`. Each is compared with all agreed rules.
 const EDITS_MAX: usize = 1000;
+/// A new alarm or group needs one of these keys.
+const SUBJECTS: [&str; 5] = ["group", "sensor", "gateway", "region", "channels"];
 /// The longest name of a file in common file systems.
 const FILE_CHARS_MAX: usize = 255;
 /// The rules are shown without the units of a region that has not answered after this time.
@@ -131,7 +133,10 @@ async fn apply(api: &Api, change: &Change<'_>, mut wanted: ReplaceRules) -> Resu
     warnings.extend(saved::superseded(&file.tables, &retained));
     check_regions(api, &file.tables).await?;
 
-    let applied = agree(change, &tables, same).await?;
+    let mut applied = agree(change, &tables, same).await?;
+    if applied.changed {
+        warnings.append(&mut applied.warnings);
+    }
     Ok(RulesApplied { warnings, kept: saved::names(&retained), ..applied })
 }
 
@@ -264,13 +269,14 @@ pub(super) async fn edit(
     let change = Change::begin(&api, &caller, query).await?;
     let mut all: Vec<_> = change.base.tables.iter().map(|table| (table.kind.as_str(), rules::keys_of(table))).collect();
     let mut alarms = Vec::new();
+    let mut to_compare = Vec::new();
     for keys in [keys].into_iter().chain(more) {
         let wanted = Table { kind: kind.clone(), regions: Default::default(), keys, saved: None };
         let key = wanted.name_key();
         let is_named = |(of, keys): &(&str, Map<String, Value>)| *of == kind && keys.get(key) == wanted.keys.get(key);
         let index =
             all.iter().position(|table| is_named(table) && table.1.get("regions") == wanted.keys.get("regions"));
-        let in_effect = in_effect(&api, &wanted).await?;
+        let in_effect = in_effect(&api, &change.base, &wanted).await?;
 
         if remove {
             let why = format!("there is no agreed {kind} {:?}", wanted.name());
@@ -278,7 +284,10 @@ pub(super) async fn edit(
             all.remove(index.ok_or_else(|| Failure::not_found(why).hint(hint))?);
             continue;
         }
-        if create && (in_effect.is_some() || all.iter().any(is_named)) {
+        let is_taken = |table: &(&str, Map<String, Value>)| {
+            is_named(table) && (kind != ALARM || share_a_region(&table.1, &wanted.keys))
+        };
+        if create && (in_effect.is_some() || all.iter().any(is_taken)) {
             let why = format!("the {kind} {:?} exists already; choose another name", wanted.name());
             return Err(Failure::refused(why));
         }
@@ -287,13 +296,25 @@ pub(super) async fn edit(
             continue;
         }
 
+        let has_subject = SUBJECTS.iter().any(|key| wanted.keys.get(*key).is_some_and(|value| !value.is_null()));
+        if !create && !has_subject && index.is_none() && in_effect.is_none() {
+            let why = format!("there is no {kind} {:?}; somebody may have deleted it", wanted.name());
+            return Err(Failure::not_found(why).hint("add it again, with what it watches"));
+        }
+
+        let changes_unit = ["unit", "group", "quantity", "sensor"].iter().any(|key| wanted.keys.contains_key(*key));
         let index = index.unwrap_or_else(|| {
             all.push((&kind, in_effect.unwrap_or_default()));
             all.len() - 1
         });
         all[index].1.extend(wanted.keys);
-        alarms.extend((kind == ALARM).then(|| all[index].1.clone()));
+        if kind == ALARM {
+            let keys = &all[index].1;
+            alarms.push(keys.clone());
+            to_compare.extend((changes_unit && keys.get("unit").is_some_and(Value::is_string)).then(|| keys.clone()));
+        }
     }
+    alarm_preview::check_units(&api, to_compare).await?;
 
     let text = all.iter().map(|(kind, keys)| rules::render_keys(kind, keys)).collect();
     let base = Some(change.base.number);
@@ -302,13 +323,23 @@ pub(super) async fn edit(
     Ok(Json(RulesApplied { muted_by, ..apply(&api, &change, wanted).await? }))
 }
 
+/// Whether two rules apply in a common region. One without `regions` applies in all.
+fn share_a_region(a: &Map<String, Value>, b: &Map<String, Value>) -> bool {
+    match [a, b].map(|keys| keys.get("regions").and_then(Value::as_array)) {
+        [Some(a), Some(b)] => a.iter().any(|region| b.contains(region)),
+        _ => true,
+    }
+}
+
 /// The keys of the same-named rule that a new agreed rule replaces.
-async fn in_effect(api: &Api, wanted: &Table) -> Result<Option<Map<String, Value>>, Failure> {
+async fn in_effect(api: &Api, agreed: &RuleSet, wanted: &Table) -> Result<Option<Map<String, Value>>, Failure> {
     let fusion = api.node.rules().get();
     let name = wanted.name();
     let keys = match wanted.kind.as_str() {
         GROUP => fusion.params().groups.iter().find(|rule| rule.name == name).map(serde_json::to_value),
         SENSOR => fusion.params().sensors.iter().find(|rule| rule.sensors == name).map(serde_json::to_value),
+        // An agreed alarm of this region is not replaced by its namesake for another.
+        _ if agreed.has(ALARM, name, &api.node.params().region) => None,
         _ => {
             let alarms = api.node.inspect(|node, _| node.alarm_rules()).await?;
             alarms.iter().find(|rule| rule.rule().name == name).map(|rule| serde_json::to_value(rule.rule()))

@@ -4,8 +4,12 @@
 
 mod age;
 mod filter;
+mod needs;
 mod other_regions;
 mod past;
+mod past_alarms;
+mod past_readings;
+mod rewind;
 mod rooms;
 mod then;
 
@@ -18,15 +22,18 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::api::alarms::AlarmList;
 use crate::api::events::Event;
 use crate::api::kinds::RegionState;
 use crate::api::model::ClusterRef;
+use crate::api::problem::{self, Problem};
 use crate::api::{endpoints, rfc3339};
 use crate::config::Span;
 use crate::fusion::EstimateView;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::region_cache::ChartPoll;
+use crate::http::routes::alarms;
 use crate::http::routes::history::moment;
 use crate::http::state::Api;
 use crate::status::currency::CurrencyInput;
@@ -44,6 +51,8 @@ use crate::status;
 use crate::status::regions::{region_state, voters_alive};
 use filter::RoomFilter;
 use past::Window;
+pub(super) use past_readings::readings;
+use rewind::Log;
 use rooms::RulesByRegion;
 
 /// Default, minimum and maximum time span of the charts.
@@ -73,16 +82,67 @@ pub(super) struct OverviewQuery {
     group: Option<String>,
     /// Only the rooms with this quantity.
     quantity: Option<String>,
-    /// Only the rooms that have all these words in their names or their label.
+    /// Only the rooms that have all these words in their names or labels, or in those of their region.
     find: Option<String>,
+    /// Adds `alarms` and `needs`. With `cached`, a site is asked only when an alarm there fires, ends or is acknowledged,
+    /// and with `current` each time. A region that takes over a second counts as silent until it has answered.
+    alarms: Option<AlarmAge>,
+}
+
+#[derive(Clone, Copy, PartialEq, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+enum AlarmAge {
+    Cached,
+    Current,
 }
 
 pub(super) async fn overview(
     State(api): State<Api>,
     Query(query): Query<OverviewQuery>,
 ) -> Result<Json<Overview>, Failure> {
+    let selects = [&query.region, &query.group, &query.quantity, &query.find].iter().any(|wanted| wanted.is_some());
+    if query.alarms.is_some() && (query.here || selects) {
+        return Err(Failure::bad_request(
+            "`alarms` is for the whole cluster; leave out `here` and the filters of rooms",
+        ));
+    }
+
+    let polled = async {
+        match query.alarms {
+            Some(age) if query.at.is_none() => alarms::polled(&api, age == AlarmAge::Cached).await.map(Some),
+            _ => Ok(None),
+        }
+    };
+    // Here and below, large futures are boxed: without optimization, their copies would overflow the stack.
+    let ((mut overview, recorded), polled) = tokio::try_join!(Box::pin(assemble(&api, &query)), Box::pin(polled))?;
+
+    if query.alarms.is_some()
+        && let Some(alarms) = polled.or(recorded.alarms)
+    {
+        let mut problems = needs::problems(&overview, &alarms);
+        if !overview.past {
+            api.first_seen.retain_lasting(&mut problems, needs::identity, api.node.clock().now().mono);
+        }
+        overview.needs = needs::list(&alarms, problems);
+        overview.alarms = Some(alarms);
+    }
+
+    overview.problems.splice(..0, recorded.problems);
+    overview.reasons = problem::texts(&overview.problems);
+    Ok(Json(overview))
+}
+
+/// What the events have of a past time, besides the problems that `status` would have had.
+#[derive(Default)]
+struct Recorded {
+    alarms: Option<AlarmList>,
+    problems: Vec<Problem>,
+}
+
+/// The overview without `alarms`, `needs` and `reasons`.
+async fn assemble(api: &Api, query: &OverviewQuery) -> Result<(Overview, Recorded), Failure> {
     let span = span(query.span.as_deref())?;
-    let filter = RoomFilter { region: query.region, group: query.group, quantity: query.quantity, find: query.find };
     let rules = api.node.rules().get();
     let known = api.node.inspect(move |node, now| {
         let view = status::members::view(node, now);
@@ -90,16 +150,25 @@ pub(super) async fn overview(
     });
     let (currency, mut view, mut sensors, has_history, now) = known.await?;
     let mut currency = currency.finish();
+    let filter = RoomFilter {
+        region: query.region.clone(),
+        group: query.group.clone(),
+        quantity: query.quantity.clone(),
+        find: query.find.clone(),
+        region_labels: view.regions.iter().filter_map(|it| Some((it.id.to_string(), it.label.clone()?))).collect(),
+    };
     let at = match &query.at {
         Some(text) => Some(time(text, now.wall, has_history)?),
         None => None,
     };
     let until = at.unwrap_or(now.wall);
     let is_listed = |event: &Event| query.access != Some(false) || !event.is_about_access();
-    let others = if query.here { Vec::new() } else { regions::with_own_readings(&api, None).await? };
+    let others = if query.here { Vec::new() } else { regions::with_own_readings(api, None).await? };
 
     // The state of the cluster: as it is now, or as it was at the requested time.
     let mut missing = BTreeSet::new();
+    let mut recorded = Recorded::default();
+    let mut of_unknown_state = Vec::new();
     let (mut fused, mut ages, problems, saved, events) = match at {
         None => {
             let saved = view.top.as_ref().unwrap_or(&view.group).checkpoint.as_ref().map(|saved| saved.taken_at);
@@ -109,31 +178,40 @@ pub(super) async fn overview(
             let (fused, ages) = estimated.await?;
             let problems = reasons::all(&api.node, &api.keyring.roster(), &api.health, &view, now);
             if !query.here {
-                forget_deposed_leader(&api, &mut view).await;
+                forget_deposed_leader(api, &mut view).await;
             }
             (fused, ages, problems, saved, api.events.newest(EVENTS, is_listed))
         }
         Some(at) => {
-            let mut events = api.events.list(|_| true);
-            then::put_back(&mut view, at, now.wall, &events);
-            let then = rfc3339(at);
-            events.retain(|event| event.time <= then);
-            let mut problems = then::problems(&events);
-            if !query.here {
-                problems.extend(then::alarms_elsewhere(&api, &events, at).await?);
-            }
-            let newest = events.into_iter().rev().filter(is_listed).take(EVENTS).collect();
+            let events = api.events.by_time();
+            let log = Log::around(&events, at);
+            let newest = log.before.iter().rev().filter(|event| is_listed(event)).take(EVENTS).cloned().collect();
 
-            let measured = then::measured(&api, &view, query.here.then_some(&api.node.params().region), at).await?;
-            currency = measured.currency;
-            sensors = measured.sensors;
-            missing = measured.missing;
+            let region = query.here.then_some(&api.node.params().region);
+            let measured = Box::pin(then::measured(api, &mut view, &log, region, at)).await?;
+            missing.clone_from(&measured.missing);
+            sensors = measured.sensors();
+            currency = measured.currency(api, &view, at);
+            let (mut estimates, ages) = measured.rooms(api, currency.clone(), at).await?;
 
-            let mut estimates = measured.rooms;
+            // The events may lack a leader that a region had, and all of a time before the cluster.
+            let lacks_record = |region: &&RegionView| match region_state(&view, region) {
+                RegionState::NoLeader => !log.lacked_leader(&region.id),
+                _ => region.voters.is_empty(),
+            };
+            of_unknown_state = view.regions.iter().filter(lacks_record).map(|region| region.id.to_string()).collect();
+
+            let checkpoint = then::checkpoint(api, &view.group.id, at)?;
+            let agreed = checkpoint.as_ref().and_then(|document| document.header().alarms.as_deref());
+            let (alarms, mut of_events) = Box::pin(past_alarms::of(api, log.before, agreed, at, query.here)).await?;
+            let (problems, rest) = then::problems(log.before, &view);
+            of_events.extend(rest);
+            recorded = Recorded { alarms: Some(alarms), problems: of_events };
+
             // These regions draw their own rooms, which must not be counted twice.
             estimates
                 .retain(|room| others.iter().all(|other| room.estimate.subject.region.as_ref() != Some(&other.id)));
-            (estimates, measured.ages, problems, then::saved(&api, &view, at)?, newest)
+            (estimates, ages, problems, then::saved(api, &view, at)?, newest)
         }
     };
 
@@ -156,11 +234,11 @@ pub(super) async fn overview(
     let window = Window::new(span, until);
     if has_charts && !rooms.is_empty() {
         let subjects: Vec<&Subject> = rooms.iter().map(|room| &room.estimate.subject).collect();
-        let is_throttled = at.is_none() && other_regions::are_charts_metered(&api, &view, &subjects);
+        let is_throttled = at.is_none() && other_regions::are_charts_metered(api, &view, &subjects);
         let uplinks = view.regions.iter().filter(|region| region.uplink.is_some()).count();
         let poll = ChartPoll { span, rooms: subjects.len(), uplinks, is_empty: api.past.is_empty(window) };
         if !is_throttled || api.metered_charts.admits(poll, now.mono) {
-            api.past.prepare(&api, window, &subjects, now.wall).await;
+            Box::pin(api.past.prepare(api, window, &subjects, now.wall)).await;
         } else {
             api.past.extend(window, rooms.iter().map(|room| &room.estimate));
         }
@@ -179,6 +257,7 @@ pub(super) async fn overview(
     let mut overview = Overview {
         schema: Overview::SCHEMA.into(),
         time: rfc3339(until),
+        past: at.is_some(),
         cluster: ClusterRef {
             name: api.node.params().cluster.clone(),
             id: view.cluster.map(|cluster| cluster.to_string()),
@@ -190,15 +269,17 @@ pub(super) async fn overview(
         checkpoint: highest.and_then(|group| group.checkpoint.as_ref()).map(|newest| newest.position.index.get()),
         top_leader: view.top.as_ref().and_then(|top| top.leader.as_ref()).map(ToString::to_string),
         regions: view.regions.iter().map(|region| region_row(&view, region, at.is_some())).collect(),
-        gateways: view.members.iter().map(|member| gateway_row(&api, member, &sensors, at.is_some())).collect(),
+        gateways: view.members.iter().map(|member| gateway_row(api, member, &sensors, at.is_some())).collect(),
         rooms: rooms.collect(),
         more_rooms,
         history_missing: missing.into_iter().collect(),
         events,
+        alarms: None,
+        needs: Vec::new(),
     };
 
     if !query.here {
-        other_regions::add(&api, &view, &mut overview, others, span, at, &filter).await;
+        Box::pin(other_regions::add(api, &view, &mut overview, others, span, at, &filter)).await;
         overview.rooms.retain(|room| {
             filter.takes(room.region.as_deref().unwrap_or_default(), &room.group, &room.quantity, room.label.as_deref())
         });
@@ -207,9 +288,11 @@ pub(super) async fn overview(
     for room in &mut overview.rooms {
         age::mark_if_region_is_lost(room, &currency, until);
     }
-    overview.reasons = overview.problems.iter().map(|problem| problem.text.clone()).collect();
+    for region in overview.regions.iter_mut().filter(|region| of_unknown_state.contains(&region.id)) {
+        region.state = RegionState::Ok;
+    }
     overview.regions.sort_by_key(|region| region.state == RegionState::Ok);
-    Ok(Json(overview))
+    Ok((overview, recorded))
 }
 
 /// Takes out a top-level leader that is not alive or says that it does not lead, as `sensorctl regions` does. Those who
@@ -286,7 +369,7 @@ fn gateway_row(api: &Api, member: &MemberView, sensors: &BTreeMap<NodeId, u64>, 
         id: member.node.to_string(),
         region: member.region.to_string(),
         liveness: if is_own { Liveness::Alive } else { member.liveness }.into(),
-        unreachable: !is_past && !is_own && member.liveness == Liveness::Dead && member.is_unreachable(),
+        unreachable: !is_own && member.liveness == Liveness::Dead && member.is_unreachable(),
         last_heard_ms: if is_own { Some(0) } else { last_seen },
         version: member.version.clone(),
         sensors: sensors.get(&member.node).copied().unwrap_or_default(),

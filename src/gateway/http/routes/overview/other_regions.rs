@@ -38,12 +38,12 @@ pub(super) async fn add(
     let call = || endpoints::OVERVIEW.with("here", true).with("span", &span).with_some("at", at.map(rfc3339));
 
     let omitted_here = overview.more_rooms;
-    add_answers(api, view, overview, others.clone(), at, call).await;
+    Box::pin(add_answers(api, view, overview, others.clone(), at, call)).await;
 
     // Only a region that has omitted rooms need select them. An older gateway refuses to, and its first answer stands.
     if !filter.takes_all() && overview.more_rooms > omitted_here {
         let mut selected = Overview { more_rooms: omitted_here, ..overview.clone() };
-        add_answers(api, view, &mut selected, others, at, || filter.narrow(call())).await;
+        Box::pin(add_answers(api, view, &mut selected, others, at, || filter.narrow(call()))).await;
         *overview = Overview { problems: std::mem::take(&mut overview.problems), ..selected };
     }
 }

@@ -1,0 +1,84 @@
+//! What is known of the alarms of a region that does not answer, from the reports that every gateway holds.
+
+use std::collections::BTreeMap;
+
+use crate::api::alarms::{AlarmList, ReportedAlarms};
+use crate::api::rfc3339;
+use crate::status::ringing::FiringRule;
+use sensorctl_core::alarm::state::State;
+use sensorctl_core::id::RegionId;
+use sensorctl_core::node::Node;
+use sensorctl_core::time::{Now, Wall};
+use sensorctl_core::view::View;
+
+/// When each region was last heard of: by a message from one of its gateways, or by an entry that others passed on.
+pub(crate) fn heard(node: &Node, view: &View, now: Now) -> BTreeMap<RegionId, Wall> {
+    let mut heard = BTreeMap::new();
+    for member in &view.members {
+        let written = node.replica().newest_of(&member.node).map(|stamp| stamp.wall().min(now.wall));
+        let Some(time) = written.max(member.last_heard.map(|silence| now.wall - silence)) else { continue };
+        let newest = heard.entry(member.region.clone()).or_insert(time);
+        *newest = time.max(*newest);
+    }
+    heard
+}
+
+/// Dates the listed alarms of a silent region, and adds the numbers of those that it has reported besides.
+pub(crate) fn add(list: &mut AlarmList, firing: &[FiringRule], region: &RegionId, heard: Option<Wall>) {
+    let as_of = heard.map(rfc3339);
+    for alarm in list.alarms.iter_mut().filter(|alarm| alarm.region == region.as_str() && alarm.as_of.is_none()) {
+        alarm.as_of.clone_from(&as_of);
+    }
+    if list.last_known.iter().any(|reported| reported.region == region.as_str()) {
+        return;
+    }
+
+    for rule in firing.iter().filter(|rule| rule.region == *region) {
+        let name = rule.rule.clone();
+        let listed = list.alarms.iter().filter(|alarm| alarm.state == State::Ringing);
+        let listed = listed.filter(|alarm| alarm.region == region.as_str() && alarm.name == name).count() as u64;
+
+        // A silenced alarm has a sender only if it was sent before its silence.
+        let silenced = rule.silenced.saturating_sub(listed.saturating_sub(rule.ringing));
+        let ringing = rule.ringing.saturating_sub(listed);
+        if ringing > 0 || silenced > 0 {
+            let region = region.to_string();
+            list.last_known.push(ReportedAlarms { name, region, ringing, silenced, as_of: as_of.clone() });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_report_adds_only_the_alarms_that_no_sender_lists() {
+        let region: RegionId = "main".parse().unwrap();
+        let firing = [("muted", 0, 1), ("tür", 2, 1), ("warm", 1, 0)].map(|(rule, ringing, silenced)| FiringRule {
+            region: region.clone(),
+            rule: rule.into(),
+            severity: None,
+            ringing,
+            silenced,
+        });
+
+        let alarm = |name, region| json!({"name": name, "state": "ringing", "region": region, "since": "", "told": []});
+        let alarms = [alarm("tür", "main"), alarm("warm", "main"), alarm("muted", "other")];
+        let list = json!({"schema": "", "answered_by": "", "rules": 3, "alarms": alarms});
+        let mut list: AlarmList = serde_json::from_value(list).unwrap();
+
+        // The second time is that of a site, after its hub.
+        for millis in [1000, 2000] {
+            add(&mut list, &firing, &region, Some(Wall::from_millis(millis)));
+        }
+
+        let heard = Some(rfc3339(Wall::from_millis(1000)));
+        let rows: Vec<_> =
+            list.last_known.iter().map(|row| (&*row.name, row.ringing, row.silenced, &row.as_of)).collect();
+        assert_eq!(rows, [("muted", 0, 1, &heard), ("tür", 1, 1, &heard)]);
+        assert_eq!(Vec::from_iter(list.alarms.iter().map(|alarm| alarm.as_of == heard)), [true, true, false]);
+    }
+}
