@@ -6,7 +6,7 @@ use std::time::Duration;
 use sensorctl_values::id::Channel;
 use sensorctl_values::lookup::Lookup;
 use sensorctl_values::reading::Reading;
-use sensorctl_values::time::Wall;
+use sensorctl_values::time::{FAST_MAX, Wall};
 
 const STEP: Duration = Duration::from_millis(1);
 /// Maximum readings per request.
@@ -22,7 +22,12 @@ pub struct Arrivals {
     floor: Wall,
     /// The latest timestamp of all channels.
     latest: Wall,
+    /// The latest time that the clock has shown.
     clock: Wall,
+    /// The time that it shows now.
+    now: Wall,
+    /// By how much it was set back, until it has caught up with the timestamps. Nobody waits for that.
+    step: Duration,
     pruned: Wall,
 }
 
@@ -36,17 +41,28 @@ struct Slot {
 impl Arrivals {
     /// Backdates nothing to `floor` or before, where another process may have assigned timestamps.
     pub fn after(floor: Wall) -> Self {
-        Self { floor, clock: floor, ..Self::default() }
+        Self { floor, clock: floor, now: floor, ..Self::default() }
     }
 
-    /// Forgets the timestamps that cannot collide any more, and all of them if the clock was set back.
+    /// Forgets the timestamps that cannot collide any more, and all of them if the clock was set back by more than
+    /// [`FAST_MAX`]: no reading may be further ahead than that.
     pub fn advance(&mut self, now: Wall) {
-        if now < self.clock {
+        if now + FAST_MAX < self.clock {
             *self = Self::default();
         }
-        self.clock = now;
+
+        if now < self.clock {
+            self.step = self.step.max(Duration::from_millis(self.clock.millis_after(now).unsigned_abs()));
+        } else if self.latest <= now {
+            self.step = Duration::ZERO;
+        }
+        self.clock = self.clock.max(now);
+        self.now = now;
+
         if self.pruned + BACKDATED_MAX <= now {
             self.pruned = now;
+            // The clock may yet be set back to the forgotten ones.
+            self.floor = self.floor.max(now - BACKDATED_MAX);
             let all = std::mem::take(&mut self.channels);
             for (channel, slot) in all.items().iter().filter(|(_, slot)| now <= slot.last + BACKDATED_MAX) {
                 self.channels.insert(channel.clone(), *slot);
@@ -71,21 +87,21 @@ impl Arrivals {
         })
     }
 
-    /// The latest timestamp of these channels, if it is in the future.
+    /// The time until which a writer of these channels has to wait, if that is in the future.
     pub fn reserved_until<'a>(&self, channels: impl Iterator<Item = &'a Channel>) -> Option<Wall> {
-        if self.latest <= self.clock {
+        if self.latest - self.step <= self.now {
             return None;
         }
         channels
             .filter_map(|channel| self.channels.get(channel))
-            .map(|slot| slot.last)
+            .map(|slot| slot.last - self.step)
             .max()
-            .filter(|last| self.clock < *last)
+            .filter(|last| self.now < *last)
     }
 
     /// Replaces the arrival times of a batch by unused timestamps, in order. Each channel's last reading keeps its time
-    /// if enough earlier timestamps are free for the others. Returns the latest timestamp; if that is in the future,
-    /// the caller waits for it.
+    /// if enough earlier timestamps are free for the others. Returns the time until which the caller waits:
+    /// the latest timestamp, less a step of the clock.
     pub fn assign<'a>(&mut self, batch: impl Iterator<Item = (&'a Channel, &'a mut Wall)>) -> Wall {
         let mut times = Vec::new();
         for (channel, time) in batch {
@@ -102,7 +118,7 @@ impl Arrivals {
             latest = latest.max(slot.last);
         }
         self.latest = self.latest.max(latest);
-        latest
+        latest - self.step
     }
 }
 
@@ -143,10 +159,46 @@ mod tests {
         assert_eq!(assign(&mut arrivals, 20_000), [20_000, 20_000, 7, 20_001, 20_002]);
     }
 
+    /// Assigns times to readings of one channel. Returns the first and the last, and how long the writer waits.
+    fn write(arrivals: &mut Arrivals, now: u64, count: usize) -> (u64, u64, u64) {
+        let channel = Channel::new("pump").unwrap();
+        let mut times = vec![Wall::from_millis(now); count];
+        arrivals.advance(Wall::from_millis(now));
+        let until = arrivals.assign(times.iter_mut().map(|time| (&channel, time)));
+        (times[0].as_millis(), times[count - 1].as_millis(), until.as_millis().saturating_sub(now))
+    }
+
     #[test]
-    fn a_clock_that_is_set_back_causes_no_wait() {
-        let mut arrivals = Arrivals::after(Wall::from_millis(9000));
-        assert_eq!(assign(&mut arrivals, 9001), [9001, 9001, 7, 9002, 9003]);
+    fn after_a_step_back_of_up_to_ten_seconds_a_channel_goes_on_without_waiting_for_it() {
+        let mut arrivals = Arrivals::default();
+        assert_eq!(write(&mut arrivals, 50_000, 2000), (48_001, 50_000, 0));
+        assert_eq!(write(&mut arrivals, 40_000, 1), (50_001, 50_001, 1));
+        assert_eq!(write(&mut arrivals, 42_001, 2000), (50_002, 52_001, 0));
+        assert_eq!(arrivals.reserved_until([Channel::new("pump").unwrap()].iter()), None);
+    }
+
+    #[test]
+    fn a_step_back_does_not_lift_the_limit_of_one_reading_a_millisecond() {
+        let mut arrivals = Arrivals::default();
+        write(&mut arrivals, 50_000, 1);
+        assert_eq!(write(&mut arrivals, 48_000, 500), (50_001, 50_500, 500));
+
+        // The clock has caught up.
+        assert_eq!(write(&mut arrivals, 51_000, 1500), (50_501, 52_000, 1000));
+    }
+
+    #[test]
+    fn no_batch_is_backdated_over_forgotten_times_after_a_step_back() {
+        let mut arrivals = Arrivals::default();
+        write(&mut arrivals, 50_000, 1);
+        arrivals.advance(Wall::from_millis(61_000));
+        assert_eq!(write(&mut arrivals, 52_000, 5000), (51_001, 56_000, 0));
+    }
+
+    #[test]
+    fn after_a_longer_step_back_readings_get_the_new_time() {
+        let mut arrivals = Arrivals::after(Wall::from_millis(20_000));
+        assert_eq!(assign(&mut arrivals, 20_001), [20_001, 20_001, 7, 20_002, 20_003]);
         assert_eq!(assign(&mut arrivals, 100), [98, 100, 7, 99, 100]);
     }
 }
