@@ -101,6 +101,14 @@ impl Folder {
         OpenOptions::new().write(true).create(true).truncate(false).open(dir.join(name))?.write_all_at(bytes, 0)
     }
 
+    /// Drops a file from the page cache. The kernel caches long reads and writes in units of many pages, and charges the
+    /// process for a whole unit whenever one of its pages is written. `doctor` reports that count.
+    pub(super) fn evict(&self, name: &str) {
+        let Self::Disk { dir, .. } = self else { return };
+        // A failure costs only the precision of that count.
+        let _ = File::open(dir.join(name)).and_then(|file| drop_cached_pages(&file));
+    }
+
     /// Shortens the file. That is durable when this returns.
     pub(super) fn truncate(&self, name: &str, length: u64) -> io::Result<()> {
         match self {
@@ -166,6 +174,16 @@ impl Folder {
         // The folder itself may be new.
         dir.parent().map_or(Ok(()), file::sync_dir)
     }
+}
+
+#[cfg(target_os = "linux")]
+fn drop_cached_pages(file: &File) -> io::Result<()> {
+    Ok(rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn drop_cached_pages(_: &File) -> io::Result<()> {
+    Ok(())
 }
 
 fn missing() -> io::Error {

@@ -1,6 +1,6 @@
 //! Unsealed segments on disk: this gateway's tail in one pair of files, and replicas of other tails in another.
 //!
-//! The tail is written once a minute, so records are page-aligned: flash wears per page written, and most records fit
+//! The tail is written often, so records are page-aligned: flash wears per page written, and most records fit
 //! in one. Two files alternate. When a block has covered most of one, the next record overwrites the other in place
 //! from its start, with all remaining segments. So one file is always complete, whenever the power fails.
 //!
@@ -106,6 +106,9 @@ impl<O: Owner> Tail<O> {
         // An unreadable file counts as empty: other gateways have replicas of its data.
         let files = O::FILES.map(|name| folder.read(name).unwrap_or_default());
         tail.lengths = files.each_ref().map(Vec::len);
+        for name in O::FILES {
+            folder.evict(name);
+        }
 
         let mut records = Vec::new();
         for file in &files {
@@ -163,9 +166,9 @@ impl<O: Owner> Tail<O> {
 
         let file = (round % 2) as usize;
         let end = at + bytes.len().next_multiple_of(PAGE_BYTES);
-        if end > self.lengths[file] {
-            bytes.resize(end.next_multiple_of(GROWTH_BYTES) - at, 0);
-        }
+        // Whole pages are written, since the kernel would have to read the rest of one.
+        let written_end = if end > self.lengths[file] { end.next_multiple_of(GROWTH_BYTES) } else { end };
+        bytes.resize(written_end - at, 0);
 
         if at == 0 && self.lengths[file] > 2 * (FILE_BYTES_MAX + bytes.len()) {
             // A large upload has grown the file, and the size limit does not count it.
@@ -173,6 +176,9 @@ impl<O: Owner> Tail<O> {
             self.lengths[file] = 0;
         } else {
             folder.write_at(O::FILES[file], at as u64, &bytes)?;
+        }
+        if bytes.len() > PAGE_BYTES {
+            folder.evict(O::FILES[file]);
         }
 
         self.lengths[file] = self.lengths[file].max(at + bytes.len());
