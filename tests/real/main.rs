@@ -25,7 +25,11 @@ mod events;
 mod everyday;
 mod extreme_settings;
 mod failover;
+#[cfg(target_os = "linux")]
+mod faulty_disk;
 mod first_hour;
+#[cfg(target_os = "linux")]
+mod flushes;
 mod fusion;
 mod grown;
 mod guide;

@@ -89,7 +89,7 @@ pub enum Stopped {
     Replaced,
 }
 
-/// Answer to `POST /v1/readings?ack=memory|disk|peers=K|checkpoint`.
+/// Answer to `POST /v1/readings?ack=memory|history|disk|mirrored|peers=K|checkpoint`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PutReply {
     /// `sensorctl/put/v1`.
@@ -98,7 +98,7 @@ pub struct PutReply {
     pub node: String,
     /// `milliseconds.counter` of each reading, in order.
     pub stamps: Vec<String>,
-    /// What was acknowledged: `memory`, `disk`, `peers=K` or `checkpoint`.
+    /// What was acknowledged: `memory`, `history`, `disk`, `mirrored`, `peers=K` or `checkpoint`.
     pub ack: String,
 }
 
@@ -109,7 +109,7 @@ pub struct StreamReply {
     pub schema: String,
     /// The node that wrote.
     pub node: String,
-    /// What was acknowledged: `memory`, `disk`, `peers=K` or `checkpoint`.
+    /// The lowest level that was acknowledged: `memory`, `history`, `disk`, `mirrored`, `peers=K` or `checkpoint`.
     pub ack: String,
     /// Readings that were acknowledged.
     pub taken: u64,

@@ -283,6 +283,11 @@ impl Alerting {
         self.episode_log.on_checked(now.mono, &mut self.finder, &mut self.facts);
     }
 
+    /// A start is about to publish these readings from the history's tail.
+    pub(crate) fn on_tail_readings(&mut self, me: &NodeId, replica: &Replica, readings: &[(Channel, Reading)]) {
+        self.reread.on_tail_readings(me, replica, readings);
+    }
+
     /// These readings have expired from the replica.
     pub(crate) fn on_expired(&mut self, now: Mono, entries: Vec<(Key, Entry)>) {
         self.evaluator.on_expired(now, entries);

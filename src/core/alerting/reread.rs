@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use crate::alerting::upload::came_late;
 use crate::data::replica::Replica;
-use crate::data::state::entry::Key;
+use crate::data::state::entry::{Entry, Key};
 use crate::id::{Channel, NodeId};
 use crate::reading::Reading;
 use crate::time::Wall;
@@ -18,9 +18,18 @@ use crate::time::Wall;
 pub(super) struct Reread {
     /// Each channel's last write before the restart. It is remembered, since repeated readings replace the entry.
     last_writes: BTreeMap<Channel, Wall>,
+    /// The entries that a start has replaced by readings from the history's tail. Those say nothing about the checks.
+    replaced: BTreeMap<Channel, Option<Entry>>,
 }
 
 impl Reread {
+    /// A start is about to publish these readings from the tail.
+    pub(super) fn on_tail_readings(&mut self, me: &NodeId, replica: &Replica, readings: &[(Channel, Reading)]) {
+        for (channel, _) in readings {
+            self.replaced.insert(channel.clone(), replica.get(&Key::new(me.clone(), channel.clone())).cloned());
+        }
+    }
+
     /// The readings that are still to be checked.
     pub(super) fn unchecked<'a>(
         &mut self,
@@ -40,7 +49,10 @@ impl Reread {
     fn was_checked(&mut self, me: &NodeId, replica: &Replica, channel: &Channel, reading: &Reading) -> bool {
         let Some(first_read) = reading.first_read else { return false };
 
-        let entry = replica.get(&Key::new(me.clone(), channel.clone()));
+        let entry = match self.replaced.get(channel) {
+            Some(replaced) => replaced.as_ref(),
+            None => replica.get(&Key::new(me.clone(), channel.clone())),
+        };
         let entry_written = entry.map(|entry| entry.stamp.wall()).unwrap_or_default();
         let last_write = *self.last_writes.entry(channel.clone()).or_insert(entry_written);
 

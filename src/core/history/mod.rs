@@ -1,8 +1,8 @@
 //! History: a gateway's readings, stored locally and on two replicas.
 //!
 //! Readings are collected in *segments* (`Segment`) of about a second. The [`replicas`] get each segment
-//! immediately, and [write](storing) it to disk within a minute, or at once for waiting [`writers`]. Each hour the
-//! segments are [sealed](seal) into the next block of the gateway's chain, which replicas [`fetch`] in the background.
+//! immediately. All [write](storing) it to disk within a minute, or at once for [`flushes`] and waiting [`writers`]. Each
+//! hour the segments are [sealed](seal) into the next block of the gateway's chain, which replicas [`fetch`] in the background.
 //! A replica [`returns`] what the gateway has lost, or adopts it into its own history: see [`copies`].
 //!
 //! Does no I/O: the driver stores tail and blocks, and a failure there affects only the history.
@@ -16,6 +16,7 @@ mod catch_up;
 mod copies;
 mod fetch;
 mod filling;
+mod flushes;
 mod gone;
 mod hosting;
 mod replicas;
@@ -37,6 +38,7 @@ use crate::data::hlc::Hlc;
 use crate::data::system::{Chain, Chains};
 use crate::id::{ChainId, Channel, NodeId, RegionId, RequestId};
 use crate::interface::cx::Cx;
+use crate::interface::event::Ack;
 use crate::interface::keeping::{
     Block, Head, Inventory, RecoveredHistory, Segment, TailPosition, Watermarks, missing_segments,
 };
@@ -53,6 +55,9 @@ use copies::TailCopy;
 use fetch::Fetching;
 use filling::Filling;
 pub(crate) use filling::{Incarnation, Sources};
+pub(crate) use flushes::FlushWait;
+use flushes::Flushes;
+pub use flushes::{FLUSH_INTERVAL, LIVE_WAIT_MAX};
 pub(crate) use gone::is_correction_chain;
 use lag::Lagging;
 pub use replicas::replicas_among;
@@ -95,6 +100,8 @@ pub enum Fact {
     Grown,
     /// A write's readings have reached the requested durability in the history, or the reason why not.
     Secured { request: RequestId, outcome: Result<(), String> },
+    /// A write that waited for a flush has reached this level, or has failed for this reason.
+    Flushed { request: RequestId, outcome: Result<Ack, String> },
 }
 
 /// The history that a node takes part in.
@@ -130,6 +137,7 @@ pub struct History {
     started: Option<Mono>,
     storing: Storing,
     writers: Writers,
+    flushes: Flushes,
     returns: Returns,
     seal_due: Mono,
     /// The last segment in the block that is being made.
@@ -225,6 +233,7 @@ impl History {
             started: None,
             storing: Storing::new(last),
             writers: Writers::default(),
+            flushes: Flushes::default(),
             returns: Returns::default(),
             // The remainder of an earlier incarnation is sealed with the first hour of this one.
             seal_due: Mono::NEVER,
@@ -312,7 +321,8 @@ impl History {
     /// When something is due.
     pub fn deadline(&self) -> Mono {
         let own = [self.members_due, self.segment_due, self.resend_due, self.seal_due, self.watermarks_due];
-        let parts = [self.storing.due, self.writers.due, self.returns.due, self.fetching.deadline()];
+        let parts =
+            [self.storing.due, self.writers.due, self.flushes.deadline(), self.returns.due, self.fetching.deadline()];
         own.into_iter().chain(parts).fold(Mono::NEVER, Mono::min)
     }
 
@@ -335,6 +345,7 @@ impl History {
         if self.storing.due.min(self.watermarks_due) <= cx.now.mono {
             self.keep_tail(cx);
         }
+        self.tick_flushes(cx);
         if self.writers.due <= cx.now.mono {
             self.remind_replicas(cx, false);
         }
@@ -475,6 +486,11 @@ impl History {
             .flat_map(TailCopy::segments)
             .chain(self.returns.segments().map(|(_, segment)| segment));
         (self.tail.iter().chain(copies).cloned().collect(), &self.fresh)
+    }
+
+    /// The segments of the own tail.
+    pub(crate) fn own_tail(&self) -> Vec<Arc<Segment>> {
+        self.tail.iter().cloned().collect()
     }
 
     /// The heads of the locally stored chains.

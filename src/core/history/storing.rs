@@ -189,11 +189,13 @@ impl History {
         self.on_blocks_stored(cx, &blocks);
         self.fetch_next(cx);
         self.answer_writers(cx);
+        self.on_flushed(cx, seq);
         self.on_filling_written(cx.now.mono);
     }
 
     fn on_failed(&mut self, cx: &Cx<'_>, blocks: &[Arc<Block>], why: String) {
         self.refuse_writers(&why);
+        self.on_flush_failed(cx.now.mono, &why);
         self.trouble = Some(why);
         if let Some(filling) = &mut self.filling {
             filling.on_write_failed();

@@ -18,7 +18,7 @@ use crate::time::Mono;
 /// Initial and maximum backoff for re-requesting confirmations from replicas.
 const REQUEST_RETRY: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(16)];
 /// No client waits longer than this.
-const WAIT_MAX: Duration = Duration::from_secs(200);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(200);
 
 /// The durability that a write requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

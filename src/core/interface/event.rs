@@ -18,6 +18,7 @@ use crate::interface::message::{Message, QueryMessage};
 use crate::interface::work::Done;
 use crate::reading::Reading;
 use crate::series::{Sample, Sealed};
+use crate::time::Wall;
 
 /// Something that happened.
 #[derive(Clone, Debug)]
@@ -74,6 +75,8 @@ pub enum Event {
 pub enum Command {
     /// Write readings, and answer when they are as safe as `ack` says.
     Put { readings: Vec<(Channel, Reading)>, ack: Ack },
+    /// Answer when the readings that a source has given are as safe as [`Ack::Default`] makes them. Never refused.
+    ConfirmSensed { unconfirmed: Unconfirmed },
     /// Write readings, publish only the newest of each channel, and answer when they are [mirrored](Ack::Mirrored).
     Import { readings: Vec<(Channel, Reading)> },
     /// Write samples of this node's channels into the history alone, and answer when they are [mirrored](Ack::Mirrored).
@@ -137,7 +140,12 @@ pub enum Ack {
     /// At once. A crash of this node may lose it.
     #[default]
     Memory,
-    /// When it is on disk, and survives a crash of this node.
+    /// When it is in the history on this node's disk, and survives a crash of this node.
+    History,
+    /// The level of a write that names none. Past readings get [`Ack::History`], and so do live ones while the disk is fast
+    /// and the budget of flushes lasts. Others get [`Ack::Memory`].
+    Default,
+    /// When it is on disk, both in the history and as its channel's latest value.
     Disk,
     /// When this many neighbours hold it. It survives as long as one of them does.
     Peers(u32),
@@ -148,11 +156,37 @@ pub enum Ack {
     Mirrored,
 }
 
+/// What the node needs to know of some readings to choose the level of their acknowledgement.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Unconfirmed {
+    /// The earliest of their times. `None` if there are no readings.
+    pub oldest: Option<Wall>,
+    /// Whether one of them has waited in a queue.
+    pub is_queued: bool,
+}
+
+impl Unconfirmed {
+    /// Describes these readings.
+    pub fn of(readings: &[(Channel, Reading)]) -> Self {
+        Self {
+            oldest: readings.iter().map(|(_, reading)| reading.time).min(),
+            is_queued: readings.iter().any(|(_, reading)| reading.queued_s.is_some()),
+        }
+    }
+
+    /// Includes further readings.
+    pub fn add(&mut self, other: Self) {
+        self.oldest = self.oldest.into_iter().chain(other.oldest).min();
+        self.is_queued |= other.is_queued;
+    }
+}
+
 /// The answer to a [`Command`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
-    /// Written, with the stamps in the order of the readings.
-    Put { stamps: Vec<Hlc> },
+    /// Written, with the stamps in the order of the readings. `ack` is the level that they have reached, and never
+    /// [`Ack::Default`].
+    Put { stamps: Vec<Hlc>, ack: Ack },
     /// The newest committed checkpoint, if there is one.
     Latest { latest: Option<crate::interface::hard_state::Position> },
     /// The gateway is let in, and this is what it needs to know.
@@ -182,6 +216,9 @@ pub enum RefusedCommand {
     /// The readings were published, but are not durable in the history.
     #[error("the readings are not safely stored in the history, so write them again: {0}")]
     NotStored(String),
+    /// The level `history` needs a history.
+    #[error("this gateway keeps no history; ask for the level `disk`, or set history.keep = true")]
+    NoHistory,
     /// Only a gateway itself can correct its history, unless it is gone.
     #[error("{0} may come back: start it, or wait until it has been offline for ten minutes")]
     NotGone(NodeId),

@@ -237,11 +237,18 @@ pub struct HistoryParams {
     pub tail_bytes_max: usize,
     /// Delay before a failed history write is retried.
     pub try_again: Duration,
+    /// Whether a write that names no level gets `history`. Otherwise it gets `memory`.
+    pub flushes_by_default: bool,
 }
 
 impl Default for HistoryParams {
     fn default() -> Self {
-        Self { keep_interval: Duration::from_secs(60), tail_bytes_max: 1_000_000, try_again: Duration::from_secs(60) }
+        Self {
+            keep_interval: Duration::from_secs(60),
+            tail_bytes_max: 1_000_000,
+            try_again: Duration::from_secs(60),
+            flushes_by_default: true,
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use crate::data::ledger::document::Document;
 use crate::id::{Channel, Index, NodeId, PersistSeq, RegionId, RequestId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
-use crate::interface::event::{RefusedCommand, Reply};
+use crate::interface::event::{Ack, RefusedCommand, Reply};
 use crate::interface::message::gossip::Confirm;
 use crate::interface::work::Work;
 use crate::node::replication::{Replication, Retracted, Stamped};
@@ -28,6 +28,8 @@ pub(super) struct Clients {
     disk: Vec<DiskAck>,
     /// Writes that also wait for the history, each with its reply if the history is all that it still waits for.
     history: BTreeMap<RequestId, Option<Reply>>,
+    /// Writes that wait for a flush of the history alone.
+    flush: BTreeMap<RequestId, Stamped>,
     peers: BTreeMap<RequestId, PeersAck>,
     confirm_due: Mono,
     /// When all peers were last asked for the confirmations that are missing.
@@ -95,6 +97,7 @@ impl Clients {
         Self {
             disk: Vec::new(),
             history: BTreeMap::new(),
+            flush: BTreeMap::new(),
             peers: BTreeMap::new(),
             confirm_due: Mono::NEVER,
             all_asked: Mono::ZERO,
@@ -106,9 +109,9 @@ impl Clients {
     }
 }
 
-/// The answer to a write with these stamps.
-pub(super) fn put(stamps: &Stamped) -> Reply {
-    Reply::Put { stamps: stamps.iter().map(|(_, stamp)| *stamp).collect() }
+/// The answer to a write with these stamps, which has reached the level `ack`.
+pub(super) fn put(stamps: &Stamped, ack: Ack) -> Reply {
+    Reply::Put { stamps: stamps.iter().map(|(_, stamp)| *stamp).collect(), ack }
 }
 
 impl Clients {
@@ -120,7 +123,7 @@ impl Clients {
     /// Number of requests that wait.
     pub(super) fn len(&self) -> usize {
         let agreed = self.checkpoint.len() + self.voting.len() + self.regions.len() + self.growing.len();
-        self.disk.len() + self.peers.len() + self.history.values().flatten().count() + agreed
+        self.disk.len() + self.flush.len() + self.peers.len() + self.history.values().flatten().count() + agreed
     }
 
     /// Answers as soon as this write is durable.
@@ -158,6 +161,20 @@ impl Clients {
         // A request that is no longer pending was already refused for another reason.
         if held.is_some() || self.len() < before {
             cx.refuse(request, RefusedCommand::NotStored(why));
+        }
+    }
+
+    /// Holds back the answer to a write until [`on_flushed`](Self::on_flushed).
+    pub(super) fn await_flush(&mut self, request: RequestId, stamps: Stamped) {
+        self.flush.insert(request, stamps);
+    }
+
+    /// A write has reached a level in the history, or has failed.
+    pub(super) fn on_flushed(&mut self, cx: &mut Cx<'_>, request: RequestId, outcome: Result<Ack, String>) {
+        let Some(stamps) = self.flush.remove(&request) else { return };
+        match outcome {
+            Ok(ack) => cx.reply(request, put(&stamps, ack)),
+            Err(why) => cx.refuse(request, RefusedCommand::NotStored(why)),
         }
     }
 
@@ -275,7 +292,7 @@ impl Clients {
 
         for request in done {
             if let Some(ack) = self.peers.remove(&request) {
-                self.acknowledge(cx, request, put(&ack.stamps));
+                self.acknowledge(cx, request, put(&ack.stamps, Ack::Peers(ack.wanted as u32)));
             }
         }
     }
@@ -290,7 +307,7 @@ impl Clients {
         });
 
         for (request, stamps) in covered.collect::<Vec<_>>() {
-            self.acknowledge(cx, request, put(&stamps));
+            self.acknowledge(cx, request, put(&stamps, Ack::Checkpoint));
         }
     }
 

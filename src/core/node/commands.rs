@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use crate::cluster::consensus::Group;
 use crate::data::roster::NotAdmitted;
-use crate::history::History;
+use crate::history::{FlushWait, History};
 use crate::id::{Channel, Index, NodeId, RegionId, RequestId, Voter};
 use crate::interface::cx::Cx;
-use crate::interface::event::{Ack, Command, RefusedCommand, Reply};
+use crate::interface::event::{Ack, Command, RefusedCommand, Reply, Unconfirmed};
 use crate::lookup::Lookup;
 use crate::node::Node;
 use crate::node::admission;
@@ -26,6 +26,9 @@ impl Node {
             Command::Put { mut readings, ack } => {
                 self.adjust_times(cx, &mut readings);
                 self.on_put(cx, request, readings, ack, |all| all);
+            }
+            Command::ConfirmSensed { unconfirmed } => {
+                self.acknowledge_by_default(cx, request, Vec::new(), unconfirmed, FlushWait::WhileDiskWorks)
             }
             Command::Import { readings } => self.on_put(cx, request, readings, Ack::Mirrored, newest_of_each),
             Command::Latest { linearizable, top: false } => self.on_latest(cx, request, linearizable),
@@ -104,6 +107,7 @@ impl Node {
         }
 
         let before = self.history.as_ref().map(History::last).unwrap_or_default();
+        let unconfirmed = if ack == Ack::Default { Unconfirmed::of(&readings) } else { Unconfirmed::default() };
         self.store_readings(cx, &readings);
         let Some(stamps) = self.replication.put(cx, published(readings), matches!(ack, Ack::Peers(_))) else {
             return cx.refuse(request, RefusedCommand::DiskBehind);
@@ -111,10 +115,12 @@ impl Node {
 
         self.await_durable_readings(cx, request, before, ack);
         match ack {
-            Ack::Memory | Ack::Peers(0) => cx.reply(request, put(&stamps)),
+            Ack::Memory | Ack::Peers(0) => cx.reply(request, put(&stamps, ack)),
+            Ack::History => self.await_flush(cx, request, stamps, FlushWait::Always),
+            Ack::Default => self.acknowledge_by_default(cx, request, stamps, unconfirmed, FlushWait::Always),
             Ack::Disk | Ack::Mirrored => {
                 let write = self.replication.write_own(cx);
-                self.clients.await_disk(request, write, put(&stamps));
+                self.clients.await_disk(request, write, put(&stamps, ack));
             }
             Ack::Peers(wanted) => self.clients.await_peers(cx.now.mono, request, wanted, stamps),
             Ack::Checkpoint => {
@@ -288,6 +294,7 @@ fn write_refusal(
     }
 
     match ack {
+        Ack::History if history.is_none() => Some(RefusedCommand::NoHistory),
         Ack::Checkpoint if topology.group().is_none() => Some(topology.not_joined()),
         Ack::Peers(wanted) => {
             let peers = topology.sessions.peers().len() as u32;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::Serialize;
 
@@ -9,16 +10,18 @@ use crate::cluster::consensus::Group;
 use crate::data::fusion::params::Rules;
 use crate::data::state::entry::{Key, Value};
 use crate::data::system::{self, Chains, LagReport};
-use crate::history::{Fact, History, REPLACED_AFTER, Safety};
+use crate::history::{Fact, FlushWait, History, REPLACED_AFTER, Safety};
 use crate::id::{Channel, LinkId, NodeId, RequestId};
 use crate::interface::cx::Cx;
-use crate::interface::event::{Ack, RefusedCommand, Reply};
+use crate::interface::event::{Ack, RefusedCommand, Reply, Unconfirmed};
 use crate::interface::keeping::TailPosition;
 use crate::interface::message::HistoryMessage;
 use crate::interface::message::history::Medium;
 use crate::interface::view::Liveness;
 use crate::lookup::Lookup;
 use crate::node::Node;
+use crate::node::clients::put;
+use crate::node::replication::Stamped;
 use crate::node::topology::Topology;
 use crate::node::uplink;
 use crate::reading::Reading;
@@ -26,6 +29,9 @@ use crate::series::Sample;
 
 /// Batches of at least this many readings are grouped by channel first, which saves a search for each.
 const GROUPED_MIN: usize = 4096;
+
+/// An older reading is a past one, which its sender has kept until now.
+const LIVE_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// The value of `@history`.
 #[derive(Serialize)]
@@ -88,6 +94,31 @@ impl Node {
         }
     }
 
+    /// Answers a write that names no level. Past readings wait for their flush as `past_wait` says.
+    pub(super) fn acknowledge_by_default(
+        &mut self,
+        cx: &mut Cx<'_>,
+        request: RequestId,
+        stamps: Stamped,
+        unconfirmed: Unconfirmed,
+        past_wait: FlushWait,
+    ) {
+        if self.history.is_none() || !self.params.history.flushes_by_default {
+            return cx.reply(request, put(&stamps, Ack::Memory));
+        }
+        let Some(oldest) = unconfirmed.oldest else { return cx.reply(request, put(&stamps, Ack::History)) };
+
+        let is_past = unconfirmed.is_queued || oldest + LIVE_AGE_MAX < cx.now.wall;
+        self.await_flush(cx, request, stamps, if is_past { past_wait } else { FlushWait::Live });
+    }
+
+    /// Answers a write once the history has flushed all that it has taken, or `wait` is over.
+    pub(super) fn await_flush(&mut self, cx: &mut Cx<'_>, request: RequestId, stamps: Stamped, wait: FlushWait) {
+        let Some(history) = &mut self.history else { return cx.refuse(request, RefusedCommand::NoHistory) };
+        self.clients.await_flush(request, stamps);
+        history.await_flush(cx, request, wait);
+    }
+
     /// Writes the samples of a correction, which replace the samples with the same timestamps.
     pub(super) fn on_correct(&mut self, cx: &mut Cx<'_>, request: RequestId, samples: Vec<(Channel, Vec<Sample>)>) {
         let history = if self.replication.start().is_some() { self.history.as_mut() } else { None };
@@ -145,6 +176,7 @@ impl Node {
                 },
                 Fact::Grown => has_grown = true,
                 Fact::Secured { request, outcome } => self.clients.on_history_durable(cx, request, outcome),
+                Fact::Flushed { request, outcome } => self.clients.on_flushed(cx, request, outcome),
             }
         }
 
@@ -252,10 +284,10 @@ pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: 
     history.on_members(cx, alive, steady, |chain| !stores.contains(chain), has_left);
 }
 
-/// The copies in the history that an acknowledgement promises. `None` if it promises none.
+/// The copies in the history that an acknowledgement promises. `None` if it promises none, or only a flush.
 fn safety_for(ack: Ack, group: Option<&Group>) -> Option<Safety> {
     match ack {
-        Ack::Memory | Ack::Peers(0) => None,
+        Ack::Memory | Ack::History | Ack::Default | Ack::Peers(0) => None,
         Ack::Disk => Some(Safety { own_disk: true, copies: 0, medium: Medium::Disk }),
         Ack::Mirrored => Some(Safety { own_disk: true, copies: 1, medium: Medium::Disk }),
         Ack::Peers(peers) => Some(Safety { own_disk: false, copies: peers as usize, medium: Medium::Memory }),

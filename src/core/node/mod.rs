@@ -14,6 +14,7 @@
 //! - [`restores`]: giving way to a restored cluster.
 //! - [`rules`]: the agreed rules.
 //! - [`delivery`]: the progress of outputs.
+//! - [`tail_readings`]: the latest readings that only the history has.
 //!
 //! They read the rest of the node through [`Topology`], and are passed any other part that they change. So are the
 //! functions without a state: [`admission`] and [`forgetting`] check commands, [`queries`] routes requests for other
@@ -63,6 +64,7 @@ mod forgetting;
 mod delivery;
 mod history;
 mod filling;
+mod tail_readings;
 mod queries;
 mod test_entries;
 mod losses;
@@ -115,6 +117,7 @@ use pace::Pace;
 use quiet::Quiet;
 use region_reports::RegionReports;
 use rules::RuleState;
+use tail_readings::TailReadings;
 
 pub use crate::node::restart_leases::TURN_MAX;
 
@@ -161,6 +164,7 @@ pub struct Node {
     deliveries: Deliveries,
     /// `None` if the driver keeps no history.
     history: Option<History>,
+    tail_readings: TailReadings,
     /// When the node stops, once it leaves.
     leave_due: Mono,
     /// Since when the cluster has had no running leader.
@@ -183,6 +187,7 @@ impl Node {
         let documents = &recovered.documents;
         let bodies = &recovered.bodies;
         let retained = params.consensus.bodies_kept;
+        let last_seen = recovered.last_seen.keys().cloned().collect();
 
         let mut node = Self {
             rng: rng.fork(),
@@ -219,6 +224,7 @@ impl Node {
             test_entries: TestEntries::new(&params),
             deliveries: Deliveries::recover(&recovered.own),
             history: recovered.history.map(|found| History::recover(&me.chain(), params.history.clone(), found)),
+            tail_readings: TailReadings::default(),
             leave_due: Mono::NEVER,
             leaderless_since: Mono::NEVER,
             congestion: Congestion::default(),
@@ -246,6 +252,8 @@ impl Node {
             bodies.iter().filter(|body| documents.iter().all(|document| document.rules_body() != Some(body.hash())));
         let readings: Vec<Body> = readings.cloned().collect();
         node.replication.restore(&cx, recovered.own, &readings);
+        let tail = node.history.as_ref().map(History::own_tail).unwrap_or_default();
+        node.tail_readings = TailReadings::recover(&cx, &node.me.node, node.replica(), tail, last_seen);
 
         if recovered.cluster.is_some() {
             node.resume(&mut cx, recovered.hard, documents);
@@ -482,6 +490,7 @@ impl Node {
         self.borders.tick(topology!(self));
         self.update_borders(cx);
         self.pin_voters(cx.now.wall);
+        self.publish_tail_readings(cx);
         self.tick_alarms(cx);
         self.restart_leases.tick(cx, &self.region, &mut self.replication);
         self.replication.restore_shared_tree(cx);
@@ -503,6 +512,8 @@ impl Node {
         }
 
         self.replication.publish_unstamped(cx);
+        self.publish_tail_readings(cx);
+        self.store_waiting_seals(cx);
         self.finish_joining(cx);
         if let Some(group) = self.region.group_mut() {
             group.on_persisted(cx);

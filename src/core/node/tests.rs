@@ -9,6 +9,8 @@ mod coverage;
 mod delivery;
 mod fast_sensors;
 mod fleet;
+mod flushes;
+mod tail_readings;
 mod foreign;
 mod forgetting;
 mod health;
@@ -158,7 +160,7 @@ fn a_wall_clock_that_is_set_while_neighbours_are_there_stamps_nothing_in_the_fut
         world.ahead.insert("gw-2".into(), ahead);
         let readings = vec![(Channel::new("temp").unwrap(), Reading::new(21.5, world.now.wall))];
         let request = world.ask("gw-2", Command::Put { readings, ack: Ack::Memory });
-        let Some(Reply::Put { stamps }) = world.reply(request).cloned() else { panic!("the write is refused") };
+        let Some(Reply::Put { stamps, .. }) = world.reply(request).cloned() else { panic!("the write is refused") };
         let (stamped, now) = (stamps[0].wall(), world.now.wall);
         assert!(stamped.millis_after(now).abs() < 1000, "stamped {} ms ahead", stamped.millis_after(now));
         let node = &world.nodes["gw-2"];

@@ -16,6 +16,7 @@ use crate::config::node::{IN_MEMORY, NodeConfig};
 use crate::config::path_settings::PathError;
 use crate::config::raw::{RawLogFormat, RawNode, RawUplink};
 use crate::config::token::TokenSource;
+use crate::config::tuning::DefaultAck;
 use crate::config::{address, alarms, fusion, level, outputs, paths, receivers, units};
 use crate::tls::certificate;
 use sensorctl_core::id::{NodeId, RegionId};
@@ -104,6 +105,7 @@ pub(super) fn node(
     raw.liveness.apply(&mut params.liveness);
     raw.consensus.apply(&mut params.consensus);
     raw.hierarchy.apply(&mut params);
+    params.history.flushes_by_default = raw.history.default_ack == DefaultAck::History;
     params.uplink.metered = raw.node.uplink == RawUplink::Metered;
     params.uplink.filtered = raw.node.uplink == RawUplink::Filtered;
     params.uplink.direct_links = raw.node.direct_links;

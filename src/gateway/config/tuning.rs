@@ -45,7 +45,16 @@ settings! {
         pub keep: bool = true,
         #[serde(deserialize_with = "crate::config::size::bytes")]
         pub size_max: u64 = history::SIZE_MAX; within 16 << 20..=1 << 44,
+        pub default_ack: DefaultAck = DefaultAck::History,
     }
+}
+
+/// The level of a write that names none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DefaultAck {
+    History,
+    Memory,
 }
 
 parameters! {

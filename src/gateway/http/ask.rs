@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::http::error::Failure;
 use crate::http::state::Api;
-use sensorctl_core::event::{Command, RefusedCommand, Reply};
+use sensorctl_core::event::{Ack, Command, RefusedCommand, Reply};
 use sensorctl_core::hard_state::Position;
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::NodeId;
@@ -64,10 +64,10 @@ impl Api {
     }
 }
 
-/// The stamps in the reply to a write of readings.
-pub(super) fn stamps(reply: Reply) -> Result<Vec<Hlc>, RefusedCommand> {
+/// The stamps in the reply to a write of readings, and the level that it has reached.
+pub(super) fn written(reply: Reply) -> Result<(Vec<Hlc>, Ack), RefusedCommand> {
     match reply {
-        Reply::Put { stamps } => Ok(stamps),
+        Reply::Put { stamps, ack } => Ok((stamps, ack)),
         Reply::Refused { why } => Err(why),
         other => unreachable!("{other:?} is no reply to a write"),
     }

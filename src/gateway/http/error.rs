@@ -180,6 +180,7 @@ impl From<RefusedCommand> for Failure {
             | RefusedCommand::LastVoter(_)
             | RefusedCommand::CannotLead(..)
             | RefusedCommand::Unreached(..)
+            | RefusedCommand::NoHistory
             | RefusedCommand::IsFlat
             | RefusedCommand::IsOpen
             | RefusedCommand::Unheard(_)

@@ -3,7 +3,6 @@
 //! [`crate::formats`] parses them, [`recording`] reads recorded ones, [`diagnosis`] marks those of faulty sensors, and
 //! [`Intake`] gives them to the node.
 
-pub(crate) mod backlog;
 pub(crate) mod channel_limit;
 pub mod diagnosis;
 mod intervals;
@@ -19,8 +18,7 @@ use crate::formats::description::Identity;
 use crate::formats::{Readings, arrival};
 use crate::intake::channel_limit::{ChannelLimit, TooManyChannels};
 use crate::intake::diagnosis::Diagnoser;
-use sensorctl_core::event::{Ack, Command, Reply};
-use sensorctl_core::history::History;
+use sensorctl_core::event::{Ack, Command, Reply, Unconfirmed};
 use sensorctl_core::id::Channel;
 use sensorctl_core::time::{Mono, Wall};
 use sensorctl_runtime::runner::{AskError, NodeHandle};
@@ -55,6 +53,8 @@ pub struct Sensed {
 pub enum SourceQuery {
     /// The readings are of the past, and the source waits until the node has taken them.
     Past(oneshot::Sender<()>),
+    /// The source acknowledges these of its readings to their sender, once the node has confirmed them.
+    Confirm(Unconfirmed, oneshot::Sender<()>),
     /// Whether everything that was sent before is on disk.
     Kept(oneshot::Sender<bool>),
 }
@@ -235,10 +235,13 @@ async fn reply(node: NodeHandle, question: SourceQuery) {
     // Errors only mean that the source or the node has stopped.
     match question {
         SourceQuery::Past(answer) => {
-            while is_congested(&node).await.unwrap_or(false) && !node.is_leaving() {
-                tokio::time::sleep(THROTTLE_PAUSE).await;
+            if has_taken_all(&node).await {
+                let _ = answer.send(());
             }
-            if node.inspect(|_, _| ()).await.is_ok() && !node.is_leaving() {
+        }
+        SourceQuery::Confirm(unconfirmed, answer) => {
+            let command = Command::ConfirmSensed { unconfirmed };
+            if has_taken_all(&node).await && node.ask(command, DISK_TIMEOUT).await.is_ok() {
                 let _ = answer.send(());
             }
         }
@@ -255,8 +258,20 @@ pub async fn wait_until(time: Wall, now: Wall) {
     }
 }
 
+/// Waits until the node has handled all earlier input, and has room for more. False if it stops.
+async fn has_taken_all(node: &NodeHandle) -> bool {
+    loop {
+        let Ok(is_congested) = is_congested(node).await else { return false };
+        if node.is_leaving() || !is_congested {
+            return !node.is_leaving();
+        }
+        tokio::time::sleep(THROTTLE_PAUSE).await;
+    }
+}
+
+/// Whether writers should wait for the history. With a disk that fails, waiting would only hold up live readings.
 async fn is_congested(node: &NodeHandle) -> Result<bool, AskError> {
-    node.inspect(|node, _| node.history().is_some_and(History::is_congested)).await
+    node.inspect(|node, now| node.history().is_some_and(|it| it.is_congested() && !it.is_disk_failing(now.mono))).await
 }
 
 /// Whether everything that the node has taken is on disk.

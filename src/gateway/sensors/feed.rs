@@ -22,9 +22,9 @@ use crate::formats::text::{Encoding, Text};
 use crate::intake::{Sensed, SourceQuery, append_channels_to_devices};
 use crate::sensors::timestamps::AHEAD_MAX_MS;
 use crate::sensors::tracker::{CHANNELS_MAX, Health, TimesOf, TrackedSensor, Tracker};
+use sensorctl_core::event::Unconfirmed;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::Channel;
-use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::{Mono, Now, Wall};
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_runtime::clock::Clock;
@@ -210,10 +210,8 @@ impl Feed {
     pub(super) async fn restore_values(&self, channels: Vec<Channel>) {
         let Some(node) = self.node.get().filter(|_| !channels.is_empty()) else { return };
         let latest = node.inspect(|node, _| {
-            let readings = channels.into_iter().filter_map(|channel| {
-                let entry = node.replica().get(&Key::new(node.params().node.clone(), channel.clone()))?;
-                Some((channel, entry.value.reading()?))
-            });
+            let readings =
+                channels.into_iter().filter_map(|channel| Some((channel.clone(), node.own_reading(&channel)?)));
             readings.collect::<Readings>()
         });
 
@@ -244,6 +242,14 @@ impl Feed {
         let question = Some(SourceQuery::Past(answer));
         let _ = self.out.send(Sensed { at: self.clock.now().mono, readings: Readings::new(), question }).await;
         taken.await.is_ok()
+    }
+
+    /// Asks the node to confirm these of the earlier readings. No answer comes if it stops first.
+    pub(super) async fn request_confirmation(&self, unconfirmed: Unconfirmed) -> oneshot::Receiver<()> {
+        let (answer, confirmed) = oneshot::channel();
+        let question = Some(SourceQuery::Confirm(unconfirmed, answer));
+        let _ = self.out.send(Sensed { at: self.clock.now().mono, readings: Readings::new(), question }).await;
+        confirmed
     }
 
     /// With `stated`, the readings' times are checked against the time at which they have arrived.
@@ -340,8 +346,8 @@ impl Feed {
         self.send_message_with(message, TimesOf::Device, now).await;
     }
 
-    /// The same for a message whose times need not be those of its device's clock.
-    pub(super) async fn send_message_with(&self, mut message: Decoded, times_of: TimesOf, now: Wall) {
+    /// The same for a message whose times need not be those of its device's clock. Describes what it has sent.
+    pub(super) async fn send_message_with(&self, mut message: Decoded, times_of: TimesOf, now: Wall) -> Unconfirmed {
         self.apply_timestamps(&mut message);
         let readings = self.tracker().take(&mut message, self.interval, now);
         for (what, why) in &message.skipped {
@@ -353,7 +359,9 @@ impl Feed {
             tokio::time::sleep(Duration::from_millis(ahead.unsigned_abs())).await;
         }
 
+        let sent = Unconfirmed::of(&readings);
         self.send_with_query(readings, message.refused, Some((times_of, now)), None).await;
+        sent
     }
 
     /// Sends the readings of a source that reports all its channels on every poll. Channels that are missing since the

@@ -23,6 +23,7 @@ use crate::sensors::presence::{Presence, State, Subject};
 use crate::sensors::telegraf::{SeriesMessage, SeriesRouter};
 use crate::sensors::tracker::{CHANNELS_MAX, TimesOf, Tracker};
 use crate::sensors::{bridge_cache, retained, valves};
+use sensorctl_core::event::Unconfirmed;
 use sensorctl_core::time::Mono;
 use sensorctl_core::vec_map::VecSet;
 
@@ -64,6 +65,8 @@ pub(super) struct Messages {
     recent_ids: BTreeMap<String, VecDeque<String>>,
     series: SeriesRouter,
     valves_reviewed: Mono,
+    /// The readings that were sent since the current message came.
+    sent: Unconfirmed,
 }
 
 impl Messages {
@@ -81,6 +84,7 @@ impl Messages {
             recent_ids: BTreeMap::new(),
             series: SeriesRouter::default(),
             valves_reviewed: Mono::ZERO,
+            sent: Unconfirmed::default(),
         }
     }
 
@@ -134,9 +138,12 @@ impl Messages {
         feed.send_inferred(readings).await;
     }
 
-    /// Sends the readings of a message, after recording what it says about units and availability.
-    pub(super) async fn take(&mut self, message: &IncomingMessage, delivery: Delivery<'_>, feed: &Feed) {
+    /// Sends the readings of a message, after recording what it says about units and availability. Describes the
+    /// readings that its acknowledgement has to wait for.
+    pub(super) async fn take(&mut self, message: &IncomingMessage, delivery: Delivery<'_>, feed: &Feed) -> Unconfirmed {
+        self.sent = Unconfirmed { oldest: None, is_queued: delivery.is_queued };
         self.take_at(message, delivery, feed.clocks().mono, feed).await;
+        self.sent
     }
 
     async fn take_at(&mut self, message: &IncomingMessage, delivery: Delivery<'_>, arrived: Mono, feed: &Feed) {
@@ -327,7 +334,7 @@ impl Messages {
             self.presence.on_message(&decoded);
         }
         let times_of = if doubt.is_cache { TimesOf::DelayedMessage } else { times_of(delivery) };
-        feed.send_message_with(decoded, times_of, now).await;
+        self.sent.add(feed.send_message_with(decoded, times_of, now).await);
         if doubt.is_heard {
             bridge_cache::on_heard(&origin, &mut feed.tracker());
         }

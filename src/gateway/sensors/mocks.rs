@@ -63,7 +63,7 @@ impl Running {
                 sender.send_modify(|last| {
                     last.extend(readings.iter().map(|(name, reading)| (name.to_string(), shown(reading))))
                 });
-                if let Some(SourceQuery::Past(taken)) = question {
+                if let Some(SourceQuery::Past(taken) | SourceQuery::Confirm(_, taken)) = question {
                     let _ = taken.send(());
                 }
             }

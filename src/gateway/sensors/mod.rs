@@ -3,6 +3,7 @@
 //! A source that fails publishes a reading of quality `bad` with the reason on its channels, shows in status,
 //! and tries again; it never stops the node.
 
+mod acknowledgements;
 mod delivery;
 mod exec;
 mod bridge_cache;

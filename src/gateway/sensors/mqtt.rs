@@ -1,6 +1,6 @@
 //! Devices that publish to an MQTT broker: the connection and its session. `messages` reads what comes.
 //!
-//! Invariant: a message of QoS 1 is acknowledged only when the node has its readings.
+//! Invariant: a message of QoS 1 is acknowledged only when the node has confirmed its readings.
 
 mod queue;
 
@@ -14,12 +14,14 @@ use crate::config::sources::MqttSource;
 use crate::connect::mqtt::{Incoming, Receipt, Subscriber};
 use crate::formats::announced;
 use crate::formats::description::Identity;
+use crate::sensors::acknowledgements::Acknowledgements;
 use crate::sensors::bridge_cache::{BRIDGE_STATE, HOME_ASSISTANT_STATUS};
 use crate::sensors::feed::Feed;
 use crate::sensors::file::positions::Positions;
 use crate::sensors::messages::Messages;
 use crate::sensors::presence::REVIEW_INTERVAL;
 use crate::sensors::state_file::StateFile;
+use sensorctl_core::event::Unconfirmed;
 use sensorctl_core::id::NodeId;
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::entropy;
@@ -147,6 +149,7 @@ impl Source<'_> {
         let mut reviews = interval_at(opened + REVIEW_INTERVAL, REVIEW_INTERVAL);
         reviews.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut followed = BTreeSet::new();
+        let mut acknowledgements = Acknowledgements::<Vec<Receipt>>::new();
         loop {
             if self.subscribes_to_more && followed.len() < self.messages.availability_topics().len() {
                 for topic in self.messages.availability_topics().difference(&followed) {
@@ -155,7 +158,8 @@ impl Source<'_> {
                 followed.clone_from(self.messages.availability_topics());
             }
 
-            let drained_at = queue.deadline();
+            // A broker pauses while too many of its messages are open.
+            let drained_at = if acknowledgements.is_empty() { queue.deadline() } else { None };
             let batch = tokio::select! {
                 biased;
                 _ = retries.tick() => {
@@ -172,7 +176,14 @@ impl Source<'_> {
                     }
                     continue;
                 }
-                batch = link.next() => batch,
+                receipts = acknowledgements.next() => {
+                    for receipt in receipts.into_iter().flatten() {
+                        link.acknowledge(receipt);
+                    }
+                    queue.on_acknowledged(Instant::now());
+                    continue;
+                }
+                batch = link.next(), if !acknowledgements.is_full() => batch,
                 () = sleep_until(drained_at.unwrap_or(opened)), if drained_at.is_some() => {
                     queue.end();
                     continue;
@@ -182,14 +193,18 @@ impl Source<'_> {
                 break;
             }
 
-            queue.before_batch();
+            queue.before_batch(Instant::now());
             let mut receipts: Vec<Receipt> = Vec::new();
+            let mut unconfirmed = Unconfirmed::default();
             for incoming in batch {
                 match incoming {
                     Incoming::Message(message, receipt) => {
                         let delivery = queue.delivery(&message, receipt.as_ref());
-                        self.messages.take(&message, delivery, self.feed).await;
-                        receipts.extend(receipt);
+                        let sent = self.messages.take(&message, delivery, self.feed).await;
+                        if let Some(receipt) = receipt {
+                            receipts.push(receipt);
+                            unconfirmed.add(sent);
+                        }
                     }
                     Incoming::Subscribed { filter, is_granted } if unanswered.contains(&*filter) => {
                         unanswered.remove(&*filter);
@@ -215,12 +230,10 @@ impl Source<'_> {
                 }
             }
 
-            if !receipts.is_empty() && self.feed.confirm().await {
-                for receipt in receipts {
-                    link.acknowledge(receipt);
-                }
+            if !receipts.is_empty() {
+                acknowledgements.push(self.feed, unconfirmed, receipts).await;
             }
-            queue.after_batch();
+            queue.after_batch(Instant::now());
         }
 
         // Some brokers disconnect instead of refusing a subscription. So alternate connections omit the announcement

@@ -2,7 +2,7 @@
 //!
 //! It is no broker: subscriptions are granted, since devices expect that, and nothing is ever sent to them. Sessions are not kept.
 //!
-//! Invariant: a message is acknowledged only when the node has its readings.
+//! Invariant: a message is acknowledged only when the node has confirmed its readings.
 
 mod codec;
 
@@ -27,11 +27,13 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::config::sources::MqttListenerSource;
 use crate::connect::mqtt::IncomingMessage;
 use crate::formats::description::Identity;
+use crate::sensors::acknowledgements::Acknowledgements;
 use crate::sensors::delivery::Delivery;
 use crate::sensors::feed::Feed;
 use crate::sensors::listener::{self, Admission, Connection, OPENING_TIMEOUT, Peer, PendingAdmission, Stream};
 use crate::sensors::messages::Messages;
 use crate::sensors::presence::{REVIEW_INTERVAL, State, Subject};
+use sensorctl_core::event::Unconfirmed;
 
 use codec::{Codec, CodecError};
 
@@ -96,6 +98,7 @@ struct Client {
     /// Messages of QoS 2 that were read and not released yet.
     received: BTreeSet<u16>,
     replay: Option<Replay>,
+    acknowledgements: Acknowledgements<Packet>,
 }
 
 /// The retained and queued messages that a bridging broker sends when it connects. New ones have the same flags.
@@ -131,8 +134,15 @@ impl Replay {
 async fn serve(shared: Arc<Shared>, connection: Connection) {
     let Connection { stream, peer, admission } = connection;
     let link = Framed::new(stream, Codec::new(CONNECT_BYTES_MAX));
-    let mut client =
-        Client { link, peer, admission, headers: HeaderMap::new(), received: BTreeSet::new(), replay: None };
+    let mut client = Client {
+        link,
+        peer,
+        admission,
+        headers: HeaderMap::new(),
+        received: BTreeSet::new(),
+        replay: None,
+        acknowledgements: Acknowledgements::new(),
+    };
     let connect = match client.accept().await {
         Ok(connect) => connect,
         // Anybody can connect, so a refused client does not make the source fail.
@@ -179,11 +189,11 @@ impl Shared {
         self.messages.lock().await.presence.set(Subject::Client(client.to_owned()), state);
     }
 
-    async fn take(&self, topic: String, payload: &[u8], age: Age, delivery: Delivery<'_>) {
+    async fn take(&self, topic: String, payload: &[u8], age: Age, delivery: Delivery<'_>) -> Unconfirmed {
         let message = IncomingMessage { topic, payload: payload.to_vec(), is_retained: age == Age::Retained };
         let delivery =
             if age == Age::Queued { Delivery { waited: Duration::MAX, is_queued: true, ..delivery } } else { delivery };
-        self.messages.lock().await.take(&message, delivery, &self.feed).await;
+        self.messages.lock().await.take(&message, delivery, &self.feed).await
     }
 }
 
@@ -234,7 +244,19 @@ impl Client {
 
         let mut last_seen = Instant::now();
         loop {
-            let next = timeout(RECHECK, self.link.next()).await;
+            let next = tokio::select! {
+                biased;
+                due = self.acknowledgements.next() => {
+                    let Some(acknowledgement) = due else { return End::Left };
+                    if let Err(end) = self.send(acknowledgement).await {
+                        return end;
+                    }
+                    // The client may have waited for this.
+                    last_seen = Instant::now();
+                    continue;
+                }
+                next = timeout(RECHECK, self.link.next()), if !self.acknowledgements.is_full() => next,
+            };
             if !self.admission.is_still_allowed(self.peer, &self.headers) {
                 return End::Refused("its token was removed or has expired, or the API was closed".to_owned());
             }
@@ -246,7 +268,7 @@ impl Client {
                 // A replaced connection ends only on a read timeout, so that all packets that it has sent are processed
                 // first.
                 Err(_) if replaced.is_cancelled() => return End::Left,
-                Err(_) if last_seen.elapsed() > silence_max => return End::Lost,
+                Err(_) if last_seen.elapsed() > silence_max && self.acknowledgements.is_empty() => return End::Lost,
                 Err(_) => continue,
             };
 
@@ -259,7 +281,10 @@ impl Client {
 
     async fn on_packet(&mut self, packet: Packet, shared: &Shared, name: &str) -> Result<(), End> {
         let answer = match packet {
-            Packet::Publish(message) => return self.on_publish(message, shared, name).await,
+            Packet::Publish(message) => {
+                self.on_publish(message, shared, name).await;
+                return Ok(());
+            }
             Packet::PubRel(release) => {
                 self.received.remove(&release.pkid);
                 Packet::PubComp(PubComp::new(release.pkid))
@@ -276,21 +301,22 @@ impl Client {
         self.send(answer).await
     }
 
-    async fn on_publish(&mut self, message: Publish, shared: &Shared, name: &str) -> Result<(), End> {
+    async fn on_publish(&mut self, message: Publish, shared: &Shared, name: &str) {
+        let mut unconfirmed = Unconfirmed::default();
         if message.qos != QoS::ExactlyOnce || self.received.insert(message.pkid) {
             // Devices set the retain flag on live measurements too.
             let age = self.replay.as_mut().map_or(Age::New, |replay| replay.age(&message, Instant::now()));
             let topic = String::from_utf8_lossy(&message.topic).into_owned();
             let is_at_most_once = message.qos == QoS::AtMostOnce;
             let delivery = Delivery { is_at_most_once, is_queued: message.dup, ..self.delivery(name) };
-            shared.take(topic, &message.payload, age, delivery).await;
+            unconfirmed = shared.take(topic, &message.payload, age, delivery).await;
         }
         let answer = match message.qos {
-            QoS::AtMostOnce => return Ok(()),
+            QoS::AtMostOnce => return,
             QoS::AtLeastOnce => Packet::PubAck(PubAck::new(message.pkid)),
             QoS::ExactlyOnce => Packet::PubRec(PubRec::new(message.pkid)),
         };
-        if shared.feed.confirm().await { self.send(answer).await } else { Err(End::Left) }
+        self.acknowledgements.push(&shared.feed, unconfirmed, answer).await;
     }
 
     async fn answer(&mut self, code: ConnectReturnCode) -> Result<(), End> {

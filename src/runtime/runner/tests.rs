@@ -184,7 +184,7 @@ async fn a_large_checkpoint_built_in_the_background_is_committed_and_searchable(
         let readings = (0..READINGS).map(|n| (channel(n), Reading::new(n as f64, at))).collect();
         let put = Command::Put { readings, ack: Ack::Checkpoint };
         let reply = node.handle.ask(put, TIMEOUT).await.unwrap();
-        assert!(matches!(&reply, Reply::Put { stamps } if stamps.len() == READINGS), "{reply:?}");
+        assert!(matches!(&reply, Reply::Put { stamps, .. } if stamps.len() == READINGS), "{reply:?}");
     }
     let readings = |view: &View| view.group.checkpoint.as_ref().map(|checkpoint| checkpoint.counts.readings);
     for node in nodes {

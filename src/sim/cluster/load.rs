@@ -128,6 +128,7 @@ impl Cluster {
             .map(|i| Channel::new(&format!("put{}", i % CLIENT_CHANNELS)).expect("a good name"))
             .collect();
         let ack = match self.rng.below(4) {
+            0 if self.plan.scenario.history => [Ack::Memory, Ack::History, Ack::Default][self.rng.below(3)],
             0 => Ack::Memory,
             1 if self.plan.scenario.history && self.rng.chance(0.5) => Ack::Mirrored,
             1 => Ack::Disk,
@@ -204,7 +205,7 @@ impl Cluster {
         let operation = self.operations.remove(&id);
 
         match reply {
-            Reply::Put { stamps } => self.check_acknowledgement(m, id, &stamps),
+            Reply::Put { stamps, ack } => self.check_acknowledgement(m, id, &stamps, ack),
             Reply::Latest { latest } => {
                 let answer = self.oracles.reads.answered(id, latest);
                 self.check("C10 reads", answer);
@@ -229,8 +230,8 @@ impl Cluster {
     }
 
     /// Checks the stamps of an acknowledged write, and that it is as safe as the client has asked for.
-    fn check_acknowledgement(&mut self, m: usize, id: u64, stamps: &[Hlc]) {
-        self.on_acknowledged(m, id);
+    fn check_acknowledgement(&mut self, m: usize, id: u64, stamps: &[Hlc], reached: Ack) {
+        self.on_acknowledged(m, id, reached);
         self.slowdown.progress.confirmed(id);
         let answer = self.oracles.stamps.answered(id, stamps);
         self.check("stamps", answer);

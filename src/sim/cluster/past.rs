@@ -7,7 +7,7 @@ use crate::cluster::layout::RegionLayout;
 use crate::cluster::state::{Cluster, Gateway};
 use crate::oracles::history::{Times, adds_up, times};
 use sensorctl_core::effect::Effect;
-use sensorctl_core::event::Event;
+use sensorctl_core::event::{Ack, Event};
 use sensorctl_core::id::ChainId;
 use sensorctl_core::message::{HistoryMessage, Message};
 use sensorctl_core::params::{HistoryParams, UplinkKind};
@@ -20,7 +20,12 @@ const HOLDERS: usize = 3;
 
 /// History settings that seal a block every few seconds.
 pub(super) fn params() -> HistoryParams {
-    HistoryParams { keep_interval: Duration::from_secs(5), tail_bytes_max: 600, try_again: Duration::from_secs(2) }
+    HistoryParams {
+        keep_interval: Duration::from_secs(5),
+        tail_bytes_max: 600,
+        try_again: Duration::from_secs(2),
+        ..HistoryParams::default()
+    }
 }
 
 impl Cluster {
@@ -127,10 +132,19 @@ impl Cluster {
         }
     }
 
-    /// A gateway has acknowledged a write.
-    pub(super) fn on_acknowledged(&mut self, m: usize, request: u64) {
+    /// A gateway has acknowledged a write at this level.
+    pub(super) fn on_acknowledged(&mut self, m: usize, request: u64, ack: Ack) {
+        if ack == Ack::History && self.keeps_all_readings() {
+            let history = &self.members[m].store.history;
+            let [tail, _] = history.stored_segments();
+            let payloads = tail.iter().rev().map(|segment| segment.samples.clone()).chain(history.sample_payloads());
+            let on_disk = payloads.flat_map(|payload| times(&payload).collect::<Vec<_>>());
+            let answer = self.oracles.history.flushed(request, on_disk);
+            self.check("history on disk", answer);
+        }
+
         let Some(group) = self.members[m].node.as_ref().and_then(|node| node.group()) else { return };
-        self.oracles.history.acknowledged(request, group.voters().iter().count());
+        self.oracles.history.acknowledged(request, ack, group.voters().iter().count());
     }
 
     /// A gateway has lost its memory or its disk. `lost` is the readings that were not replicated.

@@ -75,7 +75,8 @@ impl Acks {
         for (channel, stamp) in write.channels.iter().zip(stamps) {
             let key = Key::new(write.node.clone(), channel.clone());
             let safe = match write.ack {
-                Ack::Memory => true,
+                // The history's oracle checks what these promise.
+                Ack::Memory | Ack::History | Ack::Default => true,
                 Ack::Disk | Ack::Mirrored => store.own.get(channel).is_some_and(|entry| entry.stamp >= *stamp),
                 Ack::Peers(k) => merges.holders(write.member, &key, *stamp) >= k as usize,
                 Ack::Checkpoint => in_checkpoint(&key, *stamp),
@@ -90,12 +91,13 @@ impl Acks {
             match write.ack {
                 Ack::Disk | Ack::Mirrored => drop(self.safe.insert(key, *stamp)),
                 Ack::Checkpoint => drop(self.agreed.insert(key, *stamp)),
-                Ack::Memory | Ack::Peers(_) => {}
+                Ack::Memory | Ack::History | Ack::Default | Ack::Peers(_) => {}
             }
         }
 
         let level = match write.ack {
             Ack::Memory => "memory",
+            Ack::History | Ack::Default => "history",
             Ack::Disk | Ack::Mirrored => "disk",
             Ack::Peers(_) => "peers",
             Ack::Checkpoint => "checkpoint",

@@ -57,8 +57,8 @@ impl Write {
         let origin = self.readings.first().map(|((node, _), _)| node);
         let has_own_disk = origin.is_some_and(|origin| !self.wiped.contains(origin));
         match self.ack {
-            Ack::Memory | Ack::Peers(0) => false,
-            Ack::Disk => has_own_disk,
+            Ack::Memory | Ack::Default | Ack::Peers(0) => false,
+            Ack::History | Ack::Disk => has_own_disk,
             Ack::Mirrored => has_own_disk || self.wiped.len() <= 1,
             Ack::Peers(peers) => self.crashed.len() <= peers.min(2) as usize,
             Ack::Checkpoint => has_own_disk || self.wiped.len() <= (self.voters / 2).clamp(1, 2),
@@ -125,9 +125,26 @@ impl History {
         self.excused.extend(self.requested.remove(&request).unwrap_or_default().readings);
     }
 
-    /// A gateway of a region with this many voters has acknowledged a client's write.
-    pub fn acknowledged(&mut self, request: u64, voters: usize) {
-        self.promised.extend(self.requested.remove(&request).map(|write| Write { voters, ..write }));
+    /// A gateway of a region with this many voters has acknowledged a client's write at the level `reached`. That counts if
+    /// the client has named none.
+    pub fn acknowledged(&mut self, request: u64, reached: Ack, voters: usize) {
+        let Some(write) = self.requested.remove(&request) else { return };
+        let ack = if write.ack == Ack::Default { reached } else { write.ack };
+        self.promised.push(Write { ack, voters, ..write });
+    }
+
+    /// A gateway acknowledges a write at the level `history`. Fails if a reading of it is not `on_disk` there.
+    pub(crate) fn flushed(&self, request: u64, on_disk: impl Iterator<Item = (Source, Wall)>) -> OracleResult {
+        let mut missing: Times = self.requested.get(&request).iter().flat_map(|write| write.readings.clone()).collect();
+        for reading in on_disk {
+            missing.remove(&reading);
+            if missing.is_empty() {
+                break;
+            }
+        }
+
+        let Some(((node, channel), time)) = missing.first() else { return Ok(()) };
+        Err(format!("{node} acknowledges its {channel} of {time:?} as flushed, but its disk lacks it"))
     }
 
     /// A gateway loses its disk.
@@ -473,6 +490,20 @@ mod tests {
         assert!(history.persisted(nothing, &[block(2, Hash::of(b"x"), 1.0)]).unwrap_err().contains("does not follow"));
         let after_another = sensed_at(0).persisted(|_, _| Some(Hash::of(b"y")), &[block(2, Hash::of(b"x"), 1.0)]);
         assert!(after_another.unwrap_err().contains("does not follow"));
+    }
+
+    #[test]
+    fn a_write_that_is_called_flushed_and_is_lost_is_detected() {
+        for (reached, is_promised) in [(Ack::History, true), (Ack::Memory, false)] {
+            let mut history = History::default();
+            let command = Command::Put { readings: vec![(source().1, reading(1.0))], ack: Ack::Default };
+            history.on_event(0, &source().0, &Event::Asked { request: RequestId(1), command });
+            assert!(history.flushed(1, std::iter::empty()).is_err());
+            assert_eq!(history.flushed(1, [(source(), reading(1.0).time)].into_iter()), Ok(()));
+
+            history.acknowledged(1, reached, 1);
+            assert_eq!(history.lacking_at(&source().0, &Times::new()).is_some(), is_promised);
+        }
     }
 
     #[test]

@@ -255,7 +255,7 @@ impl BatchSender {
     }
 }
 
-/// Pairs each line with the timestamp that it gets if it has none. Waits while those are in the future.
+/// Pairs each line with the timestamp that it gets if it has none. Waits while a channel's lines come too fast.
 async fn assign_times(lines: Vec<Line>, arrivals: &mut Arrivals, now: Wall) -> Vec<(Line, Wall)> {
     let channels: Vec<_> = lines.iter().map(|line| untimed_channel(line.text.as_ref().ok()?, now)).collect();
     let mut times = vec![now; lines.len()];
@@ -285,12 +285,20 @@ struct Total {
 }
 
 impl Total {
-    fn add(&mut self, answered: BatchOutcome) {
+    fn add(&mut self, mut answered: BatchOutcome) {
         self.taken += answered.reply.taken;
         for refused in &answered.refused {
             self.refuse(refused);
         }
-        self.reply = Some(answered.reply);
+
+        // Without `--ack`, batches may reach different levels, and the lowest counts.
+        if let Some(earlier) = self.reply.take()
+            && earlier.taken > 0
+            && (earlier.ack == "memory" || answered.reply.taken == 0)
+        {
+            answered.reply.ack = earlier.ack;
+        }
+        self.reply = Some(StreamReply { taken: self.taken, ..answered.reply });
     }
 
     fn refuse(&mut self, refused: &RefusedLines) {
@@ -300,9 +308,7 @@ impl Total {
 
     fn conclude(self, cx: &Context) -> Result<(), CliError> {
         let Some(last) = self.reply else { return Err(CliError::unreachable("the gateway has not answered")) };
-        let taken = self.taken;
-        let refused = self.refused;
-        let reply = StreamReply { taken, refused, ended: self.ended.unwrap_or(last.ended), ..last };
+        let reply = StreamReply { refused: self.refused, ended: self.ended.unwrap_or(last.ended), ..last };
         report(cx, &reply)
     }
 }

@@ -47,8 +47,8 @@ pub struct PutArgs {
     /// readings with the same device and channel count as one sensor
     #[arg(long)]
     device: Option<String>,
-    /// How safe the reading must be before the command returns: memory, disk, mirrored, peers=K or checkpoint
-    /// [default: memory, and disk for lines of one channel that are more than a minute apart]
+    /// How safe the reading must be before the command returns: memory, history, disk, mirrored, peers=K or checkpoint
+    /// [default: history; memory for live readings if the disk is slow, or they come faster than one a second for long]
     #[arg(long)]
     ack: Option<String>,
     /// How long to wait for --ack, in seconds
@@ -119,6 +119,7 @@ fn confirmation(reading: &PushReading, reply: &PutReply) -> String {
     let unit = reading.unit.as_ref().map(|unit| format!(" {unit}")).unwrap_or_default();
     let safe = match (reply.ack.as_str(), reply.ack.strip_prefix("peers=")) {
         ("memory", _) => "held in memory".to_owned(),
+        ("history", _) => "written to the history on disk".to_owned(),
         ("disk", _) => "written to disk".to_owned(),
         ("mirrored", _) => "written to disk, and to that of another gateway if the region has one".to_owned(),
         ("checkpoint", _) => "part of a checkpoint".to_owned(),

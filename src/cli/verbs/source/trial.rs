@@ -87,7 +87,7 @@ impl Trial<'_> {
                     units.apply(&mut readings);
                     last.extend(readings);
                     // Devices get their acknowledgements only after this reply.
-                    if let Some(SourceQuery::Past(taken)) = question {
+                    if let Some(SourceQuery::Past(taken) | SourceQuery::Confirm(_, taken)) = question {
                         let _ = taken.send(());
                     }
                 }

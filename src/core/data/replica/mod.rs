@@ -166,6 +166,12 @@ impl Replica {
         hidden.is_some_and(|hidden| hidden.covers(entry, self.retain))
     }
 
+    /// If a channel was forgotten, the time of its last reading then.
+    pub(crate) fn forgotten_until(&self, key: &Key) -> Option<Wall> {
+        let hidden = self.hidden.get(&key.origin)?.get(&key.channel)?;
+        Some(hidden.time.unwrap_or(hidden.up_to.wall()))
+    }
+
     /// A key's entries that two nodes compare: the newest and, if that is region-scoped, also the newest global one.
     pub(crate) fn shared_entries(&self, key: &Key, share: Share) -> impl Iterator<Item = &Entry> {
         let newest = self.held(key).filter(|entry| share.includes(entry.scope));

@@ -142,5 +142,5 @@ fn a_stamp_that_a_node_has_not_issued_answers_no_write_of_it() {
     finish_work(&mut world, &leader, Done::Found { held: Ok(vec![(channel.clone(), beyond)]) });
     assert_eq!(world.reply(request), None);
     finish_work(&mut world, &leader, Done::Found { held: Ok(vec![(channel, stamp)]) });
-    assert_eq!(world.reply(request), Some(&Reply::Put { stamps: vec![stamp] }));
+    assert_eq!(world.reply(request), Some(&Reply::Put { stamps: vec![stamp], ack: Ack::Checkpoint }));
 }

@@ -74,7 +74,7 @@ fn a_clock_moves_above_what_its_node_wrote_and_does_not_remember() {
     world.drain();
     let readings = vec![(key.channel.clone(), Reading::new(2.0, world.now.wall))];
     let request = world.ask("gw-1", Command::Put { readings, ack: Ack::Memory });
-    let Some(Reply::Put { stamps }) = world.reply(request).cloned() else { panic!("the write is refused") };
+    let Some(Reply::Put { stamps, .. }) = world.reply(request).cloned() else { panic!("the write is refused") };
     assert!(stamps[0] > stamp, "{} is not above {stamp}", stamps[0]);
 }
 
@@ -111,7 +111,7 @@ fn stamps_keep_up_with_a_clock_by_which_little_is_written() {
         world.run_until(SECONDS(2), |w| w.now.mono >= later);
         let readings = vec![(Channel::new("t").unwrap(), Reading::new(1.0, world.now.wall))];
         let request = world.ask("gw-1", Command::Put { readings, ack: Ack::Memory });
-        let Some(Reply::Put { stamps }) = world.reply(request) else { panic!("the write is refused") };
+        let Some(Reply::Put { stamps, .. }) = world.reply(request) else { panic!("the write is refused") };
         let behind = world.now.wall.millis_after(stamps[0].wall());
         assert!(behind.abs() < 100, "stamped {behind} ms behind");
     }

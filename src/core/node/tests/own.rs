@@ -54,7 +54,7 @@ fn a_reading_that_comes_late_does_not_replace_a_newer_one_and_is_acknowledged() 
         let request = world.ask("gw-1", Command::Put { readings, ack });
         world.run_until(SECONDS(20), |w| w.reply(request).is_some());
         match world.reply(request) {
-            Some(Reply::Put { stamps }) => stamps.clone(),
+            Some(Reply::Put { stamps, .. }) => stamps.clone(),
             other => panic!("{other:?}"),
         }
     };

@@ -3,6 +3,7 @@
 use super::*;
 use crate::data::alarm::notification::Notification;
 use crate::data::state::entry::KeyedEntry;
+use crate::interface::keeping::Keep;
 use crate::interface::message::{GossipMessage, QueryMessage};
 
 /// Nodes on a perfect network and perfect disks: every effect happens at once, in order.
@@ -20,6 +21,10 @@ pub(super) struct World {
     pub full: Option<String>,
     /// The node whose disk does not answer, and the answers that it owes.
     pub stalled_disk: Option<(String, Vec<Event>)>,
+    /// If set, the histories' writes are queued here, until a test ends them.
+    pub unkept: Option<VecDeque<(String, u64, Vec<Keep>)>>,
+    /// Number of writes that have had segments of an own tail.
+    pub tail_writes: usize,
     /// The roster that nodes start with.
     pub roster: Roster,
     /// The key with which a node authenticates, if it is not the default derived from its name.
@@ -131,6 +136,8 @@ impl World {
             pasts: BTreeMap::new(),
             full: None,
             stalled_disk: None,
+            unkept: None,
+            tail_writes: 0,
             roster: Roster::default(),
             keys: BTreeMap::new(),
             unsigning: BTreeSet::new(),
@@ -310,11 +317,10 @@ impl World {
             Effect::Keep { seq, .. } if self.full.as_deref() == Some(node) => {
                 self.queue.push_back((node.to_owned(), Event::Kept { seq, outcome: Err("the disk is full".into()) }));
             }
-            Effect::Keep { seq, items } => {
-                let me = self.nodes[node].identity().chain();
-                self.pasts.entry(node.to_owned()).or_default().keep(&me, items);
-                self.queue.push_back((node.to_owned(), Event::Kept { seq, outcome: Ok(()) }));
-            }
+            Effect::Keep { seq, items } => match &mut self.unkept {
+                Some(unkept) => unkept.push_back((node.to_owned(), seq, items)),
+                None => self.keep(node, seq, items),
+            },
             Effect::ReadBlock { chain, number } => {
                 let block = self.pasts[node].blocks.get(&(chain.clone(), number)).cloned();
                 self.queue.push_back((node.to_owned(), Event::BlockRead { chain, number, block }));
@@ -351,6 +357,21 @@ impl World {
             }
             Effect::Stop { .. } => self.kill(node),
         }
+    }
+
+    fn keep(&mut self, node: &str, seq: u64, items: Vec<Keep>) {
+        self.tail_writes += usize::from(items.iter().any(|item| matches!(item, Keep::Tail(_))));
+        let me = self.nodes[node].identity().chain();
+        self.pasts.entry(node.to_owned()).or_default().keep(&me, items);
+        self.queue.push_back((node.to_owned(), Event::Kept { seq, outcome: Ok(()) }));
+    }
+
+    /// Ends the histories' writes that are queued now.
+    pub(super) fn end_history_writes(&mut self) {
+        for (node, seq, items) in self.unkept.replace(VecDeque::new()).expect("writes are queued") {
+            self.keep(&node, seq, items);
+        }
+        self.drain();
     }
 
     pub(super) fn resume_disk(&mut self) {

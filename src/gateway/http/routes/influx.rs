@@ -25,14 +25,13 @@ use crate::api::model::ApiErrorBody;
 use crate::formats::json::BATCH_MAX;
 use crate::formats::line_protocol::{Lines, Precision};
 use crate::formats::text::decode;
-use crate::http::ask::stamps;
+use crate::http::ask::written;
 use crate::http::budget::Budget;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
-use crate::http::routes::readings::{await_disk, partial_write};
+use crate::http::routes::readings::{partial_write, unconfirmed};
 use crate::http::state::Api;
 use crate::intake::Submitted;
-use crate::intake::backlog::BacklogDetector;
 use crate::intake::channel_limit::TooManyChannels;
 use sensorctl_core::event::Ack;
 use sensorctl_runtime::runner::answer;
@@ -95,7 +94,6 @@ async fn write_lines(
     let mut lines = Lines::new(&text, &database, precision);
     lines.has_stray_bytes = has_stray_bytes;
     let mut is_any_accepted = false;
-    let mut backlog = BacklogDetector::default();
     let mut too_many: Option<TooManyChannels> = None;
     loop {
         let now = api.node.clock().now().wall;
@@ -105,14 +103,9 @@ async fn write_lines(
         }
 
         api.intake.assign_times(&mut readings, now).await;
-        if !is_any_accepted && readings.len() < BATCH_MAX {
-            backlog.add_only_batch(&readings);
-        } else {
-            backlog.add(&readings);
-        }
-
-        let Submitted { reply, refused } = api.intake.put(readings, Ack::Memory).await?;
-        stamps(answer(reply, TIMEOUT).await?)?;
+        let Submitted { reply, refused } = api.intake.put(readings, Ack::Default).await?;
+        let reply = answer(reply, TIMEOUT).await;
+        written(reply.map_err(|error| unconfirmed(error, &api.node.params().node, "the lines", Ack::Default))?)?;
         is_any_accepted = true;
         match (&mut too_many, refused) {
             (Some(first), Some(more)) => first.positions.extend(more.positions),
@@ -120,9 +113,6 @@ async fn write_lines(
         }
     }
 
-    if backlog.is_backlog() {
-        await_disk(api, TIMEOUT).await?;
-    }
     if let Some(refused) = too_many {
         let unparsed: String = lines.refused.iter().map(|why| format!("\n{why}")).collect();
         return Err(partial_write(&refused).adding(&unparsed));

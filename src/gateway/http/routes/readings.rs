@@ -13,7 +13,7 @@ use crate::api::endpoints;
 use crate::api::kinds::ErrorKind;
 use crate::api::model::{Forwarded, PutReply, ReadingRow, Readings};
 use crate::formats::json::{PushReading, parse_batch};
-use crate::http::ask::stamps;
+use crate::http::ask::written;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
@@ -22,7 +22,6 @@ use crate::http::routes::checkpoint_names::Checkpoint;
 use crate::http::routes::snapshot::{self, Snapshot};
 use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
-use crate::intake::backlog::is_backlog;
 use crate::intake::channel_limit::TooManyChannels;
 use crate::intake::{Submitted, append_channels_to_devices};
 use crate::status::currency::CurrencyInput;
@@ -39,7 +38,6 @@ use sensorctl_runtime::runner::{AskError, answer};
 /// The default timeout for a write to reach its acknowledgement level.
 const ACK_TIMEOUT_MS: u64 = 10_000;
 const ACK_TIMEOUT_MAX_MS: u64 = 120_000;
-pub(super) const DISK: &str = "disk";
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -226,15 +224,11 @@ pub(crate) async fn push(
     Query(query): Query<PushQuery>,
     JsonBytes { bytes, .. }: JsonBytes<Batch>,
 ) -> Result<Json<PutReply>, Failure> {
-    let Acknowledged { mut ack, mut text, timeout, is_default } = acknowledged(query)?;
+    let Acknowledged { ack, timeout } = acknowledged(query)?;
     let now = api.node.clock().now().wall;
     let mut readings = parse_batch(&bytes, now).map_err(Failure::bad_request)?;
     append_channels_to_devices(&mut readings);
     api.intake.assign_times(&mut readings, now).await;
-
-    if is_default && is_backlog(&readings) {
-        (ack, text) = (Ack::Disk, DISK.to_owned());
-    }
 
     let Submitted { reply, refused } = api.intake.put(readings, ack).await?;
     let reply = answer(reply, timeout).await;
@@ -244,7 +238,7 @@ pub(crate) async fn push(
     {
         return Err(timed_out(*waited, node, "the reading", &missing));
     }
-    let stamps = stamps(reply.map_err(|error| unconfirmed(error, node, "the reading", ack))?)?;
+    let (stamps, reached) = written(reply.map_err(|error| unconfirmed(error, node, "the reading", ack))?)?;
     if let Some(refused) = refused {
         return Err(partial_write(&refused));
     }
@@ -253,7 +247,7 @@ pub(crate) async fn push(
         schema: PutReply::SCHEMA.into(),
         node: api.node.params().node.to_string(),
         stamps: stamps.into_iter().map(stamp_text).collect(),
-        ack: text,
+        ack: ack_text(reached),
     }))
 }
 
@@ -261,13 +255,6 @@ pub(crate) async fn push(
 pub(super) fn partial_write(refused: &TooManyChannels) -> Failure {
     let message = format!("partial write: {refused}. Known channels were stored; dropped={}", refused.positions.len());
     Failure::new(StatusCode::BAD_REQUEST, ErrorKind::TooManyChannels, message)
-}
-
-/// Waits until all that the node has taken is on disk.
-pub(super) async fn await_disk(api: &Api, timeout: Duration) -> Result<(), Failure> {
-    let reply = answer(api.intake.put(Vec::new(), Ack::Disk).await?.reply, timeout).await;
-    stamps(reply.map_err(|error| unconfirmed(error, &api.node.params().node, "the upload", Ack::Disk))?)?;
-    Ok(())
 }
 
 /// The same as `to_string`, which takes several times as long.
@@ -280,7 +267,7 @@ fn stamp_text(stamp: Hlc) -> String {
 pub(super) fn unconfirmed(error: AskError, node: &NodeId, what: &str, ack: Ack) -> Failure {
     let missing = match ack {
         Ack::Memory => return error.into(),
-        Ack::Disk => "its disk has not confirmed it".to_owned(),
+        Ack::History | Ack::Default | Ack::Disk => "its disk has not confirmed it".to_owned(),
         Ack::Mirrored => "its disk and that of another gateway have not both confirmed it".to_owned(),
         Ack::Peers(peers) => format!("fewer than {peers} other gateways have confirmed it"),
         Ack::Checkpoint => "no majority has confirmed it".to_owned(),
@@ -315,37 +302,45 @@ async fn missing_disk(api: &Api) -> Option<String> {
     ))
 }
 
-/// A write's acknowledgement level, the client's spelling of it, and its timeout.
+/// A write's acknowledgement level and its timeout.
 pub(crate) struct Acknowledged {
     pub ack: Ack,
-    pub text: String,
     pub timeout: Duration,
-    /// Whether the client has named no level. A backlog then gets [`DISK`].
-    pub is_default: bool,
 }
 
 /// Parses the requested acknowledgement level and timeout.
 pub(crate) fn acknowledged(query: PushQuery) -> Result<Acknowledged, Failure> {
-    let is_default = query.ack.is_none();
-    let text = query.ack.unwrap_or_else(|| "memory".to_owned());
-    let ack = parse_ack(&text)?;
+    let ack = query.ack.as_deref().map_or(Ok(Ack::Default), parse_ack)?;
     let timeout = Duration::from_millis(query.timeout_ms.unwrap_or(ACK_TIMEOUT_MS).min(ACK_TIMEOUT_MAX_MS));
-    Ok(Acknowledged { ack, text, timeout, is_default })
+    Ok(Acknowledged { ack, timeout })
 }
 
-/// Reads `memory`, `disk`, `mirrored`, `peers=K` or `checkpoint`.
+/// Reads `memory`, `history`, `disk`, `mirrored`, `peers=K` or `checkpoint`.
 fn parse_ack(text: &str) -> Result<Ack, Failure> {
     match text {
         "memory" => Ok(Ack::Memory),
-        DISK => Ok(Ack::Disk),
+        "history" => Ok(Ack::History),
+        "disk" => Ok(Ack::Disk),
         "mirrored" => Ok(Ack::Mirrored),
         "checkpoint" => Ok(Ack::Checkpoint),
         other => match other.strip_prefix("peers=").map(str::parse::<u32>) {
             Some(Ok(peers)) => Ok(Ack::Peers(peers)),
             _ => Err(Failure::bad_request(format!(
-                "ack {other:?} is not one of memory, disk, mirrored, peers=K, checkpoint"
+                "ack {other:?} is not one of memory, history, disk, mirrored, peers=K, checkpoint"
             ))),
         },
+    }
+}
+
+/// A level as an answer names it. The default promises no more than `memory` by itself.
+pub(super) fn ack_text(ack: Ack) -> String {
+    match ack {
+        Ack::Memory | Ack::Default => "memory".to_owned(),
+        Ack::History => "history".to_owned(),
+        Ack::Disk => "disk".to_owned(),
+        Ack::Mirrored => "mirrored".to_owned(),
+        Ack::Checkpoint => "checkpoint".to_owned(),
+        Ack::Peers(peers) => format!("peers={peers}"),
     }
 }
 
@@ -358,5 +353,8 @@ mod tests {
         assert_eq!(parse_ack("peers=2").unwrap(), Ack::Peers(2));
         assert_eq!(parse_ack("checkpoint").unwrap(), Ack::Checkpoint);
         assert!(format!("{:?}", parse_ack("peers=").unwrap_err()).contains("peers=K"));
+        for text in ["memory", "history", "disk", "mirrored", "peers=0", "checkpoint"] {
+            assert_eq!(ack_text(parse_ack(text).unwrap()), text);
+        }
     }
 }

@@ -15,14 +15,13 @@ use crate::api::model::{RefusedLines, StreamReply};
 use crate::formats::Readings;
 use crate::formats::json::{BATCH_MAX, read_line};
 use crate::formats::lines::{Line, Lines};
-use crate::http::ask::stamps;
+use crate::http::ask::written;
 use crate::http::auth::revocation::Revoked;
 use crate::http::body::discard;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
-use crate::http::routes::readings::{Acknowledged, DISK, PushQuery, acknowledged, await_disk};
+use crate::http::routes::readings::{Acknowledged, PushQuery, ack_text, acknowledged, unconfirmed};
 use crate::http::state::Api;
-use crate::intake::backlog::BacklogDetector;
 use crate::intake::channel_limit::TooManyChannels;
 use crate::intake::{Submitted, append_channels_to_devices};
 use sensorctl_core::event::{Ack, RefusedCommand, Reply};
@@ -43,13 +42,12 @@ pub(super) async fn push(
     Query(query): Query<PushQuery>,
     body: Body,
 ) -> Result<Response, Failure> {
-    let Acknowledged { ack, text, timeout, is_default } = acknowledged(query)?;
+    let Acknowledged { ack, timeout } = acknowledged(query)?;
     let ingest = StreamIngest {
         api,
         ack,
-        ack_text: text,
+        reached: None,
         timeout,
-        backlog: is_default.then(BacklogDetector::default),
         body: body.into_data_stream(),
         silence: IdleTimer::new(LINE_TIMEOUT),
         lines: Lines::default(),
@@ -74,10 +72,9 @@ type BatchOutcome = (RangeInclusive<u64>, u64, Result<Reply, AskError>);
 struct StreamIngest {
     api: Api,
     ack: Ack,
-    ack_text: String,
+    /// The lowest level at which a batch was acknowledged.
+    reached: Option<Ack>,
     timeout: Duration,
-    /// `None` if the client has named a level.
-    backlog: Option<BacklogDetector>,
     body: BodyDataStream,
     silence: IdleTimer,
     lines: Lines,
@@ -107,7 +104,6 @@ impl StreamIngest {
                 self.is_finished = true;
                 let rest = std::mem::replace(&mut self.body, Body::empty().into_data_stream());
                 discard(false, Body::from_stream(rest));
-                let ended = self.secure_backlog().await.err().map_or(ended, Failure::into_message);
                 return Some(self.summary(ended));
             }
 
@@ -130,15 +126,6 @@ impl StreamIngest {
                 }
             }
         }
-    }
-
-    /// Before the last line of the response: waits for the disk if the readings were a backlog.
-    async fn secure_backlog(&mut self) -> Result<(), Failure> {
-        if self.backlog.as_ref().is_some_and(BacklogDetector::is_backlog) {
-            await_disk(&self.api, self.timeout).await?;
-            DISK.clone_into(&mut self.ack_text);
-        }
-        Ok(())
     }
 
     async fn on_bytes(&mut self, bytes: &Bytes) {
@@ -185,9 +172,6 @@ impl StreamIngest {
 
             append_channels_to_devices(&mut readings);
             self.api.intake.assign_times(&mut readings, now).await;
-            if let Some(backlog) = &mut self.backlog {
-                backlog.add(&readings);
-            }
             let Submitted { reply, refused } = match self.api.intake.put(readings, self.ack).await {
                 Ok(submitted) => submitted,
                 Err(error) => return self.ended = Some(error.to_string()),
@@ -215,10 +199,19 @@ impl StreamIngest {
     }
 
     fn on_answer(&mut self, (lines, count, answer): BatchOutcome) {
-        match answer.map(stamps) {
-            Ok(Ok(_)) => self.taken += count,
+        match answer.map(written) {
+            Ok(Ok((_, reached))) => {
+                self.taken += count;
+                if self.reached != Some(Ack::Memory) {
+                    self.reached = Some(reached);
+                }
+            }
             Ok(Err(why)) => self.refuse_many(lines, count, why.to_string()),
-            Err(error) => self.refuse_many(lines, count, error.to_string()),
+            Err(error @ AskError::Stopped) => self.refuse_many(lines, count, error.to_string()),
+            Err(error @ AskError::TimedOut(_)) => {
+                let failure = unconfirmed(error, &self.api.node.params().node, "the lines", self.ack);
+                self.refuse_many(lines, count, failure.into_message());
+            }
         }
     }
 
@@ -235,7 +228,7 @@ impl StreamIngest {
     fn summary(&self, ended: String) -> String {
         let node = self.api.node.params().node.to_string();
         let schema = "sensorctl/put-stream/v1".to_owned();
-        let ack = self.ack_text.clone();
+        let ack = ack_text(self.reached.unwrap_or(self.ack));
         json_line(&StreamReply { schema, node, ack, taken: self.taken, refused: self.refused, ended })
     }
 }

@@ -15,6 +15,8 @@ const GAP: Duration = Duration::from_millis(500);
 /// A busy broker has no such pause. Its queue is given half the time of the outage, within these bounds.
 const DRAIN_TIME_MIN: Duration = Duration::from_secs(5);
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(30);
+/// The time in which the broker has waited for acknowledgements comes on top, up to this much.
+const STALLED_MAX: Duration = Duration::from_secs(120);
 
 /// The queue with which one connection begins.
 pub(super) struct Queue {
@@ -22,7 +24,10 @@ pub(super) struct Queue {
     is_draining: bool,
     outage: Duration,
     opened: Instant,
-    last_batch: Instant,
+    /// When a message has last come, or was acknowledged.
+    last_activity: Instant,
+    /// How long no message has come while others were not acknowledged yet.
+    stalled: Duration,
     /// The topics whose retained message has come with QoS 1. A broker keeps the order within a topic and QoS, so it has
     /// nothing older of these.
     drained_topics: BTreeSet<String>,
@@ -37,7 +42,8 @@ impl Queue {
             is_draining: is_resumed,
             outage,
             opened,
-            last_batch: opened,
+            last_activity: opened,
+            stalled: Duration::ZERO,
             drained_topics: BTreeSet::new(),
         }
     }
@@ -49,7 +55,7 @@ impl Queue {
 
     /// When the queue counts as drained unless another message comes; `None` if it is.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.is_draining.then_some(self.last_batch + GAP)
+        self.is_draining.then_some(self.last_activity + GAP)
     }
 
     pub(super) fn end(&mut self) {
@@ -57,14 +63,20 @@ impl Queue {
         self.drained_topics.clear();
     }
 
-    pub(super) fn before_batch(&mut self) {
-        if self.opened.elapsed() >= (self.outage / 2).clamp(DRAIN_TIME_MIN, DRAIN_TIME_MAX) {
+    pub(super) fn before_batch(&mut self, now: Instant) {
+        let drain_time = (self.outage / 2).clamp(DRAIN_TIME_MIN, DRAIN_TIME_MAX);
+        if now >= self.opened + drain_time + self.stalled.min(STALLED_MAX) {
             self.end();
         }
     }
 
-    pub(super) fn after_batch(&mut self) {
-        self.last_batch = Instant::now();
+    pub(super) fn after_batch(&mut self, now: Instant) {
+        self.last_activity = now;
+    }
+
+    pub(super) fn on_acknowledged(&mut self, now: Instant) {
+        self.stalled += now - self.last_activity;
+        self.last_activity = now;
     }
 
     /// Takes note of a message, and returns how it has come. Only one with a receipt can have been queued.
@@ -78,5 +90,32 @@ impl Queue {
         let is_in_queue = self.is_draining && !self.drained_topics.contains(&message.topic);
         let waited = if self.is_late() { self.outage + self.opened.elapsed() } else { Duration::ZERO };
         Delivery { waited, is_queued: is_in_queue || receipt.is_redelivered, ..live }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// For how many seconds messages count as queued, if each is acknowledged `flush_ms` after it came, and the next comes
+    /// `pause_ms` after that.
+    fn seconds_of_queue(flush_ms: u64, pause_ms: u64) -> u64 {
+        let mut queue = Queue::new(true, Duration::from_secs(20));
+        let mut now = queue.opened;
+        while queue.is_late() {
+            queue.after_batch(now);
+            now += Duration::from_millis(flush_ms);
+            queue.on_acknowledged(now);
+            now += Duration::from_millis(pause_ms);
+            queue.before_batch(now);
+        }
+        (now - queue.opened).as_secs()
+    }
+
+    #[test]
+    fn a_queue_gets_the_time_that_its_flushes_take_and_live_messages_do_not_prolong_it() {
+        assert_eq!(seconds_of_queue(40, 10), 50);
+        assert_eq!(seconds_of_queue(5, 200), 10);
+        assert_eq!(seconds_of_queue(600, 0), 130);
     }
 }

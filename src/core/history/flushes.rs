@@ -1,0 +1,235 @@
+//! Flushes of the own tail for writes at the level `history`: who waits for one, and how many there may be.
+//!
+//! One flush runs at a time, and all writes that come meanwhile share the next. A write of past readings waits for its
+//! flush, since its sender deletes them. Live writes have a budget, since each flush wears a flash card. Levels that need
+//! the store or replicas are left to [`writers`](super::writers).
+//!
+//! Invariant: a write is answered with [`Ack::History`] only after the disk has confirmed all its segments.
+
+use std::time::Duration;
+
+use crate::history::writers::WAIT_MAX;
+use crate::history::{Fact, History};
+use crate::id::RequestId;
+use crate::interface::cx::Cx;
+use crate::interface::event::Ack;
+use crate::interface::keeping::TailPosition;
+use crate::time::Mono;
+
+/// Live writes earn one flush in this time. A write that is answered from memory is flushed within it.
+pub const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest that a live write waits for a flush.
+pub const LIVE_WAIT_MAX: Duration = Duration::from_millis(500);
+/// Live writes can save up this many flushes.
+const SAVED_MAX: u32 = 60;
+/// A flush that has not ended after this time hangs.
+const HUNG_AFTER: Duration = Duration::from_secs(5);
+
+/// How a write waits for its flush.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FlushWait {
+    /// Within the budget, and for at most [`LIVE_WAIT_MAX`].
+    Live,
+    /// Unless the disk fails or hangs. For a broker, which sends no live message while too many others are open.
+    WhileDiskWorks,
+    /// In any case. If the flush fails, so does the write.
+    Always,
+}
+
+#[derive(Debug)]
+pub(super) struct Flushes {
+    waiting: Vec<Waiter>,
+    running: Option<Flush>,
+    /// Whether another flush begins as soon as none is running.
+    is_wanted: bool,
+    /// Whether the last flush took longer than a live write waits.
+    is_slow: bool,
+    budget: Budget,
+    /// When the writes that were answered from memory are flushed.
+    follow_up_due: Mono,
+    /// When the next waiter gives up, at the earliest.
+    timeout_due: Mono,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    request: RequestId,
+    wait: FlushWait,
+    /// Position of its last segment.
+    last: TailPosition,
+    began: Mono,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Flush {
+    seq: u64,
+    began: Mono,
+}
+
+/// A token bucket, which counts in the time that it takes to earn the flushes.
+#[derive(Debug)]
+struct Budget {
+    saved: Duration,
+    counted_at: Mono,
+}
+
+impl Flushes {
+    pub(super) fn deadline(&self) -> Mono {
+        self.follow_up_due.min(self.timeout_due)
+    }
+
+    fn has_run_for(&self, now: Mono, time: Duration) -> bool {
+        self.running.is_some_and(|flush| flush.began + time <= now)
+    }
+
+    fn schedule_timeout(&mut self) {
+        let timeouts = self.waiting.iter().map(|waiter| waiter.timeout(self.running));
+        self.timeout_due = timeouts.fold(Mono::NEVER, Mono::min);
+    }
+}
+
+impl Default for Flushes {
+    fn default() -> Self {
+        Self {
+            waiting: Vec::new(),
+            running: None,
+            is_wanted: false,
+            is_slow: false,
+            budget: Budget { saved: FLUSH_INTERVAL * SAVED_MAX, counted_at: Mono::ZERO },
+            follow_up_due: Mono::NEVER,
+            timeout_due: Mono::NEVER,
+        }
+    }
+}
+
+impl Waiter {
+    fn timeout(&self, running: Option<Flush>) -> Mono {
+        match self.wait {
+            FlushWait::Live => self.began + LIVE_WAIT_MAX,
+            FlushWait::WhileDiskWorks => running.map_or(self.began, |flush| flush.began) + HUNG_AFTER,
+            FlushWait::Always => self.began + WAIT_MAX,
+        }
+    }
+
+    /// The answer if its flush does not come, for this reason.
+    fn unflushed(&self, why: &str) -> Fact {
+        let outcome = match self.wait {
+            FlushWait::Live | FlushWait::WhileDiskWorks => Ok(Ack::Memory),
+            FlushWait::Always => Err(why.to_owned()),
+        };
+        Fact::Flushed { request: self.request, outcome }
+    }
+}
+
+impl Budget {
+    /// Takes one flush. Returns false if none is left.
+    fn spend(&mut self, now: Mono) -> bool {
+        self.saved = (self.saved + now.since(self.counted_at)).min(FLUSH_INTERVAL * SAVED_MAX);
+        self.counted_at = now;
+
+        let Some(rest) = self.saved.checked_sub(FLUSH_INTERVAL) else { return false };
+        self.saved = rest;
+        true
+    }
+}
+
+impl History {
+    /// True while the last write has failed, or a flush hangs.
+    pub fn is_disk_failing(&self, now: Mono) -> bool {
+        self.trouble.is_some() || self.flushes.has_run_for(now, HUNG_AFTER)
+    }
+
+    /// Reports by [`Fact::Flushed`] when all that was taken so far is on disk, or is not waited for any longer.
+    pub(crate) fn await_flush(&mut self, cx: &mut Cx<'_>, request: RequestId, wait: FlushWait) {
+        let now = cx.now.mono;
+        let last = self.newest();
+        if last <= self.storing.durable {
+            return self.facts.push(Fact::Flushed { request, outcome: Ok(Ack::History) });
+        }
+
+        let is_under_way = self.flushes.running.is_some() && last <= self.storing.requested;
+        let may_wait = match wait {
+            FlushWait::Live => self.admit_live_write(now, is_under_way),
+            FlushWait::WhileDiskWorks => !self.is_disk_failing(now),
+            FlushWait::Always => true,
+        };
+        if !may_wait {
+            self.flushes.follow_up_due = self.flushes.follow_up_due.min(now + FLUSH_INTERVAL);
+            return self.facts.push(Fact::Flushed { request, outcome: Ok(Ack::Memory) });
+        }
+
+        let waiter = Waiter { request, wait, last, began: now };
+        self.flushes.timeout_due = self.flushes.timeout_due.min(waiter.timeout(self.flushes.running));
+        self.flushes.waiting.push(waiter);
+        self.flushes.is_wanted |= !is_under_way;
+        self.begin_wanted_flush(cx);
+    }
+
+    /// Whether a live write waits. The first that asks for a flush pays for it.
+    fn admit_live_write(&mut self, now: Mono, is_under_way: bool) -> bool {
+        let is_slow = self.flushes.is_slow || self.flushes.has_run_for(now, LIVE_WAIT_MAX);
+        if is_slow || self.trouble.is_some() {
+            return false;
+        }
+
+        is_under_way || self.flushes.is_wanted || self.flushes.budget.spend(now)
+    }
+
+    fn begin_wanted_flush(&mut self, cx: &mut Cx<'_>) {
+        if !self.flushes.is_wanted || self.flushes.running.is_some() || !self.has_begun {
+            return;
+        }
+
+        self.flushes.is_wanted = false;
+        self.flushes.follow_up_due = Mono::NEVER;
+        if self.newest() > self.storing.durable {
+            self.store_own(cx, None);
+            self.flushes.running = Some(Flush { seq: self.seq, began: cx.now.mono });
+            self.flushes.schedule_timeout();
+        }
+    }
+
+    /// Answers the writes that have waited long enough, and flushes those that were answered from memory.
+    pub(super) fn tick_flushes(&mut self, cx: &mut Cx<'_>) {
+        let now = cx.now.mono;
+        let flushes = &mut self.flushes;
+        if flushes.timeout_due <= now {
+            let running = flushes.running;
+            let overdue = flushes.waiting.extract_if(.., |waiter| waiter.timeout(running) <= now);
+            self.facts.extend(overdue.map(|waiter| waiter.unflushed("the disk does not answer")));
+            flushes.schedule_timeout();
+        }
+
+        if flushes.follow_up_due <= now {
+            flushes.follow_up_due = Mono::NEVER;
+            // A second has passed without a flush, so the budget has one.
+            flushes.is_wanted = flushes.is_wanted || flushes.budget.spend(now);
+            self.begin_wanted_flush(cx);
+        }
+    }
+
+    /// The writes up to `seq` are durable.
+    pub(super) fn on_flushed(&mut self, cx: &mut Cx<'_>, seq: u64) {
+        if let Some(flush) = self.flushes.running.take_if(|flush| flush.seq <= seq) {
+            self.flushes.is_slow = cx.now.mono.since(flush.began) > LIVE_WAIT_MAX;
+        }
+
+        let durable = self.storing.durable;
+        let flushed = self.flushes.waiting.extract_if(.., |waiter| waiter.last <= durable);
+        self.facts.extend(flushed.map(|waiter| Fact::Flushed { request: waiter.request, outcome: Ok(Ack::History) }));
+
+        self.begin_wanted_flush(cx);
+        self.flushes.schedule_timeout();
+    }
+
+    /// A write has failed, so none counts that was asked for until now.
+    pub(super) fn on_flush_failed(&mut self, now: Mono, why: &str) {
+        let flushes = &mut self.flushes;
+        self.facts.extend(flushes.waiting.drain(..).map(|waiter| waiter.unflushed(why)));
+        flushes.running = None;
+        flushes.timeout_due = Mono::NEVER;
+        if std::mem::take(&mut flushes.is_wanted) {
+            flushes.follow_up_due = flushes.follow_up_due.min(now + FLUSH_INTERVAL);
+        }
+    }
+}
