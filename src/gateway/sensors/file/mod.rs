@@ -6,6 +6,7 @@
 mod chunk;
 pub(super) mod positions;
 mod reader;
+mod recorder;
 mod rotated;
 mod tail;
 

@@ -1,13 +1,14 @@
 //! How far files have been read, for the next start of the gateway: `positions` in its data folder.
 //!
-//! Each update appends a line without syncing. The operating system flushes once or twice a minute, and the lines
-//! survive any exit of the process. At most once a minute the file is rewritten and synced.
+//! Each update adds a line, and `recorder` decides when the lines are written and flushed. The file ends with empty lines
+//! up to a full page, so that most flushes need not change its length. At most once a minute it is rewritten.
 //!
 //! Invariant: everything before a file's position is durable in the gateway's history.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -24,6 +25,9 @@ use sensorctl_runtime::file::replace;
 use sensorctl_runtime::runner::NodeHandle;
 
 const FILE: &str = "positions";
+const PAGE_BYTES: usize = 4096;
+/// If more than this waits for a disk that hangs, the file is rewritten instead.
+const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
 
 /// A file that is being read, or whose readings are not all durable yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +61,7 @@ struct Line {
     update: Update,
 }
 
-/// The file positions of one gateway. Cheap to clone. Its methods do blocking writes.
+/// The file positions of one gateway. Cheap to clone. Only `write` and `flush` wait for the disk.
 #[derive(Clone, Default)]
 pub(crate) struct Positions(Option<Arc<PositionFile>>, Owners, Option<NodeHandle>);
 
@@ -66,14 +70,30 @@ struct PositionFile {
     interval: Duration,
     alive: Option<SystemTime>,
     state: Mutex<State>,
+    /// Locked during a write.
+    disk: Mutex<Disk>,
 }
 
 #[derive(Default)]
 struct State {
     by_path: BTreeMap<String, Vec<FilePosition>>,
+    /// The lines that the file lacks.
+    unwritten: Vec<u8>,
+    /// Whether the next write replaces the file.
+    is_rewrite_due: bool,
+}
+
+#[derive(Default)]
+struct Disk {
     /// Where lines are added, once something was written.
-    journal: Option<File>,
+    journal: Option<Journal>,
     is_failing: bool,
+}
+
+struct Journal {
+    file: Arc<File>,
+    /// The length without the empty lines.
+    end: usize,
 }
 
 impl Positions {
@@ -90,7 +110,13 @@ impl Positions {
         }
 
         Self(
-            Some(Arc::new(PositionFile { file, interval, alive: last_written(dir), state: Mutex::new(current) })),
+            Some(Arc::new(PositionFile {
+                file,
+                interval,
+                alive: last_written(dir),
+                state: Mutex::new(current),
+                disk: Mutex::default(),
+            })),
             Owners::default(),
             None,
         )
@@ -152,21 +178,39 @@ impl Positions {
         let Some(saved) = &self.0 else { return };
         let mut current = saved.state();
         let line = Line { path: path.to_owned(), update };
-        let text = written(&line);
+        current.unwritten.extend(written(&line));
         current.learn(line);
-        let added = match &mut current.journal {
-            Some(journal) => journal.write_all(&text),
-            None => saved.write_all(&mut current),
-        };
-        current.note(added, &saved.file);
+        if current.unwritten.len() > UNWRITTEN_BYTES_MAX {
+            current.unwritten.clear();
+            current.is_rewrite_due = true;
+        }
     }
 
-    /// Writes everything anew. It is on disk when this returns.
-    pub(crate) fn save(&self) {
-        let Some(position_file) = &self.0 else { return };
-        let mut current = position_file.state();
-        let saved = position_file.write_all(&mut current);
-        current.note(saved, &position_file.file);
+    /// Has the next write replace the file by one without outdated lines.
+    pub(super) fn compact(&self) {
+        if let Some(saved) = &self.0 {
+            saved.state().is_rewrite_due = true;
+        }
+    }
+
+    /// Writes what has changed. A power cut may undo that.
+    pub(super) fn write(&self) {
+        let Some(saved) = &self.0 else { return };
+        let mut disk = saved.disk.lock();
+        let outcome = saved.write(&mut disk);
+        disk.note(outcome, &saved.file);
+    }
+
+    /// Writes what has changed, and returns whether all is on disk.
+    pub(super) fn flush(&self) -> bool {
+        let Some(saved) = &self.0 else { return true };
+        self.write();
+        let Some(file) = saved.disk.lock().journal.as_ref().map(|journal| journal.file.clone()) else { return false };
+
+        // Without the lock, so that further lines can be written meanwhile.
+        let Err(error) = file.sync_data() else { return true };
+        saved.disk.lock().note(Err(error), &saved.file);
+        false
     }
 }
 
@@ -175,16 +219,44 @@ impl PositionFile {
         self.state.lock()
     }
 
-    /// Writes the file anew.
-    fn write_all(&self, current: &mut State) -> io::Result<()> {
-        let lines = current
+    fn write(&self, disk: &mut Disk) -> io::Result<()> {
+        let mut state = self.state();
+        let unwritten = std::mem::take(&mut state.unwritten);
+        let is_rewrite_due = std::mem::take(&mut state.is_rewrite_due);
+        if !is_rewrite_due && let Some(journal) = &mut disk.journal {
+            drop(state);
+            return journal.add(unwritten);
+        }
+
+        let lines = state
             .by_path
             .iter()
             .map(|(path, positions)| Line { path: path.clone(), update: Update::Files(positions.clone()) });
-        replace(&self.file, &lines.flat_map(|line| written(&line)).collect::<Vec<u8>>())?;
-        current.journal = Some(OpenOptions::new().append(true).open(&self.file)?);
+        let text: Vec<u8> = lines.flat_map(|line| written(&line)).collect();
+        drop(state);
+
+        let end = text.len();
+        replace(&self.file, &padded(text, 0))?;
+        disk.journal = Some(Journal { file: Arc::new(OpenOptions::new().write(true).open(&self.file)?), end });
         Ok(())
     }
+}
+
+impl Journal {
+    fn add(&mut self, lines: Vec<u8>) -> io::Result<()> {
+        if lines.is_empty() {
+            return Ok(());
+        }
+        let start = self.end;
+        self.end += lines.len();
+        self.file.write_all_at(&padded(lines, start), start as u64)
+    }
+}
+
+/// Lines that begin at the offset `start`, and empty ones up to the end of their last page.
+fn padded(mut lines: Vec<u8>, start: usize) -> Vec<u8> {
+    lines.resize((start + lines.len()).next_multiple_of(PAGE_BYTES) - start, b'\n');
+    lines
 }
 
 impl State {
@@ -199,7 +271,9 @@ impl State {
             }
         }
     }
+}
 
+impl Disk {
     fn note(&mut self, outcome: io::Result<()>, file: &Path) {
         let was_failing = std::mem::replace(&mut self.is_failing, outcome.is_err());
         if let Err(error) = outcome {
@@ -238,9 +312,11 @@ mod tests {
         let reopened = open();
         assert!(reopened.of("a").is_empty());
         reopened.set("a", vec![saved_position(7, 10), saved_position(8, 0)]);
+        reopened.write();
         reopened.add_chunk("a", (1, 7), chunk(20));
         reopened.set("b", vec![saved_position(9, 5)]);
         reopened.add_chunk("a", (1, 8), chunk(30));
+        assert!(reopened.flush());
         let wanted = [
             FilePosition { chunks: vec![chunk(20)], ..saved_position(7, 10) },
             FilePosition { chunks: vec![chunk(30)], ..saved_position(8, 0) },
@@ -250,10 +326,12 @@ mod tests {
         // The last line is torn.
         let file = dir.path().join(FILE);
         let text = fs::read(&file).unwrap();
-        fs::write(&file, &text[..text.len() - 3]).unwrap();
+        assert_eq!(text.len(), PAGE_BYTES, "lines are added in place");
+        fs::write(&file, &text[..text.trim_ascii_end().len() - 3]).unwrap();
         assert_eq!(open().of("a")[1], saved_position(8, 0));
-        reopened.save();
+        reopened.compact();
+        reopened.write();
         assert_eq!(open().of("a"), wanted);
-        assert_eq!(fs::read_to_string(&file).unwrap().lines().count(), 2);
+        assert_eq!(fs::read_to_string(&file).unwrap().trim_end().lines().count(), 2);
     }
 }

@@ -16,7 +16,8 @@ use crate::formats::json::is_whole;
 use crate::formats::lines::{LINE_BYTES_MAX, Line, Lines};
 use crate::sensors::feed::Feed;
 use crate::sensors::file::chunk::Chunk;
-use crate::sensors::file::positions::{FilePosition, Positions};
+use crate::sensors::file::positions::FilePosition;
+use crate::sensors::file::recorder::Recorder;
 use crate::sensors::file::rotated;
 use crate::sensors::file::rotated::ExistingFile;
 use sensorctl_core::time::Wall;
@@ -134,7 +135,7 @@ impl FileReader {
     pub(super) async fn read(
         &mut self,
         feed: &Feed,
-        positions: &Positions,
+        recorder: &mut Recorder,
         name: &str,
         interval: Duration,
     ) -> io::Result<usize> {
@@ -175,12 +176,10 @@ impl FileReader {
             for (_, reading) in &mut parsed.readings {
                 reading.first_read = Some(chunk.read);
             }
-        } else if positions.are_kept() {
+        } else {
             // Record the chunk before sending its readings, so that a reread assigns the same times.
-            let positions = positions.clone();
-            let name = name.to_owned();
-            let id = self.file.id;
-            let _ = task::spawn_blocking(move || positions.add_chunk(&name, id, chunk)).await;
+            recorder.positions().add_chunk(name, self.file.id, chunk);
+            if parsed.is_timed_here { recorder.flush().await } else { recorder.write().await }
         }
 
         if is_backlog {

@@ -13,6 +13,7 @@ use crate::config::sources::FileSource;
 use crate::sensors::feed::Feed;
 use crate::sensors::file::positions::{FilePosition, Positions};
 use crate::sensors::file::reader::FileReader;
+use crate::sensors::file::recorder::Recorder;
 use crate::sensors::file::rotated::{ExistingFile, files_since};
 use sensorctl_runtime::task;
 
@@ -23,6 +24,7 @@ pub(super) struct Tail<'a> {
     interval: Duration,
     feed: &'a Feed,
     positions: Positions,
+    recorder: Recorder,
     /// Whether the first file is read from its start. Replacement files always are.
     from_start: bool,
     /// Files to read, oldest first. The last is the one at `path`. Empty before the first poll.
@@ -53,6 +55,7 @@ impl<'a> Tail<'a> {
             name: &config.path,
             interval: config.interval.0,
             feed,
+            recorder: Recorder::new(positions.clone()),
             positions,
             from_start: config.from_start,
             files: VecDeque::new(),
@@ -91,7 +94,7 @@ impl<'a> Tail<'a> {
 
         let is_last = self.files.len() == 1;
         let Some(reader) = self.files.front_mut() else { return Ok(false) };
-        let read = match reader.read(self.feed, &self.positions, self.name, self.interval).await {
+        let read = match reader.read(self.feed, &mut self.recorder, self.name, self.interval).await {
             // An old file that has just disappeared is not an error.
             Err(_) if !is_last => 0,
             read => read?,
@@ -128,7 +131,7 @@ impl<'a> Tail<'a> {
             }
         }
         let positions = self.files.iter().map(FileReader::to_saved).collect();
-        self.keep(positions, false).await;
+        self.keep(positions).await;
     }
 
     /// Handles a replaced file. The rest of the old one is read first, if it still exists.
@@ -160,7 +163,7 @@ impl<'a> Tail<'a> {
         if let Some(next) = self.files.front_mut() {
             next.continue_after(written);
         }
-        self.keep(positions, false).await;
+        self.keep(positions).await;
     }
 
     async fn files_since(
@@ -173,17 +176,10 @@ impl<'a> Tail<'a> {
         task::spawn_blocking(move || files_since(&path, &positions, is_other)).await.unwrap_or_default()
     }
 
-    /// Records which files are being read; with `at_once`, waits until that is on disk.
-    async fn keep(&self, files: Vec<FilePosition>, at_once: bool) {
-        let positions = self.positions.clone();
-        let name = self.name.to_owned();
-        let write = task::spawn_blocking(move || {
-            positions.set(&name, files);
-            if at_once {
-                positions.save();
-            }
-        });
-        let _ = write.await;
+    /// Records which files are being read.
+    async fn keep(&mut self, files: Vec<FilePosition>) {
+        self.positions.set(self.name, files);
+        self.recorder.write().await;
     }
 
     /// Periodically checks whether the readings are durable, so that the next run need not reread them. That would
@@ -212,7 +208,8 @@ impl<'a> Tail<'a> {
         if let Some(reader) = self.files.iter().find(|reader| reader.file.id == id) {
             positions[0].head = reader.head.clone();
         }
-        self.keep(positions, true).await;
+        self.positions.compact();
+        self.keep(positions).await;
     }
 
     /// Asks whether the readings so far are durable, if there are new ones, and at most once per interval.
