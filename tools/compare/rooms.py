@@ -3,10 +3,14 @@
 
 Each room has three thermometers, one at each gateway, and one alarm watches all rooms. Every second, each gateway gets one
 batch with the readings that are due. All settings are the defaults.
+
+The first gateway keeps its data in TMPDIR, and the others in /dev/shm. All writes to TMPDIR's block device are counted, as
+by `sensorctl bench disk`, so use an otherwise idle device.
 """
 
 import argparse
 import json
+import math
 import os
 import random
 import re
@@ -41,7 +45,7 @@ ROWS = [
     "processor ms a second, busiest gateway",
     "resident MB, largest gateway",
     "at its peak",
-    "MB a day to the disk of TMPDIR, busiest gateway",
+    "MB a day to the device of TMPDIR, first gateway",
 ]
 
 
@@ -55,9 +59,17 @@ def processor_s(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | 2)
 
 
-def counter(pid: int, file: str, name: str) -> int:
-    """A field of proc_pid_status(5) or proc_pid_io(5)."""
-    return int(re.findall(rf"(?m)^{name}:\s+(\d+)", Path(f"/proc/{pid}/{file}").read_text())[0])
+def memory_kb(pid: int, name: str) -> int:
+    """A field of proc_pid_status(5)."""
+    return int(re.findall(rf"(?m)^{name}:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())[0])
+
+
+def device_bytes(folder: Path) -> float:
+    """The bytes written so far to a folder's block device, or NaN if it has none: see Linux's Documentation/block/stat.rst."""
+    subprocess.run(["sync", "--file-system", folder], check=True)
+    device = folder.stat().st_dev
+    stat = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    return int(stat.read_text().split()[6]) * 512 if stat.exists() else math.nan
 
 
 class Site:
@@ -65,7 +77,8 @@ class Site:
 
     def __init__(self, program: str, rooms: int, interval_s: int, cleanup: ExitStack) -> None:
         self.program, self.rooms, self.interval_s = program, rooms, interval_s
-        self.folder = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
+        self.folder = Path(cleanup.enter_context(tempfile.TemporaryDirectory(dir="/dev/shm")))
+        self.measured = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
         self.apis = [f"127.0.0.1:{free_port()}" for _ in GATEWAYS]
         self.random = random.Random(1)
 
@@ -75,7 +88,8 @@ class Site:
         self.pids = []
         for name, peer, api in zip(names, peers, self.apis, strict=True):
             config = self.folder / f"{name}.toml"
-            node = f'id = "{name}"\nlisten = "{peer}"\napi = "{api}"\ndata_dir = "{name}"'
+            data = self.measured if name == names[0] else self.folder
+            node = f'id = "{name}"\nlisten = "{peer}"\napi = "{api}"\ndata_dir = "{data / name}"'
             config.write_text(f"[node]\n{node}\n[cluster]\n{cluster}\n")
             self.pids.append(cleanup.enter_context(running(program, self.folder, "node", "--config", config)).pid)
 
@@ -116,16 +130,16 @@ def measure(program: str, sensors: int, interval_s: int, seconds: int) -> list[f
         site.report(interval_s + 5)
 
         before = [processor_s(pid) for pid in site.pids]
-        written_before = [counter(pid, "io", "write_bytes") for pid in site.pids]
+        written_before = device_bytes(site.measured)
         begun = time.monotonic()
         readings = site.report(seconds)
         elapsed = time.monotonic() - begun
         used = [processor_s(pid) - earlier for pid, earlier in zip(site.pids, before, strict=True)]
-        written = [counter(pid, "io", "write_bytes") - earlier for pid, earlier in zip(site.pids, written_before, strict=True)]
+        written = device_bytes(site.measured) - written_before
 
-        resident_kb, peak_kb = (max(counter(pid, "status", name) for pid in site.pids) for name in ("VmRSS", "VmHWM"))
+        resident_kb, peak_kb = (max(memory_kb(pid, name) for pid in site.pids) for name in ("VmRSS", "VmHWM"))
         site.ask("wait", "healthy")
-        daily_bytes = max(written) / elapsed * 86400
+        daily_bytes = written / elapsed * 86400
         return [sum(used) / readings * 1e6, max(used) / elapsed * 1e3, resident_kb / 1e3, peak_kb / 1e3, daily_bytes / 1e6]
 
 

@@ -33,7 +33,10 @@ const ROWS: [&str; 8] = [
 ];
 
 /// Plain NATS stores nothing. Its key-value store does the job of gateways whose writer waits for a second copy.
-const SYSTEMS: [&str; 4] = ["sensorctl", "NATS", "ack=peers=1", "JetStream KV"];
+const SYSTEMS: [&str; 5] = [DEFAULT, MEMORY, "NATS", SECOND_COPY, "JetStream KV"];
+const DEFAULT: &str = "sensorctl, default (ack=history)";
+const MEMORY: &str = "sensorctl, ack=memory";
+const SECOND_COPY: &str = "sensorctl, ack=peers=1";
 
 enum Cluster {
     /// With the path to which readings are posted.
@@ -61,7 +64,7 @@ pub fn run(sensorctl: &str, rounds: Option<String>) -> Result<String, String> {
     let only = std::env::var("ONLY").unwrap_or_default();
     let mut names = SYSTEMS.to_vec();
     if !beside.is_empty() {
-        names.push("sensorctl beside it");
+        names.push("sensorctl beside it, its default");
     }
     names.retain(|name| only.split(',').any(|prefix| name.starts_with(prefix)));
     let mut results = vec![Vec::new(); names.len()];
@@ -70,8 +73,9 @@ pub fn run(sensorctl: &str, rounds: Option<String>) -> Result<String, String> {
             eprintln!("round {round} of {rounds}: {name}");
             let cluster = match *name {
                 "NATS" | "JetStream KV" => Cluster::Nats(Box::new(NatsCluster::start(*name != "NATS")?)),
-                "sensorctl" => Cluster::Gateways(Box::new(Ours::of(sensorctl)), "/v1/readings"),
-                "ack=peers=1" => Cluster::Gateways(Box::new(Ours::of(sensorctl)), "/v1/readings?ack=peers%3D1"),
+                DEFAULT => Cluster::Gateways(Box::new(Ours::of(sensorctl)), "/v1/readings"),
+                MEMORY => Cluster::Gateways(Box::new(Ours::of(sensorctl)), "/v1/readings?ack=memory"),
+                SECOND_COPY => Cluster::Gateways(Box::new(Ours::of(sensorctl)), "/v1/readings?ack=peers%3D1"),
                 _ => Cluster::Gateways(Box::new(Ours::of(&beside)), "/v1/readings"),
             };
             results.push(measure(&cluster).map_err(|why| format!("{name}: {why}"))?);

@@ -314,15 +314,18 @@ impl Ours {
         apis.into_iter().map(watcher).collect()
     }
 
-    /// A request for each value.
+    /// A request for each value. Like the other systems, it waits for no disk.
     fn posting(self: Rc<Self>) -> Result<Box<dyn System>, String> {
         let apis = self.apis()?;
         let readers = Self::watchers(apis, "posted")?;
         let addr = format!("127.0.0.1:{}", apis[0]);
         let request = |number: u64, payload: usize| {
             let body = reading("posted", number, payload);
-            format!("POST /v1/readings HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}", body.len())
-                .into_bytes()
+            format!(
+                "POST /v1/readings?ack=memory HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}",
+                body.len()
+            )
+            .into_bytes()
         };
         let pubsub = PubSub::new(connect(&addr)?, Box::new(request), true, readers, "\"value\":");
         // The API ends connections that stay idle for ten seconds, as they do while others have their turn.
@@ -339,7 +342,8 @@ impl Ours {
             format!("{:x}\r\n{line}\r\n", line.len()).into_bytes()
         };
         let pubsub = PubSub::new(connect(&addr)?, Box::new(request), false, readers, "\"value\":");
-        let head = b"POST /v1/readings/stream HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n";
+        let head =
+            b"POST /v1/readings/stream?ack=memory HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n";
         Ok(Box::new(Shared { pubsub: pubsub.reconnecting(addr, head), _ours: self }))
     }
 }
