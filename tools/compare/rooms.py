@@ -29,6 +29,8 @@ from gateways import running
 
 GATEWAYS = range(3)
 BATCH_MAX = 1000
+# After so many flushes, the files of a new history's tail have their full length. Until then each page is written twice.
+GROWING_FLUSHES = 2200
 RULES = """
 [[fusion.group]]
 name = "{room}"
@@ -115,10 +117,10 @@ class Site:
             time.sleep(max(0, begun + second + 1 - time.monotonic()))
         return count
 
-    def write(self, gateway: int, rooms: range) -> int:
+    def write(self, gateway: int, rooms: range, query: str = "") -> int:
         values = {room: round(self.random.gauss(20, 0.1), 2) for room in rooms}
         batch = [{"channel": f"room-{room}/s{gateway}/temp", "value": value, "unit": "°C"} for room, value in values.items()]
-        urllib.request.urlopen(f"http://{self.apis[gateway]}/v1/readings", json.dumps(batch).encode(), 60).close()
+        urllib.request.urlopen(f"http://{self.apis[gateway]}/v1/readings{query}", json.dumps(batch).encode(), 60).close()
         return len(batch)
 
 
@@ -126,6 +128,8 @@ def measure(program: str, sensors: int, interval_s: int, seconds: int) -> list[f
     """One figure for each of ROWS."""
     with ExitStack() as cleanup:
         site = Site(program, sensors // len(GATEWAYS), interval_s, cleanup)
+        for _ in range(GROWING_FLUSHES):
+            site.write(0, range(1), "?ack=disk")
         # A sensor's first reading costs more than the others.
         site.report(interval_s + 5)
 
