@@ -38,7 +38,7 @@ export async function refusal(answer) {
 
 /** What all screens need, as of now or of another time. `alarms` is `cached`, or `current` to ask every site for them. */
 export async function askOverview({ at, span }, alarms) {
-  return ask(`v1/overview?${new URLSearchParams({ span, access: false, alarms, ...(at && { at: new Date(at).toISOString() }) })}`);
+  return ask(`v1/overview?${new URLSearchParams({ span, access: false, alarms, ...(at && { at: new Date(at).toISOString() }) })}`, at ? HISTORY_PATIENCE_MS : PATIENCE_MS);
 }
 
 /** The latest reading of each sensor, now or at another time, and the regions or gateways that could not be asked. */

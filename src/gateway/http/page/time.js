@@ -5,8 +5,10 @@ import { mark } from './marks.js';
 import { SPANS, link, spanMs } from './place.js';
 import { clock, moment, span as length } from './words.js';
 
-/** Steps of the bar. Under a pointer, the last ones are now. */
+/** Steps of the bar. The last ones are now. */
 const [STEPS, NOW] = [1000, 997];
+/** Steps for a key. A single one would not leave now, and would be slower than the clock. */
+const ARROWS = { ArrowLeft: -10, ArrowDown: -10, ArrowRight: 10, ArrowUp: 10 };
 
 let bar = null;
 
@@ -29,7 +31,13 @@ export function timeBar(element, { events, place, now, isOld }, go) {
   if (document.activeElement !== slider || !slider.isHeld) slider.value = at ? ((at - from) / (to - from)) * STEPS : STEPS;
   slider.oninput = () => move(slider);
   slider.onpointerdown = () => (slider.isHeld = true);
-  slider.onpointerup = slider.onkeydown = () => void (slider.isHeld = false);
+  slider.onpointerup = () => (slider.isHeld = false);
+  slider.onkeydown = event => {
+    if (!ARROWS[event.key] || event.altKey || event.metaKey) return;
+    event.preventDefault();
+    slider.value = Number(slider.value) + ARROWS[event.key];
+    move(slider);
+  };
   element.querySelector('#span').onchange = event => go(link({ span: event.target.value }));
   document.documentElement.classList.toggle('past', at != null);
 }
@@ -37,5 +45,5 @@ export function timeBar(element, { events, place, now, isOld }, go) {
 function move(slider) {
   const { from, to, go } = bar;
   const step = Number(slider.value);
-  go(link({ at: step >= (slider.isHeld ? NOW : STEPS) ? null : Math.round(from + ((to - from) * step) / STEPS) }));
+  go(link({ at: step >= NOW ? null : Math.round(from + ((to - from) * step) / STEPS) }));
 }
