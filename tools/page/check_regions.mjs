@@ -306,7 +306,8 @@ await check('a cut shows old values, no deposed leader, and whom a test entry do
 
   const token = stores.run('token', 'admin');
   stores.run('cluster', 'partition', home);
-  const tab = await visit(roomAt(page, other, 'store'), '°C, old');
+  const tab = await visit(roomAt(page, other, 'store'), 'answered at');
+  await tab.sees('°C, old', MINUTE + RESTART_MAX_MS);
   await shows(tab, rowOf(`${other}-1:store/probe/temp`), /offline/);
   await tab.open(roomAt(page, home, 'store'));
   await tab.sees(`Raum store, temperature, ${home}`);
