@@ -44,6 +44,8 @@ pub struct Finding {
     /// The expiry time of a reading that would contradict this finding. The finding does not resolve alarms that began
     /// before that time.
     pub contradicted_until: Option<Wall>,
+    /// Set with that time if some of the group's sensors are at lost gateways.
+    pub(crate) lost_sensors: Option<Box<LostSensors>>,
     /// If a room is within its limits: the probes that are beyond them and left out, the worst first.
     pub ignored: Vec<IgnoredProbe>,
     /// Set if the finding is that the sensors of a group contradict each other.
@@ -92,6 +94,7 @@ impl Finding {
             evidence: None,
             is_partial: false,
             contradicted_until: None,
+            lost_sensors: None,
             ignored: Vec::new(),
             contradiction: None,
             aliases: Vec::new(),
@@ -156,6 +159,15 @@ pub struct IgnoredProbe {
     pub excess: f64,
     /// Its name, its value, and why it is left out.
     pub text: String,
+}
+
+/// The sensors of a group whose gateways are lost.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct LostSensors {
+    /// Their names, their gateways and their last values.
+    pub text: String,
+    /// The earliest time at which an alarm fires for the lack of all of them.
+    pub held_until: Wall,
 }
 
 /// The values from a bridge's cache on which a finding rests.

@@ -9,7 +9,7 @@ use super::members::Input;
 use super::{compare, left_out, of_sensor, shows_excursion};
 use crate::data::alarm::about::{About, Cause, DETAIL_CHARS_MAX, Observation, is_switch_value};
 use crate::data::alarm::contradiction::Contradiction;
-use crate::data::alarm::finding::{Combination, Finding, Findings, Members, Verdict, violation};
+use crate::data::alarm::finding::{Combination, Finding, Findings, LostSensors, Members, Verdict, violation};
 use crate::data::alarm::index::IndexedRules;
 use crate::data::alarm::rule::{Checked, Condition};
 use crate::data::alarm::scene::Scene;
@@ -184,6 +184,9 @@ fn evaluate_group<'a>(
             let expiries = far.filter_map(|probe| reading_of(&probe.sensor)).map(|sensor| expiry(sensor, scene));
             finding.contradicted_until = finding.contradicted_until.max(expiries.max());
         }
+        if finding.contradicted_until.is_some() {
+            finding.lost_sensors = lost_among(&sensors(is_stale), rule, scene).map(Box::new);
+        }
         if has_queued {
             let voters = sensors(|part| !is_stale(part) && part.rejection() != Some(Rejection::Copy));
             let members = voters.into_iter().map(|(key, reading)| (key, reading));
@@ -307,22 +310,25 @@ fn hold_for_losses(
         Some(Cause::Above) => combination == Some(Combination::Lowest),
         _ => false,
     };
-    let (lost, times): (Vec<&(Key, Reading)>, Vec<Wall>) =
-        stale.iter().filter_map(|sensor| Some((*sensor, gap::held_until(rule, &sensor.0, &sensor.1, scene)?))).unzip();
-    if !may_be_due_to_loss || lost.is_empty() {
-        return;
-    }
+    let Some(lost) = lost_among(stale, rule, scene).filter(|_| may_be_due_to_loss) else { return };
 
     // A mean has a value until its last sensor stops. A sum has none once a term is missing, for whatever reason.
     let terms = finding.members.as_ref().filter(|members| members.combination == Combination::Sum);
     let first_term = terms.and_then(|members| members.without_value().map(|member| member.own.held_until).min());
-    finding.held_until = first_term.unwrap_or_else(|| times.into_iter().max());
+    finding.held_until = first_term.unwrap_or(Some(lost.held_until));
 
     if finding.held_until.is_some() {
         let contradiction = finding.contradiction.as_ref().and(finding.observation.detail.as_deref());
-        let parts = Vec::from_iter(gap::describe_all(&lost, scene).into_iter().chain(contradiction.map(str::to_owned)));
+        let parts = Vec::from_iter([lost.text].into_iter().chain(contradiction.map(str::to_owned)));
         finding.observation.detail = Some(parts.join("; ").chars().take(DETAIL_CHARS_MAX).collect::<String>().into());
     }
+}
+
+/// Those of a group's `stale` sensors that a loss has stopped. `None` if there are none.
+fn lost_among(stale: &[&(Key, Reading)], rule: &Checked, scene: &Scene<'_>) -> Option<LostSensors> {
+    let (lost, times): (Vec<&(Key, Reading)>, Vec<Wall>) =
+        stale.iter().filter_map(|sensor| Some((*sensor, gap::held_until(rule, &sensor.0, &sensor.1, scene)?))).unzip();
+    Some(LostSensors { text: gap::describe_all(&lost, scene)?, held_until: times.into_iter().max()? })
 }
 
 /// The sensors of a group, sorted by their values.

@@ -93,6 +93,7 @@ impl Alarms {
             // Only an acknowledgement given after the subject went missing confirms that the subject is gone.
             let is_confirmed_gone = alarm.missing.is_some() && is_later(alarm.seen, alarm.missing);
 
+            let lost_sensors = own.as_ref().and_then(|finding| finding.lost_sensors.clone());
             match own.filter(|finding| !alarm.lacks_sensor_in(finding)) {
                 Some(finding) if alarm.is_replaced_by(&finding, now) => {
                     replacements.push((rule, alarm.about.clone(), finding, alarm.is_unverified));
@@ -115,7 +116,11 @@ impl Alarms {
                 None if is_confirmed_gone && !is_required => end(alarm, Some(Ending::Gone), now),
                 None => {
                     alarm.missing.get_or_insert(now);
-                    let finding = Finding::missing(&alarm.observation);
+                    let mut finding = Finding::missing(&alarm.observation);
+                    if let Some(lost) = lost_sensors {
+                        finding.held_until = Some(lost.held_until);
+                        finding.observation.detail = Some(lost.text.into());
+                    }
                     step(alarm, rule, finding, now, last)
                 }
             }

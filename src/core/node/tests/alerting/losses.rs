@@ -231,6 +231,20 @@ fn a_ringing_alarm_keeps_its_cause_and_the_time_of_its_last_value() {
 }
 
 #[test]
+fn a_room_that_rings_for_the_lost_probes_gets_no_all_clear_and_names_their_gateway() {
+    let mut fleet = store(FLAT);
+    report(&mut fleet, "gw-1", &[4.4]);
+    report(&mut fleet, "gw-3", &[6.0, 6.1]);
+    assert_eq!(fleet.causes(5), [ABOVE]);
+
+    fleet.world.kill("gw-3");
+    fleet.world.pass(SECONDS(105));
+    let detail = fleet.world.notified[0].1.alarm.observation.detail.clone().unwrap();
+    assert!(detail.contains("gateway gw-3 is lost"), "{detail:?}");
+    assert_eq!(fleet.causes(0), [ABOVE]);
+}
+
+#[test]
 fn a_whole_lost_site_is_left_to_its_lost_rule() {
     let mut fleet = Fleet::with(&SITES[..2], Rule { sensor: Some("*/temp".into()), ..warm() }, add_store);
     report(&mut fleet, "shop-1", &[3.0]);
