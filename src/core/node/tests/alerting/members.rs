@@ -34,7 +34,7 @@ fn add_rooms(params: &mut Params) {
         quantity: None,
     };
 
-    let fusion = FusionParams {
+    let mut fusion = FusionParams {
         ttl_ms: 20_000,
         groups: vec![group("cellar", "water_leak"), group("doors", "door"), group("store", "temp")],
         derived: vec![
@@ -42,7 +42,6 @@ fn add_rooms(params: &mut Params) {
             derived("coldest", Operation::Minimum, "*/temp"),
             derived("warmest room", Operation::Maximum, "store:temp"),
             derived("load", Operation::Sum, "*/power"),
-            derived("leaks", Operation::Sum, "*/water_leak"),
         ],
         sensors: vec![SensorRule {
             sensors: "slow/*".into(),
@@ -51,6 +50,11 @@ fn add_rooms(params: &mut Params) {
         }],
         ..FusionParams::default()
     };
+
+    // The inputs of a sum do not expire, so the leak sensors are in one only where that is watched.
+    if params.alarms.rules.iter().any(|rule| rule.group.as_deref() == Some("leaks")) {
+        fusion.derived.push(derived("leaks", Operation::Sum, "*/water_leak"));
+    }
 
     params.fusion = Rules::new(fusion).unwrap();
     params.retain = SECONDS(RETAIN_S);
@@ -245,6 +249,10 @@ fn a_retired_sensor_pages_once() {
                 room.fleet.restart("gw-1");
                 assert_eq!(room.run(EXPIRED_S + 30), NOTHING, "its expiry is no all-clear");
                 room.acknowledge();
+                if subject == "room" {
+                    assert_eq!(room.run(NOTICED_S), NOTHING, "a sum lacks its input until that is forgotten");
+                    room.forget("b");
+                }
             }
             assert_eq!(room.run(NOTICED_S), [format!("{subject} unwatched")]);
         }
@@ -252,13 +260,13 @@ fn a_retired_sensor_pages_once() {
 }
 
 #[test]
-fn a_member_whose_reading_expires_within_its_ttl_is_missed() {
-    for (mut room, subject) in [(Room::cellar(), "slow"), (Room::meters(), "room")] {
+fn a_member_whose_reading_expires_within_its_ttl_is_missed_and_the_input_of_a_sum_stays() {
+    for (mut room, expected) in [(Room::cellar(), &["slow cannot tell"][..]), (Room::meters(), &[])] {
         room.set("slow", 0.0);
         room.run(5);
         room.silence("slow");
         assert_eq!(room.run(RETAIN_S), NOTHING);
-        assert_eq!(room.run(RETAIN_S + NOTICED_S), [format!("{subject} cannot tell")]);
+        assert_eq!(room.run(RETAIN_S + NOTICED_S), expected);
     }
 }
 
