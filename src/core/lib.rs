@@ -26,7 +26,7 @@ pub use sensorctl_values::vec_map;
 pub use sensorctl_values::{id, lookup, pattern, reading, rng, spelling, time};
 
 pub use data::congestion;
-pub use data::{alarm, fusion, hlc, ledger, losses, replica, roster, state, system, voters};
+pub use data::{alarm, fusion, hlc, ledger, replica, roster, state, system, voters};
 pub use data::{lateness, signature};
 
 pub use interface::{cx, effect, event, hard_state, keeping, message, notice, params, view, work, writes};

@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use crate::alerting::Fact;
 use crate::data::alarm::config::AlarmConfig;
+use crate::data::alarm::losses::Loss;
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::silence::Subjects;
 use crate::data::alarm::state::{Alarm, Alarms};
 use crate::data::fusion::params::Rules;
 use crate::data::ledger::rules::RuleSet;
 use crate::data::ledger::rules_report::RulesReport;
-use crate::data::losses::Loss;
 use crate::data::replica::Replica;
 use crate::data::roster::Roster;
 use crate::data::state::entry::{Entry, Key, Value};

@@ -75,7 +75,7 @@
 //! | W13, W15 | what documents lack | [`incidents`], [`lost_regions`] |
 //! | W14 | the heartbeat | `node/alarms.rs` |
 //! | W16 | several readers of a device | [`other_readers`] |
-//! | W17 | readings of lost gateways | [`losses`](crate::losses) |
+//! | W17 | readings of lost gateways | [`losses`](crate::alarm::losses) |
 //!
 //! Invariant: missing information never resolves an alarm, and never drops a notification.
 

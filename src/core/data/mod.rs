@@ -10,7 +10,6 @@ pub mod voters;
 pub mod roster;
 pub mod state;
 pub mod fusion;
-pub mod losses;
 pub mod alarm;
 pub mod ledger;
 pub mod system;

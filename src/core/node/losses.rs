@@ -2,7 +2,7 @@
 //!
 //! Invariant: the times are those of this gateway's failure detector, so a new leader does not count again.
 
-use crate::data::losses::{Loss, Losses};
+use crate::data::alarm::losses::{Loss, Losses};
 use crate::id::NodeId;
 use crate::interface::view::Liveness;
 use crate::node::Node;

@@ -12,11 +12,11 @@ use crate::api::Time;
 use crate::api::alarms::may_be_elsewhere;
 use crate::api::rfc3339;
 use sensorctl_core::alarm::about::{About, Cause, Observation};
+use sensorctl_core::alarm::losses::RESTART_MAX;
 use sensorctl_core::alarm::notification::Notification;
 use sensorctl_core::alarm::rule::Severity;
 use sensorctl_core::alarm::state::{Alarm, Ending, State};
 use sensorctl_core::id::Hash;
-use sensorctl_core::losses::RESTART_MAX;
 use sensorctl_core::time::Wall;
 
 const SCHEMA: &str = "sensorctl/alarm/v1";

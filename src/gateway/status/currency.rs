@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use crate::api::model::Stopped;
 use crate::membership::regions::Regions;
+use sensorctl_core::alarm::losses::Losses;
 use sensorctl_core::alarm::replaced_sensors;
 use sensorctl_core::alarm::scene::Scene;
 use sensorctl_core::fusion::estimate::Contribution;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::rejection::Rejection;
 use sensorctl_core::id::RegionId;
-use sensorctl_core::losses::Losses;
 use sensorctl_core::message::uplink::BATCH_INTERVAL;
 use sensorctl_core::node::Node;
 use sensorctl_core::reading::Reading;

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sensorctl_core::alarm::evaluation::evaluate;
+use sensorctl_core::alarm::losses::NO_LOSSES;
 use sensorctl_core::alarm::scene::Scene;
 use sensorctl_core::alarm::state::Alarms;
 use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::{Channel, NodeId, RegionId};
 use sensorctl_core::ledger::rules::RuleSet;
-use sensorctl_core::losses::NO_LOSSES;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;

@@ -3,6 +3,7 @@
 mod groups;
 mod left_out;
 mod members;
+mod one_member;
 mod sensors;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +24,7 @@ use crate::id::NodeId;
 use crate::reading::{Quality, Reading};
 
 pub(super) use groups::{GroupFindings, of_groups_with, set_stops, update_groups, watching_rules};
-pub(super) use members::of_member_with;
+pub(super) use one_member::of_member_with;
 
 /// Readings that are older than this when they are written are archives, and notify nobody.
 pub(crate) const ARCHIVE_AGE: Duration = Duration::from_secs(7 * 24 * 3600);

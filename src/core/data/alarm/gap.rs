@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::data::alarm::about::{DETAIL_CHARS_MAX, Observation};
+use crate::data::alarm::losses::LossState;
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::scene::Scene;
-use crate::data::losses::LossState;
 use crate::data::state::entry::Key;
 use crate::reading::{Quality, Reading};
 use crate::spelling::written;

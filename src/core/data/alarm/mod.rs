@@ -25,7 +25,7 @@
 //! - `limit_units`: the unit in which a limit counts.
 //! - `contradiction`: tells a contradiction that lasts from a single wrong reading.
 //! - `gap`: why a value is missing, and how long it may be.
-//! - [`outages`]: the losses of gateways that alarms remember.
+//! - [`losses`]: the gateways whose readings have stopped.
 //! - `problems`: which problems of an unhealthy gateway were sent.
 //! - `queued`: values that have waited at a broker.
 //! - `readers`: gateways that read the same device.
@@ -55,7 +55,7 @@ pub mod carried;
 mod limit_units;
 mod contradiction;
 pub(crate) mod gap;
-pub mod outages;
+pub mod losses;
 pub(crate) mod problems;
 pub(crate) mod queued;
 mod readers;

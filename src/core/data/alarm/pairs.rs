@@ -78,9 +78,9 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+    use crate::data::alarm::losses::NO_LOSSES;
     use crate::data::alarm::rule::Rule;
     use crate::data::fusion::params::{FusionParams, GroupRule, Rules};
-    use crate::data::losses::NO_LOSSES;
     use crate::data::state::entry::Key;
     use crate::id::{Channel, NodeId, RegionId};
     use crate::reading::Reading;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::data::alarm::about::Observation;
+use crate::data::alarm::losses::{Loss, Losses, NO_LOSSES};
 use crate::data::alarm::rule::Checked;
 use crate::data::fusion::groups::Groups;
 use crate::data::fusion::params::Rules;
-use crate::data::losses::{Loss, Losses, NO_LOSSES};
 use crate::data::state::entry::Key;
 use crate::id::{NodeId, RegionId};
 use crate::reading::Reading;

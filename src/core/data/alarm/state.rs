@@ -15,6 +15,7 @@
 mod advance;
 mod basis;
 pub(crate) mod flapping;
+pub(crate) mod outages;
 mod transition;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +27,6 @@ use serde::{Deserialize, Serialize};
 use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::config::AlarmConfig;
 use crate::data::alarm::finding::{Finding, Verdict};
-use crate::data::alarm::outages::Outage;
 use crate::data::alarm::rule::{Checked, Severity};
 pub(crate) use crate::data::alarm::selection::ALARMS_MAX;
 use crate::data::state::entry::Value;
@@ -35,6 +35,7 @@ use crate::time::Wall;
 
 pub use basis::Basis;
 use flapping::{Flapping, Subject};
+pub use outages::Outage;
 pub use transition::due;
 pub(crate) use transition::repeat;
 pub(super) use transition::{end, fire, next_state, resolve};

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::membership::regions::Regions;
+use sensorctl_core::alarm::losses::Losses;
 use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::RegionId;
-use sensorctl_core::losses::Losses;
 use sensorctl_core::node::Node;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::reading::{Meaning, Reading};

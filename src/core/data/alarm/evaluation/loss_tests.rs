@@ -1,10 +1,10 @@
 //! Findings while gateways are lost.
 
 use super::*;
+use crate::data::alarm::losses::{Loss, Losses};
 use crate::data::alarm::rule::{Rule, When};
 use crate::data::fusion::derived::{DerivedRule, Operation};
 use crate::data::fusion::params::{FusionParams, GroupRule, Rules};
-use crate::data::losses::{Loss, Losses};
 use crate::id::{Channel, RegionId};
 use crate::reading::Quality;
 use crate::rng::Rng;

@@ -2,17 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::groups::{about_group, watching_rules};
 use super::{compare, of_sensor};
-use crate::data::alarm::about::{About, Cause, Observation};
+use crate::data::alarm::about::{Cause, Observation};
 use crate::data::alarm::finding::{Combination, Finding, Member, Members, Verdict, violation};
-use crate::data::alarm::index::IndexedRules;
 use crate::data::alarm::queued;
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::scene::Scene;
 use crate::data::fusion::estimate::{Contribution, Estimate, Status};
-use crate::data::fusion::groups::Groups;
-use crate::data::fusion::partial::Sensor;
 use crate::data::fusion::rejection::Rejection;
 use crate::data::fusion::units::{self, Conversion};
 use crate::data::state::entry::Key;
@@ -151,69 +147,12 @@ impl Candidate<'_> {
     }
 }
 
-/// For the extremes and the rooms of switches in which a reading counts: the finding of each rule about its member alone.
-/// The subject is the group's, and comes with the member's names.
-pub(in crate::data::alarm) fn of_member_with(
-    rules: IndexedRules<'_>,
-    key: &Key,
-    groups: &Groups,
-    scene: &Scene<'_>,
-) -> Vec<((usize, About), Vec<String>, Finding)> {
-    let sensor = Sensor { node: key.origin.clone(), channel: key.channel.clone() };
-    let mut found = Vec::new();
-    for (group, _) in groups.of(&sensor) {
-        let mut watching = watching_rules(rules, group, scene.region);
-        watching.retain(|index| rules.all[*index].has_limit());
-        if watching.is_empty() {
-            continue;
-        }
-
-        let estimate = groups.estimate(group, Some(scene.region), scene.at);
-        let side = match Combination::of(&estimate) {
-            Some(Combination::Highest) => Cause::Above,
-            Some(Combination::Lowest) => Cause::Below,
-            _ => continue,
-        };
-        let mut inputs = groups.explain_inputs(group, Some(scene.region), scene.at).into_iter();
-        let Some((input, mut parts)) = inputs.find(|(_, parts)| parts.iter().any(|part| part.sensor == sensor)) else {
-            continue;
-        };
-
-        let is_mean =
-            estimate.derived.is_some() && parts.len() > 1 && Combination::of(&input) == Some(Combination::Mean);
-        // The other readers of a device have had its values on time.
-        let has_copies = parts.iter().any(|part| part.rejection() == Some(Rejection::Copy));
-        if !is_mean && has_copies {
-            continue;
-        }
-        parts.retain(|part| is_mean || part.sensor == sensor);
-        let value = match &parts[..] {
-            _ if is_mean => input.value.filter(|_| input.status == Status::Ok),
-            [part] if matches!(part.rejection(), None | Some(Rejection::Outlier)) => part.value,
-            _ => None,
-        };
-
-        let names =
-            parts.iter().map(|part| Key::new(part.sensor.node.clone(), part.sensor.channel.clone()).to_string());
-        let names: Vec<String> = names.collect();
-        for index in watching {
-            let mut finding = of_value(&rules.all[index], &input, value);
-            // Beyond the other limit, only all members together can be.
-            if finding.observation.is_beyond_limit() && finding.observation.cause != Some(side) {
-                finding = Finding::new(Verdict::Right, Observation { cause: None, ..finding.observation });
-            }
-            found.push(((index, about_group(group, scene.region)), names.clone(), finding));
-        }
-    }
-    found
-}
-
 fn of_switch(value: Option<f64>) -> Finding {
     let cause = value.map(|value| if value == 0.0 { Cause::Below } else { Cause::Above });
     Finding::new(Verdict::Right, Observation { value, cause, ..Observation::default() })
 }
 
-fn of_value(rule: &Checked, input: &Estimate, value: Option<f64>) -> Finding {
+pub(super) fn of_value(rule: &Checked, input: &Estimate, value: Option<f64>) -> Finding {
     let observation = Observation { value, unit: input.subject.unit.clone(), ..Observation::default() };
     compare(rule, observation, input.is_difference())
 }

@@ -4,13 +4,13 @@ use super::{crossed_limit, of_expired, of_sensor};
 use crate::data::alarm::about::About;
 use crate::data::alarm::finding::Finding;
 use crate::data::alarm::index::IndexedRules;
+use crate::data::alarm::losses::NO_LOSSES;
 use crate::data::alarm::readers::{self, Sensor};
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::selection::Selection;
 use crate::data::alarm::{limit_units, queued};
 use crate::data::fusion::units;
-use crate::data::losses::NO_LOSSES;
 
 /// Gives `selection` the findings about the sensors of a scene.
 pub(super) fn select(rules: IndexedRules<'_>, scene: &Scene<'_>, selection: &mut Selection<'_>) {

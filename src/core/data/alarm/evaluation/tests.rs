@@ -1,8 +1,8 @@
 use super::*;
+use crate::data::alarm::losses::NO_LOSSES;
 use crate::data::alarm::rule::{Rule, When};
 use crate::data::fusion::derived::{DerivedRule, Operation};
 use crate::data::fusion::params::{FusionParams, GroupRule, Rules};
-use crate::data::losses::NO_LOSSES;
 use crate::id::{Channel, NodeId, RegionId};
 use crate::time::Wall;
 

@@ -2,11 +2,11 @@
 
 use super::*;
 use crate::data::alarm::evaluation::{add_expired, select};
+use crate::data::alarm::losses::NO_LOSSES;
 use crate::data::alarm::rule::{Rule, When};
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::state::Alarms;
 use crate::data::fusion::params::Rules;
-use crate::data::losses::NO_LOSSES;
 use crate::data::state::entry::Key;
 use crate::id::{Channel, NodeId, RegionId};
 use crate::reading::{Quality, Reading};

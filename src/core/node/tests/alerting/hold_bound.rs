@@ -3,11 +3,11 @@
 use super::*;
 use crate::data::alarm::config::AlarmConfig;
 use crate::data::alarm::evaluation::evaluate;
+use crate::data::alarm::losses::NO_LOSSES;
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::silence::Silence;
 use crate::data::alarm::state::flapping::Before;
 use crate::data::alarm::state::{Alarm, Alarms};
-use crate::data::losses::NO_LOSSES;
 
 /// The time between two evaluations.
 const STEP_S: u64 = 15;

@@ -116,9 +116,9 @@ pub(super) fn mark_if_region_is_lost(row: &mut RoomRow, currency: &Currency, at:
 mod tests {
     use super::*;
     use crate::http::routes::overview::rooms;
+    use sensorctl_core::alarm::losses::{Loss, Losses, RESTART_MAX};
     use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules};
     use sensorctl_core::id::{Channel, NodeId};
-    use sensorctl_core::losses::{Loss, Losses, RESTART_MAX};
     use sensorctl_core::reading::Reading;
     use sensorctl_core::state::entry::Key;
     use sensorctl_core::view::MemberView;

@@ -3,9 +3,9 @@
 use super::*;
 use sensorctl_core::alarm::evaluation::evaluate;
 use sensorctl_core::alarm::finding::Verdict;
+use sensorctl_core::alarm::losses::NO_LOSSES;
 use sensorctl_core::alarm::rule::{Rule, When};
 use sensorctl_core::alarm::scene::Scene;
-use sensorctl_core::losses::NO_LOSSES;
 
 /// The baseline is the rule of version 0.1.6, which rings only while the estimate is inconsistent.
 #[test]

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use super::*;
 use crate::data::alarm::evaluation::evaluate;
+use crate::data::alarm::losses::NO_LOSSES;
 use crate::data::alarm::rule::{Rule, When};
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::state::flapping::Before;
 use crate::data::alarm::state::{Alarm, Alarms, State};
 use crate::data::fusion::params::{FusionParams, GroupRule, Rules, SensorRule};
-use crate::data::losses::NO_LOSSES;
 use crate::id::{Channel, NodeId, RegionId};
 use crate::reading::{Quality, Reading};
 use crate::time::Wall;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::data::alarm::losses::{Loss, LossState, Losses, RESTART_MAX};
 use crate::data::alarm::state::{Alarm, Alarms};
-use crate::data::losses::{Loss, LossState, Losses, RESTART_MAX};
 use crate::id::NodeId;
 use crate::time::Wall;
 
