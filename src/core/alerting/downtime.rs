@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::alerting::Inputs;
+use crate::data::alarm::about::{Cause, Observation};
 use crate::data::alarm::episode::{Episode, Series};
 use crate::data::alarm::state::{Alarm, Alarms, State};
 use crate::time::Wall;
@@ -45,23 +46,36 @@ impl UploadReport {
 pub(super) struct Downtime {
     /// The alarms that were pending before this start, until the first upload is evaluated.
     interrupted: Vec<Episode>,
+    /// Those that have had no value since they began, as after the loss of this gateway (W17).
+    without_value: Vec<Episode>,
     /// Those that the upload continues, each with the start of its episode in the series.
     continued: Vec<(Episode, Wall)>,
     pub report: UploadReport,
 }
 
 impl Downtime {
-    /// Takes the alarms of groups whose values are beyond a limit in the newest document, but not for long enough yet.
+    /// Takes the pending alarms of groups whose values are beyond a limit in the newest document, or missing.
     pub(super) fn on_start(&mut self, inputs: &Inputs<'_>) {
         let valid = inputs.taken_at.map(|time| time + INTERRUPTED_VALID);
         let pending = inputs.committed.alarms.iter().filter(|alarm| alarm.is_pending());
-        let of_groups = pending.filter(|alarm| alarm.about.group.is_some() && alarm.observation.is_beyond_limit());
-        self.interrupted = of_groups.map(|alarm| Episode { valid, ..Episode::of(alarm, alarm.since) }).collect();
+        for alarm in pending.filter(|alarm| alarm.about.group.is_some()) {
+            let mut episode = Episode { valid, ..Episode::of(alarm, alarm.since) };
+            if let Some((cause, _)) = alarm.unsure {
+                episode.peak = Observation { cause: Some(cause), ..Observation::default() };
+            }
+
+            if episode.peak.is_beyond_limit() {
+                self.interrupted.push(episode);
+            } else if episode.peak.cause == Some(Cause::CannotTell) {
+                self.without_value.push(episode);
+            }
+        }
     }
 
     /// Late readings have arrived. Returns true if that changes the report.
     pub(super) fn on_upload(&mut self, now: Wall) -> bool {
-        let begins = !self.interrupted.is_empty() && self.report.checking_since.is_none();
+        let has_alarms = !self.interrupted.is_empty() || !self.without_value.is_empty();
+        let begins = has_alarms && self.report.checking_since.is_none();
         if begins {
             self.report.checking_since = Some(now);
         }
@@ -94,6 +108,12 @@ impl Downtime {
             let start = series.start_of(&alarm);
             if start != Some(since) {
                 self.report.lapsed.push(Episode { until: start.unwrap_or(now), valid: None, ..alarm });
+            }
+        }
+        for alarm in self.without_value.drain(..) {
+            let start = series.open.get(&(alarm.rule.clone(), alarm.about.clone())).map(|open| open.since);
+            if let Some(until) = start.filter(|start| alarm.since < *start) {
+                self.report.lapsed.push(Episode { until, valid: None, ..alarm });
             }
         }
     }

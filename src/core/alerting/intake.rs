@@ -112,15 +112,24 @@ impl<'a> Intake<'a> {
             return;
         }
 
-        for alarm in alarms.alarms.iter().filter(|alarm| alarm.is_pending() && alarm.observation.is_beyond_limit()) {
+        for alarm in alarms.alarms.iter().filter(|alarm| alarm.is_pending()) {
             let Some(subject) = subject_of(alarm, evaluation) else { continue };
+            let is_being_checked =
+                alarm.about.group.is_some() && checking_since.is_some_and(|since| alarm.since < since);
+            if !alarm.observation.is_beyond_limit() {
+                // It has lacked a value, and the upload may show that the value was good meanwhile.
+                let finding = evaluation.found.get_mut(&subject);
+                if let Some(finding) = finding.filter(|it| is_being_checked && it.observation.is_beyond_limit()) {
+                    finding.held_until = finding.held_until.max(Some(now + UPLOAD_GRACE));
+                }
+                continue;
+            }
+
             let finding = evaluation.found.get(&subject);
             if finding.is_some_and(|finding| finding.verdict != Verdict::Wrong) {
                 continue;
             }
 
-            let is_being_checked =
-                alarm.about.group.is_some() && checking_since.is_some_and(|since| alarm.since < since);
             let awaits_reading =
                 is_starting && !has_evidence_since(finding, started) && !self.goes_on_after_upload(alarm);
             if is_being_checked || awaits_reading {

@@ -211,6 +211,15 @@ fn a_good_line_in_the_upload_of_a_follower_restarts_the_delay_of_a_group() {
 }
 
 #[test]
+fn the_time_in_which_a_follower_was_lost_does_not_shorten_the_delay_of_a_group() {
+    let rule = Rule { for_ms: 20_000, ..warm_room() };
+    let notified = |warm_s: Range<u64>| notified_around_downtime(FLAT, rule.clone(), 1, std::slice::from_ref(&warm_s));
+    assert_eq!(notified(68..85), []);
+    let notified = notified(68..100);
+    assert!(matches!(notified[..], [(88..92, State::Ringing, None), (_, State::Over, None)]), "{notified:?}");
+}
+
+#[test]
 fn an_excursion_of_a_group_that_goes_on_is_not_merged_with_an_earlier_one_in_the_upload() {
     let mut fleet = Fleet::retaining(SINGLE, Rule { for_ms: 20_000, ..warm_room() });
     fleet.put("gw-1", 1.0);
