@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::cluster::consensus::Group;
 use crate::data::roster::NotAdmitted;
+use crate::data::state::entry::Key;
 use crate::history::{FlushWait, History};
 use crate::id::{Channel, Index, NodeId, RegionId, RequestId, Voter};
 use crate::interface::cx::Cx;
@@ -40,7 +41,8 @@ impl Node {
                 self.clients.await_disk_or_refuse(cx, request, write);
             }
             Command::ForgetChannels { keys } => {
-                let write = forgetting::forget_channels(cx, &mut self.replication, keys);
+                let unpublished = |key: &Key| self.tail_readings.time_of(&self.me.node, key);
+                let write = forgetting::forget_channels(cx, &mut self.replication, keys, unpublished);
                 self.clients.await_disk_or_refuse(cx, request, write);
             }
             Command::RemoveVoter { node } => self.on_remove_voter(cx, request, node),

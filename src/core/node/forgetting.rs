@@ -9,6 +9,7 @@ use crate::interface::event::RefusedCommand;
 use crate::interface::view::Liveness;
 use crate::node::region::Region;
 use crate::node::replication::Replication;
+use crate::time::Wall;
 
 /// Drops the entries of a dead node on all nodes.
 pub(super) fn forget_node(
@@ -34,10 +35,12 @@ pub(super) fn forget_node(
 }
 
 /// Hides the entries of channels on all nodes. Their nodes may be alive: what they write from now on counts.
+/// `unpublished` gives the time of a reading that this gateway has yet to publish, which is forgotten too.
 pub(super) fn forget_channels(
     cx: &mut Cx<'_>,
     replication: &mut Replication,
     keys: Vec<Key>,
+    unpublished: impl Fn(&Key) -> Option<Wall>,
 ) -> Result<PersistSeq, RefusedCommand> {
     if let Some(system) = keys.iter().find(|key| key.channel.is_system()) {
         return Err(RefusedCommand::SystemChannel(system.channel.clone()));
@@ -53,7 +56,7 @@ pub(super) fn forget_channels(
     }
 
     for (key, entry) in known {
-        replication.publish_forget_channel(cx, key, &entry).ok_or(RefusedCommand::DiskBehind)?;
+        replication.publish_forget_channel(cx, key, &entry, unpublished(key)).ok_or(RefusedCommand::DiskBehind)?;
     }
     Ok(replication.write_own(cx))
 }

@@ -47,6 +47,11 @@ impl TailReadings {
         }
         Self { segments, unpublished, last_seen, seals: VecDeque::new() }
     }
+
+    /// The time of a sensor's unpublished reading.
+    pub(super) fn time_of(&self, me: &NodeId, key: &Key) -> Option<Wall> {
+        self.unpublished.get(&key.channel).filter(|_| key.origin == *me).map(|reading| reading.time)
+    }
 }
 
 impl Node {

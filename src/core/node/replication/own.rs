@@ -486,10 +486,17 @@ impl Replication {
         Some(self.write_own(cx))
     }
 
-    /// Makes all nodes hide this entry. Returns `None` and does nothing until the clock watermark is on disk.
-    pub(crate) fn publish_forget_channel(&mut self, cx: &mut Cx<'_>, key: &Key, entry: &Entry) -> Option<()> {
+    /// Makes all nodes hide this entry, and an `unpublished` reading of this time. Returns `None` and does nothing until
+    /// the clock watermark is on disk.
+    pub(crate) fn publish_forget_channel(
+        &mut self,
+        cx: &mut Cx<'_>,
+        key: &Key,
+        entry: &Entry,
+        unpublished: Option<Wall>,
+    ) -> Option<()> {
         let up_to = entry.stamp;
-        let time = entry.value.reading().map(|reading| reading.time);
+        let time = entry.value.reading().map(|reading| reading.time).max(unpublished);
         self.issue(cx)?;
         let forget = ForgetChannel { origin: key.origin.clone(), channel: key.channel.clone(), up_to, time };
         self.publish(cx, system::forget_key_channel(key), Value::of(&forget));

@@ -186,6 +186,27 @@ fn a_forgotten_channel_stays_away_however_long_the_gateway_is_off() {
 }
 
 #[test]
+fn a_channel_that_is_forgotten_before_the_first_repair_stays_away_unless_it_is_written_again() {
+    for written in [None, Some(3.0)] {
+        let mut site = Site::new(&THREE);
+        site.put(1.0, Ack::Disk);
+        site.put(2.0, Ack::History);
+        site.world.kill("gw-2");
+        site.world.kill("gw-3");
+        site.crash(SECONDS(5));
+
+        site.forget_at("gw-1");
+        if let Some(value) = written {
+            site.put(value, Ack::History);
+        }
+        site.crash(SECONDS(5));
+        site.start("gw-2");
+        site.world.pass(SECONDS(20));
+        assert_eq!(site.value(), written);
+    }
+}
+
+#[test]
 fn a_channel_that_was_written_again_after_it_was_forgotten_comes_back() {
     let mut site = Site::new(ALONE);
     site.put(1.0, Ack::History);
