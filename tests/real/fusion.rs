@@ -243,7 +243,7 @@ fn records_that_are_fitted_against_a_reference_correct_the_estimate_and_checkpoi
 
 #[test]
 #[ignore = "long"]
-fn a_room_that_is_good_only_by_a_lost_gateway_rings_and_fuse_says_so() {
+fn the_sensors_of_a_lost_gateway_do_not_outvote_the_live_one_in_alarms_or_in_fuse() {
     let c = with(&format!("{HALL}[[defaults.alarm]]\nname = \"too warm\"\ngroup = \"hall\"\nabove = 5.0\n"));
     let put = |node: &str, channel: &str, value: &str| {
         c.ok(&["--node", node, "put", channel, value, "--unit", "°C", "--ack", "checkpoint"]);
@@ -258,13 +258,10 @@ fn a_room_that_is_good_only_by_a_lost_gateway_rings_and_fuse_says_so() {
 
     c.until("the room rings", || {
         let alarm = &c.json(&["--node", "gw-1", "alarms"])["alarms"][0];
-        (alarm["state"] == "ringing" && alarm["cause"] == "cannot-tell").then_some(())
+        (alarm["state"] == "ringing" && alarm["cause"] == "above" && alarm["value"] == 12.0).then_some(())
     });
     let output = c.fails(0, &["--node", "gw-1", "fuse", "--room", "hall"]);
-    assert!(
-        output.contains("\"too warm\" cannot tell: ") && output.contains("(gw-3); without them: 12 °C"),
-        "{output}"
-    );
+    assert!(output.contains(" 12  °C") && output.contains("unreachable: gw-3; 2 stale"), "{output}");
 }
 
 #[test]
