@@ -147,7 +147,7 @@ await check('a receiver gets a test and an alarm, and nothing of a silenced one 
   await eventually(() => messages.some(message => message.includes('east')));
   await tab.open(roomAt(page, 'east', 'freezer'));
   await tab.click('Acknowledge');
-  await tab.sees('It is acknowledged at');
+  await tab.sees('It was acknowledged at');
 });
 
 await check("one region's alarm hides no problem of another, and the search knows the labels of regions", async () => {

@@ -51,7 +51,7 @@ export function ring(alarm, overview) {
   const screen = ['sensor', 'gateway'].find(name => alarm[name]);
   const to = room ? roomLink(room) : screen && link({ screen, of: [alarm[screen]] });
   const since = `Since ${moment(alarm.since)}, ${ageOf(alarm.since, overview)}.`;
-  const handled = handling(alarm) && `It is ${handling(alarm)}.`;
+  const handled = handling(alarm) && `It ${alarm.seen ? 'was' : 'is'} ${handling(alarm)}.`;
   const key = `alarm ${alarm.id ?? [alarm.name, about, alarm.quantity]}`;
   // The record of a past alarm is one sentence.
   if (overview.past) return { key, title: alarm.name, more: [since, handled].filter(Boolean).join(' '), act: null, to };
