@@ -78,31 +78,24 @@ fn the_probes_of_a_logger_are_two_sensors_and_each_counts_once_at_two_gateways()
 }
 
 #[test]
-fn doctor_warns_of_two_probes_of_a_source_with_one_device_until_each_has_its_own() {
+fn two_probes_of_a_source_with_one_device_are_two_sensors_and_doctor_does_not_warn() {
     let c = Cluster::of(2);
     let lines = c.home.path().join("logger.ndjson");
-    let write = |meat_device: &str| {
-        let line =
-            |channel, value, device| json!({ "channel": channel, "value": value, "unit": "°C", "device": device });
-        let text = format!("{}\n{}\n", line("dairy/temp", 3, "logger-7"), line("meat/temp", 9, meat_device));
-        std::fs::write(&lines, text).unwrap();
-    };
-    write("logger-7");
+    let line = |channel, value| json!({ "channel": channel, "value": value, "unit": "°C", "device": "logger-7" });
+    std::fs::write(&lines, format!("{}\n{}\n", line("dairy/temp", 3), line("meat/temp", 9))).unwrap();
 
     let text = std::fs::read_to_string(c.file()).unwrap();
     let source = format!("[[nodes.sources]]\nkind = \"exec\"\ncommand = [\"cat\", {lines:?}]\ninterval = \"500ms\"\n");
-    std::fs::write(c.file(), format!("{text}{source}")).unwrap();
+    let rule = "[[defaults.alarm]]\nname = \"too warm\"\nsensor = \"*/temp\"\nabove = 2.0\n";
+    std::fs::write(c.file(), format!("{text}{source}{rule}")).unwrap();
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
 
-    let warning = || {
-        let output = c.run(&["doctor", "--node", "gw-1", "-o", "json"]);
-        let report: Value = serde_json::from_slice(&output.stdout).unwrap();
-        report["findings"].as_array().unwrap().iter().find(|finding| finding["check"] == "devices").cloned()
-    };
-    let expected = "gw-2:dairy/temp and meat/temp (device \"logger-7\")";
-    let found = c.until("doctor warns", || warning().filter(|it| it["what"].as_str().unwrap().contains(expected)));
-    assert_eq!(found["warning"], true);
+    c.until("each probe has an alarm", || {
+        let listed = c.json(&["--node", "gw-1", "alarms"]);
+        let sensors = Vec::from_iter(listed["alarms"].as_array()?.iter().filter_map(|alarm| alarm["sensor"].as_str()));
+        ["gw-2:dairy/temp", "gw-2:meat/temp"].iter().all(|probe| sensors.contains(probe)).then_some(())
+    });
 
-    write("logger-7/meat");
-    c.until("the warning ends", || warning().is_none().then_some(()));
+    let report: Value = serde_json::from_slice(&c.run(&["doctor", "--node", "gw-1", "-o", "json"]).stdout).unwrap();
+    assert!(report["findings"].as_array().unwrap().iter().all(|finding| finding["check"] != "devices"), "{report}");
 }
