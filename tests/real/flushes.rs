@@ -1,5 +1,7 @@
 //! The level `history` on disks that are slow, full or hang, over HTTP and MQTT.
 
+#![allow(clippy::disallowed_methods, reason = "a queue has to be taken within a real minute")]
+
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};

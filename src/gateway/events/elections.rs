@@ -103,7 +103,7 @@ impl Elections {
 
         Some(Event {
             level: EventLevel::Info,
-            kind: if region.is_some() { EventKind::Leader } else { EventKind::TopLeader }.into(),
+            kind: if region.is_some() { EventKind::Leader } else { EventKind::TopLeader },
             region,
             gateway: Some(leader.to_string()),
             term: Some(term),

@@ -27,7 +27,7 @@ const INTERRUPTED: &str = "interrupted";
 #[derive(Debug)]
 pub(crate) struct Failure {
     status: StatusCode,
-    error: ApiError,
+    error: Box<ApiError>,
     /// The gateway that can do what was asked.
     leader: Option<Box<HeaderValue>>,
     no_leader: Option<NoLeader>,
@@ -44,7 +44,7 @@ impl Failure {
     pub(super) fn new(status: StatusCode, kind: ErrorKind, message: impl Into<String>) -> Self {
         Self {
             status,
-            error: ApiError { kind, message: message.into(), hint: None, api: None, cause: None },
+            error: Box::new(ApiError { kind, message: message.into(), hint: None, api: None, cause: None }),
             leader: None,
             no_leader: None,
         }
@@ -52,7 +52,7 @@ impl Failure {
 
     /// The error that another gateway has answered with. Its redirect is not passed on.
     pub(super) fn passed_on(status: StatusCode, error: ApiError) -> Self {
-        Self { status, error: ApiError { api: None, ..error }, leader: None, no_leader: None }
+        Self { status, error: Box::new(ApiError { api: None, ..error }), leader: None, no_leader: None }
     }
 
     pub(super) fn bad_request(why: impl ToString) -> Self {
@@ -122,7 +122,7 @@ impl IntoResponse for Failure {
             NoLeader::NotBegun => [(NO_LEADER, NOT_BEGUN)],
             NoLeader::Interrupted => [(NO_LEADER, INTERRUPTED)],
         });
-        (self.status, leader, no_leader, retry, Json(ApiErrorBody { error: self.error })).into_response()
+        (self.status, leader, no_leader, retry, Json(ApiErrorBody { error: *self.error })).into_response()
     }
 }
 

@@ -82,13 +82,7 @@ impl<'a> Change<'a> {
             let (change, table) = difference.describe();
             let [before, after] = [difference.before, difference.after]
                 .map(|table| table.map(|table| rules::render(std::slice::from_ref(table))));
-            RuleDifference {
-                change: change.into(),
-                table: table.kind.clone(),
-                name: table.name().into(),
-                before,
-                after,
-            }
+            RuleDifference { change, table: table.kind.clone(), name: table.name().into(), before, after }
         });
 
         RulesApplied {

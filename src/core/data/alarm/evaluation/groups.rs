@@ -172,7 +172,7 @@ fn evaluate_group<'a>(
             qualify_missing(&mut finding, rule, &estimate, &current, *retry_s, scene);
         }
         if is_partial && finding.verdict == Verdict::Wrong {
-            hold_for_losses(&mut finding, rule, &estimate, (&current, &sensors(is_stale)), scene);
+            hold_for_losses(&mut finding, rule, &estimate, &current, &sensors(is_stale), scene);
         }
         if is_partial && finding.verdict == Verdict::Right {
             finding.contradicted_until = contradicted_until(rule, &estimate, &sensors(is_stale), scene);
@@ -297,7 +297,8 @@ fn hold_for_losses(
     finding: &mut Finding,
     rule: &Checked,
     estimate: &Estimate,
-    (current, stale): (&[&(Key, Reading)], &[&(Key, Reading)]),
+    current: &[&(Key, Reading)],
+    stale: &[&(Key, Reading)],
     scene: &Scene<'_>,
 ) {
     let combination = Combination::of(estimate);
