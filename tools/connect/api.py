@@ -19,6 +19,8 @@ from report import check, end
 
 PORT = int(os.environ.get("PORT", "28900"))
 API = f"http://127.0.0.1:{PORT + 101}"
+# For the paths that need parameters.
+QUERIES = {"/v1/overview/readings": "?at=1s", "/v1/rules/preview": "?sensor=temp"}
 
 
 def answer(path):
@@ -29,7 +31,7 @@ def answer(path):
 def differs(described, path, operation):
     """Where an answer is not as described."""
     said = operation["responses"]["2XX"].get("content", {})
-    kind, body = answer(path)
+    kind, body = answer(path + QUERIES.get(path, ""))
     if not said:
         return []
     if kind not in said:
