@@ -259,12 +259,11 @@ struct Crate {
 }
 
 impl Crate {
-    /// Reads a folder of `src`. `root` is the only module of the top crate.
+    /// Reads a folder of `src`.
     fn read(root: &Path) -> Self {
-        let base = if root.join("lib.rs").exists() { root.to_owned() } else { src() };
         let mut files = BTreeMap::new();
         for path in sources(root) {
-            let inside = path.strip_prefix(&base).expect("it is inside").with_extension("");
+            let inside = path.strip_prefix(root).expect("it is inside").with_extension("");
             let mut module: Names = inside.iter().map(|name| name.to_str().expect("a name").to_owned()).collect();
             module.pop_if(|name| name == "lib" || name == "mod");
             if !module.iter().any(|name| name.ends_with("tests") || name == "examples") {

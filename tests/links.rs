@@ -23,11 +23,11 @@ fn every_link_leads_to_a_file_or_a_heading() {
 
 #[test]
 fn every_page_is_in_the_index_and_in_rustdoc() {
-    let (index, modules) = (include_str!("../src/docs/README.md"), include_str!("../src/docs/mod.rs"));
+    let (index, modules) = (include_str!("../src/docs/README.md"), include_str!("../src/sensorctl/docs.rs"));
     for page in pages().iter().filter(|page| !page.ends_with("README.md")) {
         let file = page.strip_prefix(root().join("src/docs")).unwrap().to_str().unwrap();
         assert!(index.contains(&format!("]: {file}\n")), "src/docs/README.md lacks {file}");
-        assert!(modules.contains(&format!("\"{file}\"")), "src/docs/mod.rs lacks {file}");
+        assert!(modules.contains(&format!("\"{file}\"")), "src/sensorctl/docs.rs lacks {file}");
     }
 }
 

@@ -1,9 +1,7 @@
 //! The program `sensorctl`.
 
-mod root {
-    pub(crate) mod dns;
-    pub(crate) mod program;
-}
+mod dns;
+mod program;
 
 /// A node makes very many small allocations. With the system's allocator an update costs some 30 % more processor
 /// time.
@@ -22,6 +20,6 @@ static SMALL_PAGES: extern "C" fn() = {
 };
 
 fn main() -> std::process::ExitCode {
-    root::dns::use_builtin_lookups();
-    root::program::main()
+    dns::use_builtin_lookups();
+    program::main()
 }

@@ -20,7 +20,7 @@ macro_rules! pages {
             };
         }
         $(
-            #[doc = concat!(link_definitions!(), include_str!($file))]
+            #[doc = concat!(link_definitions!(), include_str!(concat!("../docs/", $file)))]
             pub mod $page {}
         )*
     };

@@ -8,7 +8,7 @@ use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 use clap_complete::env::{CompleteEnv, Shells};
 
-use crate::root::program::Cli;
+use crate::program::Cli;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::values;
 

@@ -132,7 +132,7 @@ pub(super) fn arranged(mut program: Command, lists_all: bool) -> Command {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::root::program::{command, command_listing};
+    use crate::program::{command, command_listing};
 
     #[test]
     fn every_verb_is_under_a_heading_and_its_example_is_accepted() {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use clap::Parser;
 
-use crate::root::program::Cli;
+use crate::program::Cli;
 
 /// Commands that messages only mention by name. They are not meant to be typed as shown.
 const MENTIONS: &[&str] = &["calibrate", "checkpoint verify --node", "join", "rules apply", "token"];

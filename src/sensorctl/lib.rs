@@ -18,13 +18,13 @@
 #![warn(missing_docs)]
 
 pub mod docs;
-mod root;
+mod library;
 
-pub use root::library::error::{Error, ErrorKind};
-pub use root::library::fusion::{Estimate, Status, fuse};
-pub use root::library::measurement::Measurement;
+pub use library::error::{Error, ErrorKind};
+pub use library::fusion::{Estimate, Status, fuse};
+pub use library::measurement::Measurement;
 #[cfg(feature = "gateway")]
-pub use root::library::{
+pub use library::{
     client::Client,
     gateway::Gateway,
     reading::Reading,
