@@ -6,16 +6,16 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use criterion::{Criterion, criterion_group, criterion_main};
-use sensorctl_core::fusion::document::{Chosen, fuse_region, summarize};
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{Channel, Index, NodeId, RegionId};
-use sensorctl_core::ledger::body::Body;
-use sensorctl_core::ledger::difference;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::replica::Replica;
-use sensorctl_core::state::entry::{Entry, Key, KeyRef, KeyedEntry, Scope, Value};
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::fusion::document::{Chosen, fuse_region, summarize};
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::ledger::body::Body;
+use sensorctl_core::data::ledger::difference;
+use sensorctl_core::data::replica::Replica;
+use sensorctl_core::data::state::entry::{Entry, Key, KeyRef, KeyedEntry, Scope, Value};
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::id::{Channel, Index, NodeId, RegionId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 const READINGS: u64 = 100_000;
 /// Number of readings that have changed since the last checkpoint.

@@ -7,18 +7,18 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use criterion::{Criterion, criterion_group, criterion_main};
-use sensorctl_core::effect::Effect;
-use sensorctl_core::event::Event;
-use sensorctl_core::hard_state::{HardState, Recovered, StoreIdentity};
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{GroupId, LinkId, NodeId, RegionId, Round, StoreId, Term, Voter};
-use sensorctl_core::ledger::document::{Document, PROTOCOL_VERSION};
-use sensorctl_core::message::agreement::Heartbeat;
-use sensorctl_core::message::session::Hello;
-use sensorctl_core::message::{AgreementMessage, SessionMessage};
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::ledger::document::{Document, PROTOCOL_VERSION};
+use sensorctl_core::interface::effect::Effect;
+use sensorctl_core::interface::event::Event;
+use sensorctl_core::interface::hard_state::{HardState, Recovered, StoreIdentity};
+use sensorctl_core::interface::message::agreement::Heartbeat;
+use sensorctl_core::interface::message::session::Hello;
+use sensorctl_core::interface::message::{AgreementMessage, SessionMessage};
+use sensorctl_core::interface::params::Params;
 use sensorctl_core::node::Node;
-use sensorctl_core::params::Params;
-use sensorctl_core::time::{Mono, Now, Wall};
+use sensorctl_values::id::{GroupId, LinkId, NodeId, RegionId, Round, StoreId, Term, Voter};
+use sensorctl_values::time::{Mono, Now, Wall};
 
 fn name(n: u128) -> NodeId {
     NodeId::new(&format!("gw-{n}")).unwrap()

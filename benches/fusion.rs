@@ -4,15 +4,15 @@
 use std::hint::black_box;
 
 use criterion::{BatchSize, BenchmarkId, Criterion, criterion_group, criterion_main};
-use sensorctl_core::fusion::estimate::{Subject, estimate, of_sketch};
-use sensorctl_core::fusion::groups::Groups;
-use sensorctl_core::fusion::kind::Kind;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Sketch};
-use sensorctl_core::id::{Channel, NodeId, RegionId};
-use sensorctl_core::reading::Reading;
-use sensorctl_core::rng::Rng;
-use sensorctl_core::time::Wall;
+use sensorctl_fusion::estimate::{Subject, estimate, of_sketch};
+use sensorctl_fusion::groups::Groups;
+use sensorctl_fusion::kind::Kind;
+use sensorctl_fusion::params::Rules;
+use sensorctl_fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Sketch};
+use sensorctl_values::id::{Channel, NodeId, RegionId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::Wall;
 
 const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 

@@ -8,15 +8,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use peak_alloc::PeakAlloc;
-use sensorctl_core::event::Event;
-use sensorctl_core::id::{Hash, LinkId, NodeId};
-use sensorctl_core::message::SessionMessage;
-use sensorctl_core::message::session::{ErrorCode, ErrorMessage};
-use sensorctl_core::roster::{Assignment, Grant, Line, Newcomer, NotAdmitted, Roster, Welcome};
-use sensorctl_core::system::Addr;
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::roster::{Assignment, Grant, Line, Newcomer, NotAdmitted, Roster, Welcome};
+use sensorctl_core::data::system::Addr;
+use sensorctl_core::interface::event::Event;
+use sensorctl_core::interface::message::SessionMessage;
+use sensorctl_core::interface::message::session::{ErrorCode, ErrorMessage};
 use sensorctl_runtime::access::{Identity, Keyring};
 use sensorctl_runtime::transport::{LinkHandle, MemoryNet, Sink, dial, frame, listen, serve};
+use sensorctl_values::id::{Hash, LinkId, NodeId};
+use sensorctl_values::time::Wall;
 use tokio::sync::{Mutex, mpsc};
 
 #[global_allocator]

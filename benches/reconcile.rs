@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::hint::black_box;
 
 use criterion::{BenchmarkId, Criterion, criterion_group};
-use sensorctl_core::rng::Rng;
-use sensorctl_core::state::sketch::{self, Run, Sketch, Symbol};
+use sensorctl_core::data::state::sketch::{self, Run, Sketch, Symbol};
+use sensorctl_values::rng::Rng;
 
 const ENTRIES: u64 = 100_000;
 

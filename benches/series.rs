@@ -10,11 +10,11 @@ use std::path::PathBuf;
 
 use criterion::{Criterion, Throughput};
 use flate2::read::GzDecoder;
-use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_core::reading::Quality;
-use sensorctl_core::rng::Rng;
-use sensorctl_core::series::{Declared, Sample, Series, Source, Span, Table, merge, pack, pack_rows, rows, unpack};
-use sensorctl_core::time::Wall;
+use sensorctl_series::{Declared, Sample, Series, Source, Span, Table, merge, pack, pack_rows, rows, unpack};
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::reading::Quality;
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::Wall;
 
 const HOUR_MS: u64 = 3_600_000;
 const START_MS: u64 = 1_700_006_400_000;

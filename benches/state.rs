@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use criterion::{BatchSize, Criterion, criterion_group};
 use peak_alloc::PeakAlloc;
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_core::message::gossip::SensorUpdate;
-use sensorctl_core::message::{GossipMessage, Message};
-use sensorctl_core::reading::Reading;
-use sensorctl_core::replica::{Replica, fingerprint};
-use sensorctl_core::state::entry::{Entry, KeyedEntry, Scope, Value};
-use sensorctl_core::state::sketch::Sketch;
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::replica::{Replica, fingerprint};
+use sensorctl_core::data::state::entry::{Entry, KeyedEntry, Scope, Value};
+use sensorctl_core::data::state::sketch::Sketch;
+use sensorctl_core::interface::message::gossip::SensorUpdate;
+use sensorctl_core::interface::message::{GossipMessage, Message};
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 #[global_allocator]
 static ALLOCATED: PeakAlloc = PeakAlloc;
@@ -61,7 +61,7 @@ fn memory() {
         for shuffled in [false, true] {
             let mut numbers: Vec<u64> = (0..entries).collect();
             if shuffled {
-                sensorctl_core::rng::Rng::new(1).shuffle(&mut numbers);
+                sensorctl_values::rng::Rng::new(1).shuffle(&mut numbers);
             } else {
                 numbers.sort_by_key(|n| (n % origins, n / origins));
             }

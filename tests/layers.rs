@@ -115,15 +115,19 @@ fn imports_of_the_core_point_down_only() {
     }
 }
 
+/// So the path of an import is the path of its file.
 #[test]
-fn the_core_imports_its_modules_by_their_real_paths() {
-    let grouped = ["core/data", "core/interface", "core/cluster"].into_iter().flat_map(|it| imports(it).into_keys());
-    let grouped: Vec<String> = grouped.collect();
-    for path in sources(&src().join("core")) {
-        let mut flattened = written_paths(&code(&path));
-        flattened
-            .retain(|(path, _)| matches!(&path[..], [root, name, ..] if root == "crate" && grouped.contains(name)));
-        assert!(flattened.is_empty(), "{}: {flattened:?}", path.display());
+fn no_crate_re_exports_another_crate_or_the_modules_of_a_folder() {
+    for (name, code_of_crate) in CRATES.iter().filter(|(name, _)| *name != "sensorctl") {
+        for path in sources(&src().join(name)) {
+            assert!(!code(&path).contains("pub use sensorctl_"), "{} re-exports another crate", path.display());
+        }
+
+        let root = code(&src().join(name).join("lib.rs"));
+        let exports = root.split("pub use ").skip(1).filter_map(|rest| rest.split_once(';'));
+        for (exported, _) in exports.flat_map(|(tree, _)| written_paths(&format!("{tree};"))) {
+            assert!(!code_of_crate.paths.contains_key(&exported), "{name} re-exports the module {exported:?}");
+        }
     }
 }
 
@@ -138,13 +142,16 @@ fn imports_of_runtime_gateway_and_command_line_point_down_only() {
 fn the_cluster_knows_neither_alarms_nor_fusion() {
     let mut importers = Vec::new();
     for (module, paths) in CRATES["core"].within(&["cluster".to_owned()]) {
-        // The library's root has the same modules under shorter paths.
-        let mut names = paths.iter().filter_map(|path| path.iter().find(|name| *name != "data"));
-        if names.any(|name| name == "alarm" || name == "fusion") {
+        let is_application = |path: &Names| matches!(&path[..], [_, name, ..] if name == "alarm" || name == "fusion");
+        if paths.iter().any(is_application) {
             importers.push(module.join("/"));
         }
     }
     assert_eq!(importers, CLUSTER_APPLICATION_EXCEPTIONS);
+
+    for path in sources(&src().join("core/cluster")).iter().filter(|path| !path.to_string_lossy().contains("tests")) {
+        assert!(!code(path).contains("sensorctl_fusion"), "{}", path.display());
+    }
 }
 
 /// A module and its children may import each other.

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sensorctl_core::consensus::Group;
-use sensorctl_core::id::Index;
+use sensorctl_core::cluster::consensus::Group;
 use sensorctl_sim::cluster::{RunReport, run};
 use sensorctl_sim::crowd::{DISK_US, Links, ScaleSim};
 use sensorctl_sim::fault::Fault;
@@ -11,6 +10,7 @@ use sensorctl_sim::oracles::Violation;
 use sensorctl_sim::scenario::{Expect, Load, Scenario, Timing};
 use sensorctl_sim::swarm::{Cut, Plan};
 use sensorctl_sim::trace::Trace;
+use sensorctl_values::id::Index;
 
 fn go(scenario: &Scenario, seed: u64) -> RunReport {
     run(&Plan::draw(scenario, seed, &Cut::default()), Trace::default())

@@ -1,6 +1,6 @@
 //! The bytes of every message, pinned: what one release writes, the next can read.
 
-use sensorctl_core::message::Message;
+use sensorctl_core::interface::message::Message;
 
 /// One frame of every type, exactly as it is sent.
 const GOLDEN: &str = include_str!("wire.jsonl");

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::Time;
 use crate::rules::SilenceRow;
-use sensorctl_core::alarm::about::{About, Cause, Observation};
-use sensorctl_core::alarm::rule::Severity;
-use sensorctl_core::alarm::state::{Ending, HANDLE_BIT, State as Ring};
+use sensorctl_core::data::alarm::about::{About, Cause, Observation};
+use sensorctl_core::data::alarm::rule::Severity;
+use sensorctl_core::data::alarm::state::{Ending, HANDLE_BIT, State as Ring};
 
 /// `GET /v1/alarms`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::Time;
-use sensorctl_core::fusion::params::FusionParams;
+use sensorctl_fusion::params::FusionParams;
 
 /// Which rules to evaluate on which part of the history.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]

@@ -4,8 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use sensorctl_core::series::Declared;
 use sensorctl_formats::json::PushReading;
+use sensorctl_series::Declared;
 
 /// Body of `POST /v1/history/corrections`: a correction of channels of the gateway that is asked, or a part of one.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -28,7 +28,7 @@ use crate::request::{Endpoint, Raw};
 use crate::rules::{AgreedRules, EditRule, NewSilence, ReceiverTests, ReplaceRules, RulesApplied};
 use crate::stamps::Stamps;
 use crate::test_entries::{TestEntryRequest, TestEntryResult, TestEntryTargets};
-use sensorctl_core::roster::Role;
+use sensorctl_core::data::roster::Role;
 
 /// Such an endpoint reveals only that the gateway is running, or its handler checks a secret.
 const ANYBODY: Option<Role> = None;

@@ -6,9 +6,9 @@ use std::path::Path;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use sensorctl_core::id::Hash;
-use sensorctl_core::roster::Line;
+use sensorctl_core::data::roster::Line;
 use sensorctl_formats::description::Identity;
+use sensorctl_values::id::Hash;
 
 /// `PATCH /v1/regions/{region}`. What is left out stays as it is.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]

@@ -133,7 +133,7 @@ fn is_control(c: char) -> bool {
 mod tests {
     use super::*;
     use crate::model::{EstimateRow, HistoryRow};
-    use sensorctl_core::time::Wall;
+    use sensorctl_values::time::Wall;
 
     #[test]
     fn an_estimate_has_a_cell_for_each_column_and_no_value_stays_empty() {

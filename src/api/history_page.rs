@@ -8,13 +8,12 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use serde::Deserialize;
 
-use crate::Time;
 use crate::model::{HistoryPage, HistoryRow};
 use crate::packed::{Entry, Packed};
 use crate::request::Call;
-use crate::rfc3339;
-use sensorctl_core::lookup::Lookup;
-use sensorctl_core::time::Wall;
+use crate::{Time, rfc3339};
+use sensorctl_values::lookup::Lookup;
+use sensorctl_values::time::Wall;
 
 /// A page whose rows share their templates. It is read from either form.
 #[derive(Clone, Debug, Deserialize)]

@@ -6,13 +6,13 @@ use serde_json::{Map, Value};
 
 use crate::model::StreamReply;
 use crate::packed::{Entry, Packed};
-use sensorctl_core::id::Channel;
-use sensorctl_core::lookup::Lookup;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::series::Declared;
-use sensorctl_core::time::{FAST_MAX, Wall};
 use sensorctl_formats::Readings;
 use sensorctl_formats::json::{BATCH_MAX, PushReading};
+use sensorctl_series::Declared;
+use sensorctl_values::id::Channel;
+use sensorctl_values::lookup::Lookup;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::{FAST_MAX, Wall};
 
 /// Maximum readings per batch: one segment of the history.
 const READINGS_MAX: usize = 8192;

@@ -1,12 +1,12 @@
 //! The states and kinds in the API's JSON. Each keeps a value that this version does not know.
 
 use crate::open_enum::open_enum;
-use sensorctl_core::fusion::derived::Operation;
-use sensorctl_core::fusion::estimate::Status;
-use sensorctl_core::fusion::kind::Kind;
-use sensorctl_core::reading::Quality;
-use sensorctl_core::reading::fault::Fault;
-use sensorctl_core::view::{Liveness, Role};
+use sensorctl_core::interface::view::{Liveness, Role};
+use sensorctl_fusion::derived::Operation;
+use sensorctl_fusion::estimate::Status;
+use sensorctl_fusion::kind::Kind;
+use sensorctl_values::reading::Quality;
+use sensorctl_values::reading::fault::Fault;
 
 open_enum! {
     /// The `liveness` of a gateway.

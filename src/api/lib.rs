@@ -32,7 +32,7 @@ pub mod stamps;
 pub mod uplink;
 
 use axum::http::HeaderName;
-use sensorctl_core::id::{Hash, Index};
+use sensorctl_values::id::{Hash, Index};
 
 pub use time::{Time, rfc3339};
 

@@ -13,7 +13,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use sensorctl_core::time::Wall;
+use sensorctl_values::time::Wall;
 
 const ENTRY_BYTES: usize = 20;
 

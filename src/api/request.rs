@@ -8,8 +8,8 @@ use axum::body::Bytes;
 use axum::http::Method;
 use serde::Serialize;
 
-use sensorctl_core::roster::Role;
-use sensorctl_core::spelling::encode;
+use sensorctl_core::data::roster::Role;
+use sensorctl_values::spelling::encode;
 
 /// A request without its types.
 #[derive(Clone, Debug)]

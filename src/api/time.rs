@@ -8,7 +8,7 @@ use jiff::fmt::temporal::DateTimePrinter;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use sensorctl_core::time::Wall;
+use sensorctl_values::time::Wall;
 
 // It keeps the text that was read, so that stored events and the answers of other gateways are passed on byte for byte.
 // All times that gateways write have one length, so their order is that of their texts. The default is no time at all.

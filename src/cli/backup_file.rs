@@ -16,16 +16,16 @@ use std::sync::Arc;
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 
-use sensorctl_core::id::{ChainId, GroupId, Hash, NodeId, RegionId, StoreId};
-use sensorctl_core::keeping::{Block, Keep, Segment, TailPosition};
-use sensorctl_core::ledger::body::Body;
-use sensorctl_core::ledger::document::{DOCUMENT_BYTES_MAX, Document, DocumentError};
-use sensorctl_core::message::history::HistoryReturn;
-use sensorctl_core::roster::Roster;
-use sensorctl_core::series::Header;
-use sensorctl_core::time::Wall;
-use sensorctl_gateway::api::events::Event;
-use sensorctl_gateway::api::fleet::RosterBackup;
+use sensorctl_api::events::Event;
+use sensorctl_api::fleet::RosterBackup;
+use sensorctl_core::data::ledger::body::Body;
+use sensorctl_core::data::ledger::document::{DOCUMENT_BYTES_MAX, Document, DocumentError};
+use sensorctl_core::data::roster::Roster;
+use sensorctl_core::interface::keeping::{Block, Keep, Segment, TailPosition};
+use sensorctl_core::interface::message::history::HistoryReturn;
+use sensorctl_series::Header;
+use sensorctl_values::id::{ChainId, GroupId, Hash, NodeId, RegionId, StoreId};
+use sensorctl_values::time::Wall;
 
 /// Why a backup cannot be read or restored.
 #[derive(Debug, thiserror::Error)]

@@ -8,8 +8,8 @@ use clap_complete::engine::CompletionCandidate;
 use crate::client::Client;
 use crate::client::home::Home;
 use crate::signals::wait_for;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::request::Call;
+use sensorctl_api::endpoints;
+use sensorctl_api::request::Call;
 
 /// Request timeout. Short, because the user is waiting.
 const TIMEOUT: Duration = Duration::from_millis(500);

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::fmt::Write as _;
 
-pub use sensorctl_gateway::text::chain;
+use sensorctl_api::text::chain;
 use sensorctl_runtime::storage::OpenError;
 
 /// What kind of failure: the exit code. The manual's reference is generated from the comments of the variants.

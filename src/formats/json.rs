@@ -17,7 +17,7 @@ use crate::{Readings, parse_quality, value};
 use sensorctl_values::id::{Channel, NameError};
 use sensorctl_values::reading::plain::read_plain;
 use sensorctl_values::reading::{NOTE_BYTES_MAX, Quality, Reading, ReadingError};
-use sensorctl_values::time::{FAST_MAX, Wall};
+use sensorctl_values::time::{CLOCKS_SET, FAST_MAX, Wall};
 
 pub use crate::arrival::BATCH_MAX;
 
@@ -198,8 +198,6 @@ fn time(text: &str, now: Wall, recorded: bool) -> Result<(Wall, Option<String>),
     }
     Ok((now, Some(format!("time of arrival: the sensor's clock says {time:.0}"))))
 }
-
-pub use sensorctl_values::time::CLOCKS_SET;
 
 /// Appends a second note, if both fit.
 fn with(note: Option<String>, more: Option<String>) -> Option<String> {

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::json::CLOCKS_SET;
 use crate::names::{NAME_BYTES_MAX, short, whole_part};
 use crate::profile::{Format, Origin, Profile};
 use crate::text::{StrayByte, has_replacement};
@@ -20,7 +19,7 @@ use crate::value::ParsedValue;
 use crate::{columns, path, value};
 use sensorctl_values::id::{Channel, NameError};
 use sensorctl_values::reading::{Quality, Reading, UNIT_BYTES_MAX};
-use sensorctl_values::time::Wall;
+use sensorctl_values::time::{CLOCKS_SET, Wall};
 
 use walk::Walk;
 

@@ -4,10 +4,9 @@ use serde_json::Value;
 use url::Url;
 
 use crate::description::Identity;
-use crate::json::CLOCKS_SET;
 use crate::payload::{self, Decoded};
 use crate::profile::{Content, Envelope, Profiles, Transport};
-use sensorctl_values::time::Wall;
+use sensorctl_values::time::{CLOCKS_SET, Wall};
 
 /// The fields of a form.
 pub fn fields(form: &str) -> Vec<(String, String)> {

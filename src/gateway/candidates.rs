@@ -1,8 +1,8 @@
 //! Copies from a node the entries that a pattern may match, so that its globs are matched while the node goes on.
 
+use sensorctl_core::data::state::entry::{Entry, Key};
 use sensorctl_core::node::Node;
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::state::entry::{Entry, Key};
+use sensorctl_values::pattern::Pattern;
 
 /// The entries of sensors that have the pattern's gateway and the start of its channel, as far as it spells those out. They
 /// are in key order.

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use sensorctl_core::time::Wall;
+use sensorctl_values::time::Wall;
 
 /// When the gateway last wrote into its store or its history, which it does at least once a minute.
 pub(crate) fn last_written(dir: &Path) -> Option<SystemTime> {

@@ -10,20 +10,20 @@ use std::time::Duration;
 use tokio::sync::Mutex as AsyncMutex;
 
 use crate::membership::regions::Regions;
-use sensorctl_core::fusion::estimate::{Contribution, Estimate, Status, Subject};
-use sensorctl_core::fusion::groups::{GroupKey, Groups, SteadyCache, is_meant};
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::fusion::partial::Sensor;
-use sensorctl_core::fusion::smooth::Smoother;
-use sensorctl_core::id::RegionId;
-use sensorctl_core::lookup::Lookup;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::state::entry::{Entry, Key};
-use sensorctl_core::system;
-use sensorctl_core::time::{Mono, Wall};
+use sensorctl_core::data::state::entry::{Entry, Key};
+use sensorctl_core::data::system;
+use sensorctl_fusion::estimate::{Contribution, Estimate, Status, Subject};
+use sensorctl_fusion::groups::{GroupKey, Groups, SteadyCache, is_meant};
+use sensorctl_fusion::params::Rules;
+use sensorctl_fusion::partial::Sensor;
+use sensorctl_fusion::smooth::Smoother;
 use sensorctl_runtime::guard::ResetOnPanic;
 use sensorctl_runtime::runner::{AskError, Change, Changes, NodeHandle};
 use sensorctl_runtime::task;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::lookup::Lookup;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::{Mono, Wall};
 
 /// A fuser unsubscribes after this long without a query.
 const IDLE_MAX: Duration = Duration::from_secs(60);

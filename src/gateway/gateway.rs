@@ -15,7 +15,6 @@ use tracing::{info, warn};
 
 use crate::alarms::{Names, Notifier};
 use crate::config::NodeConfig;
-use crate::events;
 use crate::events::{Events, LastRun};
 use crate::fusion::Fuser;
 use crate::history::checkpointed;
@@ -34,13 +33,12 @@ use crate::sensors::Positions;
 use crate::status::health::{Health, SourcesStatus};
 use crate::status::problems::Problems;
 use crate::status::reasons;
-use crate::store_loss;
-use crate::text::chain;
-use sensorctl_core::effect::StopReason;
-use sensorctl_core::hard_state::Record;
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{ChainId, PersistSeq};
-use sensorctl_core::params::Params;
+use crate::{events, store_loss};
+use sensorctl_api::text::chain;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::interface::effect::StopReason;
+use sensorctl_core::interface::hard_state::Record;
+use sensorctl_core::interface::params::Params;
 use sensorctl_runtime::access::{Identity, IdentityError, Keyring, seed};
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::history::History;
@@ -48,6 +46,7 @@ use sensorctl_runtime::runner::{NodeHandle, Start, StopError};
 use sensorctl_runtime::storage::{Depth, OpenError, Opened, Storage};
 use sensorctl_runtime::transport::{ListenError, Listener, MemoryNet, listen};
 use sensorctl_runtime::{entropy, history, runner, task};
+use sensorctl_values::id::{ChainId, PersistSeq};
 
 /// Batches of readings that may wait for the node.
 const SENSED_MAX: usize = 1024;

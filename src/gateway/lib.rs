@@ -3,20 +3,17 @@
 //! The modules are listed by layer, from the bottom. A module imports only lower layers; `tests/layers.rs` checks that.
 
 // Helpers.
-pub use sensorctl_api::text;
 pub(crate) mod offload;
 mod candidates;
 mod file_times;
 #[cfg(test)]
 mod test_poll;
 pub mod version;
-// Formats, the machine and the cluster.
-pub use sensorctl_formats as formats;
+// The machine and the cluster.
 pub mod tls;
 pub mod machine;
 pub mod membership;
-// Types of the API, settings, and live estimates.
-pub use sensorctl_api as api;
+// Settings and live estimates.
 pub mod config;
 pub mod fusion;
 // Clients of external systems, and the intake of readings.

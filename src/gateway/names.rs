@@ -14,10 +14,10 @@ use std::ops::Bound;
 
 use serde_json::{Map, Value};
 
-use crate::api::model::ReadingRow;
-use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules};
-use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_core::pattern::Pattern;
+use sensorctl_api::model::ReadingRow;
+use sensorctl_fusion::params::{FusionParams, GroupRule, Rules};
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::pattern::Pattern;
 
 /// More patterns than this share one pass over the history.
 pub(crate) const PASSES_MAX: usize = 16;

@@ -5,8 +5,8 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::config::Span;
-use crate::formats::times::zone_named;
-use sensorctl_core::time::Wall;
+use sensorctl_formats::times::zone_named;
+use sensorctl_values::time::Wall;
 
 const HOUR: u64 = 3_600_000;
 const DAY: u64 = 24 * HOUR;
@@ -87,7 +87,7 @@ impl Spans {
     pub fn query(&self) -> String {
         let zone = self.zone.as_ref().map(|zone| {
             let name = zone.iana_name().map_or_else(|| zone.to_offset(Timestamp::now()).to_string(), str::to_owned);
-            format!("&tz={}", sensorctl_core::spelling::encode(&name))
+            format!("&tz={}", sensorctl_values::spelling::encode(&name))
         });
         match self.length {
             Length::Millis(millis) => format!("&every={millis}ms{}", zone.unwrap_or_default()),
@@ -161,7 +161,7 @@ impl Spans {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::rfc3339;
+    use sensorctl_api::rfc3339;
 
     #[test]
     fn spans_are_those_of_the_calendar_of_a_zone() {

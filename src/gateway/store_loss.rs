@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
-use crate::api::events::Event;
-use crate::api::kinds::{EventKind, EventLevel};
 use crate::events::Events;
 use crate::reload::Receivers;
 use crate::status::lost_store::{PROBLEM, Progress, reason, show};
 use crate::status::problems::Problems;
+use sensorctl_api::events::Event;
+use sensorctl_api::kinds::{EventKind, EventLevel};
 use sensorctl_core::node::Node;
 use sensorctl_runtime::runner::NodeHandle;
 

@@ -19,11 +19,11 @@ use crate::http::state::{Api, AuthConfig};
 use crate::intake::Intake;
 use crate::intake::diagnosis::Diagnoser;
 use crate::status::health::{Health, SourcesStatus};
-use sensorctl_core::id::{Hash, NodeId};
-use sensorctl_core::roster::{Assignment, Grant, Line, Role, Roster};
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::roster::{Assignment, Grant, Line, Role, Roster};
 use sensorctl_runtime::access::{Identity, Keyring, Kind, Token};
 use sensorctl_runtime::task;
+use sensorctl_values::id::{Hash, NodeId};
+use sensorctl_values::time::Wall;
 
 /// A gateway of a closed cluster with its API.
 pub struct Closed {
@@ -85,7 +85,7 @@ pub async fn closed(access: &str) -> Closed {
 impl Closed {
     /// The gateway's view, once its first write has made it a member.
     #[cfg(test)]
-    pub(crate) async fn view_as_member(&self) -> sensorctl_core::view::View {
+    pub(crate) async fn view_as_member(&self) -> sensorctl_core::interface::view::View {
         crate::test_poll::until(async || {
             Some(self.gateway.node.view().await.unwrap()).filter(|view| !view.members.is_empty())
         })

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::entropy;
-use sensorctl_core::rng::Rng;
+use sensorctl_values::rng::Rng;
 
 /// The delays between retries.
 pub struct Backoff {

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use sensorctl_core::time::{Mono, Now, Wall};
+use sensorctl_values::time::{Mono, Now, Wall};
 
 /// Monotonic and wall time of this process.
 ///

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tracing::error;
 
 use crate::clock::Clock;
-use sensorctl_core::time::Mono;
+use sensorctl_values::time::Mono;
 
 /// A panic's message may quote a whole input.
 const MESSAGE_CHARS_MAX: usize = 200;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_core::state::entry::Key;
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::id::{Channel, NodeId};
 
 /// Follows the fusion rules of a node. Cheap to clone, and keeps nothing of the node alive.
 #[derive(Clone, Debug, Default)]

@@ -11,10 +11,10 @@ macro_rules! pages {
                 concat!(
                     $("[", stringify!($page), "]: crate::docs::", stringify!($page), "\n",)*
                     "[core]: sensorctl_core\n",
-                    "[core::fusion]: sensorctl_core::fusion\n",
-                    "[Fact]: sensorctl_core::gossip::Fact\n",
-                    "[Group]: sensorctl_core::consensus::Group\n",
-                    "[Hierarchy]: sensorctl_core::hierarchy::Hierarchy\n",
+                    "[core::fusion]: sensorctl_fusion\n",
+                    "[Fact]: sensorctl_core::cluster::gossip::Fact\n",
+                    "[Group]: sensorctl_core::cluster::consensus::Group\n",
+                    "[Hierarchy]: sensorctl_core::cluster::hierarchy::Hierarchy\n",
                     "[sim]: sensorctl_sim\n\n",
                 )
             };

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use sensorctl_core::time::{Mono, Now, Wall};
+use sensorctl_values::time::{Mono, Now, Wall};
 
 /// Wall time at the beginning of every run: 2025-01-01 00:00:00 UTC.
 pub(crate) const EPOCH_MS: u64 = 1_735_689_600_000;

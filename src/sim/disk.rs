@@ -6,17 +6,17 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use sensorctl_core::hard_state::{HardState, HeldBody, Position, Record, Recovered, StoreIdentity};
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{Channel, ClusterId, GroupId, Hash, Index, NodeId, PersistSeq, StoreId};
-use sensorctl_core::keeping::Keep;
-use sensorctl_core::ledger::body::Body;
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::message::content::Content;
-use sensorctl_core::rng::Rng;
-use sensorctl_core::roster::{Change, Roster};
-use sensorctl_core::state::entry::KeyedEntry;
-use sensorctl_core::system::Addr;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::ledger::body::Body;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::data::roster::{Change, Roster};
+use sensorctl_core::data::state::entry::KeyedEntry;
+use sensorctl_core::data::system::Addr;
+use sensorctl_core::interface::hard_state::{HardState, HeldBody, Position, Record, Recovered, StoreIdentity};
+use sensorctl_core::interface::keeping::Keep;
+use sensorctl_core::interface::message::content::Content;
+use sensorctl_values::id::{Channel, ClusterId, GroupId, Hash, Index, NodeId, PersistSeq, StoreId};
+use sensorctl_values::rng::Rng;
 
 /// What a disk holds.
 #[derive(Clone, Debug, Default)]
@@ -356,7 +356,7 @@ impl Disk {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::time::Wall;
+    use sensorctl_values::time::Wall;
 
     fn mark(millis: u64) -> Vec<Record> {
         vec![Record::ClockMark(Hlc::new(Wall::from_millis(millis), 0))]

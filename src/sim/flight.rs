@@ -1,9 +1,9 @@
 //! Messages in flight on a connection. They are kept in as little memory as possible, since a large cluster has
 //! millions of them.
 
-use sensorctl_core::message::gossip::SensorUpdate;
-use sensorctl_core::message::{GossipMessage, Message};
-use sensorctl_core::state::entry::KeyedEntry;
+use sensorctl_core::data::state::entry::KeyedEntry;
+use sensorctl_core::interface::message::gossip::SensorUpdate;
+use sensorctl_core::interface::message::{GossipMessage, Message};
 
 /// A message in flight, or the end of the connection.
 #[derive(Debug)]
@@ -45,10 +45,10 @@ impl From<Message> for Flight {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::hlc::Hlc;
-    use sensorctl_core::id::{Channel, NodeId};
-    use sensorctl_core::message::gossip::Prune;
-    use sensorctl_core::state::entry::{Entry, Key, Scope, Value};
+    use sensorctl_core::data::hlc::Hlc;
+    use sensorctl_core::data::state::entry::{Entry, Key, Scope, Value};
+    use sensorctl_core::interface::message::gossip::Prune;
+    use sensorctl_values::id::{Channel, NodeId};
 
     #[test]
     fn a_message_in_flight_arrives_unchanged() {

@@ -1,7 +1,7 @@
 //! A model of push alone: when each gateway sends an update to which neighbours. For clusters so large that full
 //! gateways would not fit into memory.
 //!
-//! It follows the rule of [`sensorctl_core::gossip`]. An update goes to every neighbour that has not pruned its origin.
+//! It follows the rule of [`sensorctl_core::cluster::gossip`]. An update goes to every neighbour that has not pruned its origin.
 //! When a second copy arrives over another link than the parent's, that link is pruned. There is no repair, no failure
 //! detection, no replica, and no gateway joins. The overlay is random, as full gateways make it, and does not change. A
 //! test compares the model with full gateways.
@@ -12,7 +12,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use crate::crowd::Links;
-use sensorctl_core::rng::Rng;
+use sensorctl_values::rng::Rng;
 
 /// Settings of the model.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -194,7 +194,7 @@ mod tests {
     use super::*;
     use crate::crowd;
     use crate::crowd::ScaleSim;
-    use sensorctl_core::reading::Reading;
+    use sensorctl_values::reading::Reading;
 
     const LINKS: Links = Links { near_us: 1000, far_us: 1000, jitter: 0.1, loss: 0.0 };
 

@@ -1,9 +1,9 @@
 //! The history of a simulated gateway: the store of real gateways, with its files in memory.
 
-use sensorctl_core::delivery::{BlockStore, Unavailable};
-use sensorctl_core::id::ChainId;
-use sensorctl_core::keeping::{Block, RecoveredHistory};
+use sensorctl_core::interface::keeping::{Block, RecoveredHistory};
+use sensorctl_core::services::delivery::{BlockStore, Unavailable};
 use sensorctl_runtime::history::{History, SimulatedFolder};
+use sensorctl_values::id::ChainId;
 
 /// A history and the folder that outlasts it.
 pub(crate) struct HistoryStore {

@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::flight::Flight;
 use crate::queue::{Queue, SimEvent};
 use crate::scenario::Distance;
-use sensorctl_core::congestion::REPORT_INTERVAL;
-use sensorctl_core::id::LinkId;
-use sensorctl_core::message::Message;
-use sensorctl_core::rng::Rng;
+use sensorctl_core::data::congestion::REPORT_INTERVAL;
+use sensorctl_core::interface::message::Message;
+use sensorctl_values::id::LinkId;
+use sensorctl_values::rng::Rng;
 
 /// Time after which a system gives up a connection on which nothing is acknowledged, in microseconds: the default of
 /// Linux (`tcp_retries2`).
@@ -599,8 +599,8 @@ fn is_agreement(message: &Message) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::message::SessionMessage;
-    use sensorctl_core::message::session::Keepalive;
+    use sensorctl_core::interface::message::SessionMessage;
+    use sensorctl_core::interface::message::session::Keepalive;
 
     fn pair() -> (Network, Queue, usize) {
         let mut net = Network::new(Rng::new(1));

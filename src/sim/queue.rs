@@ -5,14 +5,14 @@ use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
 use crate::fault::Fault;
-use sensorctl_core::alarm::notification::Notification;
-use sensorctl_core::event::Command;
-use sensorctl_core::id::{ChainId, Hash, PersistSeq};
-use sensorctl_core::message::content::Content;
-use sensorctl_core::message::{Message, QueryMessage};
-use sensorctl_core::system::Addr;
-use sensorctl_core::time::Wall;
-use sensorctl_core::work::Done;
+use sensorctl_core::data::alarm::notification::Notification;
+use sensorctl_core::data::system::Addr;
+use sensorctl_core::interface::event::Command;
+use sensorctl_core::interface::message::content::Content;
+use sensorctl_core::interface::message::{Message, QueryMessage};
+use sensorctl_core::interface::work::Done;
+use sensorctl_values::id::{ChainId, Hash, PersistSeq};
+use sensorctl_values::time::Wall;
 
 /// An event of the simulation. Members (the simulated gateways) and connections are given by their numbers.
 /// `incarnation` is the number of the process that the event is for: if another process runs by then, the event is

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::fault::Fault;
-use sensorctl_core::state::entry::Scope;
+use sensorctl_core::data::state::entry::Scope;
 
 /// Everything that defines a run, except the seed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

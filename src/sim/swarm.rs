@@ -6,7 +6,7 @@
 
 use crate::fault::{Fault, PerFault};
 use crate::scenario::Scenario;
-use sensorctl_core::rng::Rng;
+use sensorctl_values::rng::Rng;
 
 /// A scenario with the random choices of one seed.
 #[derive(Clone, Debug)]

@@ -5,12 +5,12 @@ use std::fmt::{self, Write as _};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use sensorctl_core::effect::Effect;
-use sensorctl_core::event::Event;
-use sensorctl_core::hard_state::Record;
-use sensorctl_core::message::{AgreementMessage, GossipMessage, Message, SessionMessage};
-use sensorctl_core::state::entry::{Entry, Key, KeyedEntry};
-use sensorctl_core::work::Work;
+use sensorctl_core::data::state::entry::{Entry, Key, KeyedEntry};
+use sensorctl_core::interface::effect::Effect;
+use sensorctl_core::interface::event::Event;
+use sensorctl_core::interface::hard_state::Record;
+use sensorctl_core::interface::message::{AgreementMessage, GossipMessage, Message, SessionMessage};
+use sensorctl_core::interface::work::Work;
 
 /// Receives each line of the trace as text.
 pub type Listener = Box<dyn FnMut(&str)>;
@@ -222,7 +222,7 @@ impl Trace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::LinkId;
+    use sensorctl_values::id::LinkId;
 
     #[test]
     fn a_trace_depends_on_everything_in_its_order() {

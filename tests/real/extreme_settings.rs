@@ -12,8 +12,8 @@ use toml::Value;
 use crate::harness::{Cluster, free, signal};
 use crate::poll::until_some;
 use crate::single_gateway::ask;
-use sensorctl_core::rng::Rng;
 use sensorctl_gateway::config::{NodeConfig, Overrides, SignedSpan, Span};
+use sensorctl_values::rng::Rng;
 
 /// The bounds of the settings' ranges, and the bounds of the parser. Both lists ascend.
 const DURATIONS: &str = "-2562047788015215h -1d 0s 1ns 1ms 5ms 10ms 25ms 50ms 100ms 1s 10s 25s 1m 5m 10m 40m 1h 1d 365d \
@@ -246,9 +246,9 @@ fn run_gateway(c: &Cluster, file: &Value) {
 /// Long timers run out only in virtual time, and most of the protocol needs peers.
 #[cfg(feature = "lab")]
 mod simulated {
-    use sensorctl_core::params::Params;
-    use sensorctl_core::reading::Reading;
+    use sensorctl_core::interface::params::Params;
     use sensorctl_sim::crowd::{DISK_US, Links, Places, Plan, ScaleSim};
+    use sensorctl_values::reading::Reading;
 
     const GATEWAYS: usize = 6;
     /// A phase ends after this many events, or after this virtual time.

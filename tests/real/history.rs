@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use sensorctl_core::id::Hash;
+use sensorctl_values::id::Hash;
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -183,7 +183,7 @@ fn a_lone_gateway_reports_lost_blocks_and_its_backup_keeps_them() {
             let readings = Value::from_iter((first..first + 1000).map(reading)).to_string();
             assert_eq!(crate::single_gateway::ask(&c.apis[0], "POST", "/v1/readings", HOST, &readings).unwrap().0, 200);
         }
-        let written = sensorctl_gateway::api::rfc3339(
+        let written = sensorctl_api::rfc3339(
             sensorctl_runtime::clock::Clock::default().now().wall + std::time::Duration::from_millis(1),
         );
         c.until("a checkpoint names the block", || {

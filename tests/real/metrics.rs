@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use crate::harness::{Cluster, free};
 use crate::single_gateway::ask;
-use sensorctl_core::alarm::state::{Alarm, Alarms, State};
-use sensorctl_core::fusion::diagnosis::Verdict;
-use sensorctl_core::fusion::groups::Groups;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::reading::fault::Fault;
-use sensorctl_core::state::entry::Key;
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::alarm::state::{Alarm, Alarms, State};
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_fusion::diagnosis::Verdict;
+use sensorctl_fusion::groups::Groups;
+use sensorctl_fusion::params::Rules;
 use sensorctl_runtime::telemetry::health::{ClusterHealth, ProblemLabels, RingingAlarms};
 use sensorctl_runtime::telemetry::{Metrics, alarms, fusion, health, readings};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::reading::fault::Fault;
+use sensorctl_values::time::Wall;
 
 #[test]
 #[ignore = "long"]

@@ -5,7 +5,7 @@ use std::fs;
 use std::ops::Range;
 
 use jiff::Timestamp;
-use sensorctl_core::rng::Rng;
+use sensorctl_values::rng::Rng;
 use serde_json::{Value, json};
 
 use crate::harness::Cluster;

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::harness::Cluster;
 use crate::single_gateway::SingleGateway;
-use sensorctl_gateway::api::problem::{EXPLANATIONS, Explanation};
+use sensorctl_api::problem::{EXPLANATIONS, Explanation};
 use sensorctl_runtime::telemetry::health;
 
 const UPDATE: &str = "UPDATE_REFERENCE=1 cargo test --test real reference";

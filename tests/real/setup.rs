@@ -199,7 +199,7 @@ fn a_restored_gateway_without_replicas_names_the_gap_of_each_lost_disk() {
         machine.ok(&["cluster", "start", "--name", "greenhouse", "--detach"]);
     };
     let code = |machine: &Machine, range: &[&str]| machine.run(&[&["get", "door"], range].concat()).status.code();
-    let now = || sensorctl_gateway::api::rfc3339(sensorctl_runtime::clock::Clock::default().now().wall);
+    let now = || sensorctl_api::rfc3339(sensorctl_runtime::clock::Clock::default().now().wall);
     let first = Machine::new();
     first.ok(&["init", "greenhouse", "--address", "127.0.0.1", "--port", &port()]);
     first.ok(&["put", "door", "1", "--ack", "checkpoint"]);

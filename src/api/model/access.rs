@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Time;
 use crate::kinds::{GatewayState, TokenRight};
-use sensorctl_core::id::Hash;
+use sensorctl_values::id::Hash;
 
 /// `GET /v1/roster`: the gateways of a closed cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -9,11 +9,11 @@ use serde_json::{Map, Value};
 use crate::Time;
 use crate::kinds::{ReadingQuality, SummaryKind};
 use crate::packed::Packed;
-use sensorctl_core::ledger::document::Chain;
-use sensorctl_core::message::history::HistoryReturn;
-use sensorctl_core::reading::SeriesKind;
-use sensorctl_core::series::{Header, Quantity};
+use sensorctl_core::data::ledger::document::Chain;
+use sensorctl_core::interface::message::history::HistoryReturn;
 use sensorctl_formats::parse_quality;
+use sensorctl_series::{Header, Quantity};
+use sensorctl_values::reading::SeriesKind;
 
 /// Response to `GET /v1/history`: the readings of a time range, in time order.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

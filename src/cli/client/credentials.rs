@@ -11,12 +11,11 @@ use tokio_rustls::TlsConnector;
 use crate::client::home::{Home, SavedToken};
 use crate::client::{Client, Target};
 use crate::error::{CliError, Kind};
-use sensorctl_core::id::Hash;
-use sensorctl_gateway::api::OWNER_DIR;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::GatewayKeys;
+use sensorctl_api::model::GatewayKeys;
+use sensorctl_api::{OWNER_DIR, endpoints};
 use sensorctl_gateway::tls::by_key;
 use sensorctl_runtime::access::{Kind as TokenKind, Token, owner};
+use sensorctl_values::id::Hash;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -189,7 +188,7 @@ pub(crate) fn read_token(path: &Path) -> Result<String, CliError> {
     };
     read.map_err(|error| CliError::usage(format!("cannot read a token from {name}: {error}")))?;
 
-    let text = sensorctl_gateway::formats::text::decode(&bytes);
+    let text = sensorctl_formats::text::decode(&bytes);
     let token = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').find(|word| is_token(word));
     token.map(str::to_owned).ok_or_else(|| {
         CliError::usage(format!("{name} has no token")).hint("a token begins with sctl_; `sensorctl token` makes one")
@@ -199,7 +198,7 @@ pub(crate) fn read_token(path: &Path) -> Result<String, CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::roster::Role;
+    use sensorctl_core::data::roster::Role;
 
     use sensorctl_gateway::testing::closed;
 

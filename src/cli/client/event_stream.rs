@@ -8,7 +8,7 @@ use sse_stream::{Sse, SseByteStream};
 
 use crate::client::Client;
 use crate::error::CliError;
-use sensorctl_gateway::api::request::{Call, Raw};
+use sensorctl_api::request::{Call, Raw};
 
 /// A live gateway sends something every 5 seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
@@ -77,7 +77,7 @@ impl EventStream {
 mod tests {
     use axum::Router;
     use axum::body::Body;
-    use sensorctl_gateway::api::endpoints;
+    use sensorctl_api::endpoints;
 
     use super::*;
     use crate::error::Kind;

@@ -15,7 +15,7 @@ use reqwest::{Method, RequestBuilder, Response, StatusCode};
 
 use crate::client::{Client, NoAnswer, check_timeout, gateway_of, unreachable};
 use crate::error::CliError;
-use sensorctl_core::vec_map::VecSet;
+use sensorctl_values::vec_map::VecSet;
 
 /// How long a gateway may take for the check, while other addresses remain.
 const QUICK_CHECK_TIMEOUT: Duration = Duration::from_millis(2500);
@@ -189,7 +189,7 @@ mod tests {
 
     use super::*;
     use crate::client::Target;
-    use sensorctl_gateway::api::endpoints;
+    use sensorctl_api::endpoints;
 
     const PATIENT: Duration = Duration::from_secs(60);
     const NEVER: Duration = Duration::from_secs(3600);

@@ -12,11 +12,11 @@ use serde::de::DeserializeOwned;
 use crate::client::Client;
 use crate::error::CliError;
 use crate::print::output::print_note;
-use sensorctl_core::system::is_loopback;
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{NodeStatus, Status};
-use sensorctl_gateway::api::request::Call;
+use sensorctl_api::endpoints;
+use sensorctl_api::model::{NodeStatus, Status};
+use sensorctl_api::request::Call;
+use sensorctl_core::data::system::is_loopback;
+use sensorctl_values::vec_map::VecSet;
 
 /// How long a gateway may take to list the others.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(3);

@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::local_address;
 use crate::error::CliError;
-use sensorctl_core::id::Hash;
 use sensorctl_gateway::config::paths;
 use sensorctl_runtime::access::{ClusterIdentity, seed};
 use sensorctl_runtime::file;
+use sensorctl_values::id::Hash;
 use std::fmt;
 
 /// Permissions of a file without secrets, before the umask.

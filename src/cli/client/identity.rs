@@ -9,10 +9,10 @@ use reqwest::StatusCode;
 use tokio::time::Instant;
 
 use crate::client::{Client, NoAnswer, gateway_of};
-use sensorctl_core::vec_map::VecMap;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::fleet::RosterBackup;
+use sensorctl_api::endpoints;
+use sensorctl_api::fleet::RosterBackup;
 use sensorctl_runtime::access::ClusterIdentity;
+use sensorctl_values::vec_map::VecMap;
 
 /// How long a check holds. A command that keeps running may outlive its cluster.
 const VALID_FOR: Duration = Duration::from_secs(1);

@@ -3,8 +3,8 @@
 use reqwest::{Response, StatusCode};
 
 use crate::error::{CliError, Kind};
-use sensorctl_gateway::api::kinds::{ErrorCause, ErrorKind};
-use sensorctl_gateway::api::model::{ApiError, ApiErrorBody};
+use sensorctl_api::kinds::{ErrorCause, ErrorKind};
+use sensorctl_api::model::{ApiError, ApiErrorBody};
 
 /// Why a request failed.
 #[derive(Debug)]

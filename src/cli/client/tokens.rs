@@ -2,10 +2,10 @@
 
 use crate::client::Client;
 use crate::error::CliError;
-use sensorctl_core::id::NodeId;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::kinds::TokenRight;
-use sensorctl_gateway::api::model::{MadeToken, TokenRow, WantedToken};
+use sensorctl_api::endpoints;
+use sensorctl_api::kinds::TokenRight;
+use sensorctl_api::model::{MadeToken, TokenRow, WantedToken};
+use sensorctl_values::id::NodeId;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(15);

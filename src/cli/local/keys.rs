@@ -6,12 +6,12 @@ use crate::client::home::{LocalCluster, LocalNode};
 use crate::client::{Client, tokens};
 use crate::error::CliError;
 use crate::local::process;
-use sensorctl_core::id::{Hash, NodeId};
-use sensorctl_core::roster::{Assignment, Change, Grant, Line, Roster, Setting};
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::roster::{Assignment, Change, Grant, Line, Roster, Setting};
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::transport;
+use sensorctl_values::id::{Hash, NodeId};
+use sensorctl_values::time::Wall;
 
 /// Generates the missing keys of a closed cluster and writes the full roster to each gateway. No gateway is running.
 pub(crate) fn enroll(nodes: &[LocalNode], is_new: bool) -> Result<(), CliError> {

@@ -11,13 +11,13 @@ use crate::error::CliError;
 use crate::local::restore::Restored;
 use crate::print::output::print_note;
 use crate::print::time;
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::roster::{Closed, Loss, Roster};
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::data::roster::{Closed, Loss, Roster};
 use sensorctl_gateway::config::NodeConfig;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::history::lost;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::time::Wall;
 
 /// The earliest start of a loss on the roster. A loss from time zero stands for a disk that awaits its restore.
 const START_MIN: Wall = Wall::from_millis(1);

@@ -7,9 +7,9 @@ use crate::client::home::{Home, LocalCluster, LocalNode, read_json, write_json};
 use crate::error::CliError;
 use crate::local::process;
 use crate::print::order::natural;
-use sensorctl_gateway::api::model::Status;
-use sensorctl_gateway::api::problem::{Code, Problem};
-use sensorctl_gateway::text::first_few;
+use sensorctl_api::model::Status;
+use sensorctl_api::problem::{Code, Problem};
+use sensorctl_api::text::first_few;
 use sensorctl_runtime::transport::partition::{Partition, TAKES_EFFECT_WITHIN};
 
 /// Maximum names in that sentence.

@@ -16,7 +16,7 @@ use crate::client::home::{LocalCluster, LocalNode, ProcessRef, read_json, write_
 use crate::client::{Client, Target, local_address};
 use crate::error::CliError;
 use crate::poll::until_every;
-use sensorctl_gateway::api::endpoints;
+use sensorctl_api::endpoints;
 use sensorctl_runtime::storage::is_in_use;
 use std::process::Child;
 

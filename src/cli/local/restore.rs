@@ -9,13 +9,13 @@ use std::sync::Arc;
 use crate::backup_file::{Contents, read_file};
 use crate::error::CliError;
 use crate::print::output::{print_note, size};
-use sensorctl_core::id::{ChainId, Hash, RegionId, StoreId};
-use sensorctl_core::keeping::Keep;
-use sensorctl_core::time::Wall;
+use sensorctl_core::interface::keeping::Keep;
 use sensorctl_gateway::config::NodeConfig;
 use sensorctl_gateway::events::alarm_record;
 use sensorctl_runtime::history::{self, History};
 use sensorctl_runtime::storage::Depth;
+use sensorctl_values::id::{ChainId, Hash, RegionId, StoreId};
+use sensorctl_values::time::Wall;
 
 /// The history of one region in a backup.
 pub(crate) struct Part<'a> {

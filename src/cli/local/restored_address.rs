@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use crate::error::CliError;
-use sensorctl_gateway::api::fleet::RosterBackup;
+use sensorctl_api::fleet::RosterBackup;
 use sensorctl_gateway::config::NodeConfig;
 use sensorctl_gateway::own_address::{self, OwnAddress};
 

@@ -72,10 +72,8 @@ mod tests {
 
     use super::*;
     use crate::print::flat;
-    use sensorctl_gateway::api::events::Event;
-    use sensorctl_gateway::api::model::{
-        CheckpointRow, EstimateRow, NodeStatus, ReadingRow, RegionStatus, SourceStatus,
-    };
+    use sensorctl_api::events::Event;
+    use sensorctl_api::model::{CheckpointRow, EstimateRow, NodeStatus, ReadingRow, RegionStatus, SourceStatus};
 
     /// A value of this schema in which nothing is null, false or empty, so that no field is skipped.
     fn full(schema: &Value) -> Value {

@@ -13,7 +13,7 @@ use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::print::escape;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_values::vec_map::VecMap;
 
 /// Writes only these `fields` of the items. The header is written even without items.
 ///

@@ -12,7 +12,7 @@ pub(crate) use crate::print::escape::printable;
 use crate::print::hints::in_context;
 use crate::print::layout::{self, Cells};
 use crate::print::{escape, fields, flat, wrap};
-use sensorctl_gateway::text::duration;
+use sensorctl_api::text::duration;
 
 /// Formats of `-o`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]

@@ -1,9 +1,9 @@
 //! Formats the input that sources skipped.
 
 use crate::print::output::printable;
-use sensorctl_core::vec_map::VecMap;
-use sensorctl_gateway::api::model::SkippedInput;
-use sensorctl_gateway::text::first_few;
+use sensorctl_api::model::SkippedInput;
+use sensorctl_api::text::first_few;
+use sensorctl_values::vec_map::VecMap;
 
 /// Maximum names per line; `-o json` lists all.
 const LISTED_MAX: usize = 8;

@@ -8,10 +8,10 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 
 use crate::print::output::{duration_ms, print_note};
-use sensorctl_core::spelling::encode;
-use sensorctl_core::time::Wall;
 use sensorctl_gateway::config::Span;
 use sensorctl_gateway::spans::Spans;
+use sensorctl_values::spelling::encode;
+use sensorctl_values::time::Wall;
 
 /// The display time zone.
 static ZONE: OnceLock<TimeZone> = OnceLock::new();

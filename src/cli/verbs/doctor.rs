@@ -15,12 +15,12 @@ use crate::print::hints::in_context;
 use crate::print::output::{Column, size, text, until_full};
 use crate::print::{output, time};
 use crate::verbs::{outputs, site_rule, status};
-use sensorctl_core::vec_map::VecMap;
-use sensorctl_gateway::api::devices::DeviceConflict;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{AccessState, DiskUse, Estimates, HistoryUse, NodeStatus, RegionStatus, Status};
-use sensorctl_gateway::api::problem::{Code, Problem};
-use sensorctl_gateway::text::{counted, first_few};
+use sensorctl_api::devices::DeviceConflict;
+use sensorctl_api::endpoints;
+use sensorctl_api::model::{AccessState, DiskUse, Estimates, HistoryUse, NodeStatus, RegionStatus, Status};
+use sensorctl_api::problem::{Code, Problem};
+use sensorctl_api::text::{counted, first_few};
+use sensorctl_values::vec_map::VecMap;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const HOUR_MS: u64 = 3_600_000;

@@ -13,9 +13,9 @@ use crate::error::CliError;
 use crate::print::output::{print_note, print_outcome};
 use crate::verbs::selection::suggestions;
 use crate::verbs::{calibrate, status};
-use sensorctl_gateway::api::baselines::SensorList;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::ReadingRow;
+use sensorctl_api::baselines::SensorList;
+use sensorctl_api::endpoints;
+use sensorctl_api::model::ReadingRow;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 const BATCH_TIMEOUT: Duration = Duration::from_secs(60);

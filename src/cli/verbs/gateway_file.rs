@@ -10,8 +10,8 @@ use toml::Table;
 use crate::client::{Client, Target, local_address};
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::fleet::{ConfigFile, RunningConfig};
+use sensorctl_api::endpoints;
+use sensorctl_api::fleet::{ConfigFile, RunningConfig};
 use sensorctl_gateway::config::RawNode;
 use sensorctl_runtime::file;
 

@@ -10,9 +10,9 @@ use crate::error::{CliError, Kind};
 use crate::print::output;
 use crate::print::output::{Column, number, or_dash, text};
 use crate::verbs::status;
-use sensorctl_core::id::NodeId;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::text::first_few;
+use sensorctl_api::endpoints;
+use sensorctl_api::text::first_few;
+use sensorctl_values::id::NodeId;
 
 /// Regions that an error names.
 const LISTED_MAX: usize = 4;

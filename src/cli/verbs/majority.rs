@@ -8,10 +8,10 @@ use std::time::Duration;
 use crate::client::Client;
 use crate::error::CliError;
 use crate::poll::until;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::kinds::{ClusterMode, GatewayState};
-use sensorctl_gateway::api::model::{NodeStatus, RegionStatus, Status};
-use sensorctl_gateway::text::first_few;
+use sensorctl_api::endpoints;
+use sensorctl_api::kinds::{ClusterMode, GatewayState};
+use sensorctl_api::model::{NodeStatus, RegionStatus, Status};
+use sensorctl_api::text::first_few;
 
 /// How long `--force` waits for what a command without it would insist on.
 pub(super) const FORCE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -10,10 +10,11 @@ use tracing::{error, info, warn};
 
 use crate::client::local_address::Record;
 use crate::context::Context;
-use crate::error::{CliError, Kind, chain};
+use crate::error::{CliError, Kind};
 use crate::local::member;
 use crate::signals::GatewaySignals;
 use crate::verbs::membership::{first, rejoin};
+use sensorctl_api::text::chain;
 use sensorctl_gateway::config::{ConfigError, NodeConfig, Overrides};
 use sensorctl_gateway::gateway::{Gateway, StartError};
 use sensorctl_gateway::machine::process;

@@ -16,12 +16,10 @@ use crate::error::{CliError, Kind};
 use crate::print::order::natural;
 use crate::print::output::{Column, duration_ms, number, or_dash, print_note, text, wide};
 use crate::print::{output, time};
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::kinds::TargetKind;
-use sensorctl_gateway::api::outputs::{
-    CheckpointGap, OutputList, OutputState, OutputStatus, OutputTest, Resend, ResendRequest,
-};
-use sensorctl_gateway::text::first_few;
+use sensorctl_api::endpoints;
+use sensorctl_api::kinds::TargetKind;
+use sensorctl_api::outputs::{CheckpointGap, OutputList, OutputState, OutputStatus, OutputTest, Resend, ResendRequest};
+use sensorctl_api::text::first_few;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const TEST_TIMEOUT: Duration = Duration::from_secs(70);

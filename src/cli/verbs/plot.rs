@@ -27,17 +27,15 @@ use crate::verbs::get::pages::PastArgs;
 use crate::verbs::get::view::View;
 use crate::verbs::selection::{self, Selection, suggestions};
 use crate::verbs::watch::{Events, WatchEvent};
-use sensorctl_core::fusion::units::Conversion;
-use sensorctl_core::time::Wall;
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_gateway::api::Time;
-use sensorctl_gateway::api::backtest::Gap;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::estimate_parts::Part;
-use sensorctl_gateway::api::model::{CheckpointRow, HistoryPage, Outage, PastEstimate, ReadingRow};
-use sensorctl_gateway::api::rfc3339;
-use sensorctl_gateway::formats::parse_quality;
+use sensorctl_api::backtest::Gap;
+use sensorctl_api::estimate_parts::Part;
+use sensorctl_api::model::{CheckpointRow, HistoryPage, Outage, PastEstimate, ReadingRow};
+use sensorctl_api::{Time, endpoints, rfc3339};
+use sensorctl_formats::parse_quality;
+use sensorctl_fusion::units::Conversion;
 use sensorctl_gateway::spans::Spans;
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecSet;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// More lines than this cannot be told apart.

@@ -15,11 +15,11 @@ use crate::print::{fields, output};
 use crate::verbs::majority::{self, Change, FORCE_TIMEOUT, Refusal};
 use crate::verbs::membership::arrival::until;
 use crate::verbs::status;
-use sensorctl_core::id::RegionId;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::fleet::RegionSettings;
-use sensorctl_gateway::api::kinds::ClusterMode;
-use sensorctl_gateway::api::model::{RegionStatus, Status};
+use sensorctl_api::endpoints;
+use sensorctl_api::fleet::RegionSettings;
+use sensorctl_api::kinds::ClusterMode;
+use sensorctl_api::model::{RegionStatus, Status};
+use sensorctl_values::id::RegionId;
 
 /// Timeout for the top group to commit a change, including elections.
 const TIMEOUT: Duration = Duration::from_secs(65);

@@ -8,9 +8,9 @@ use crate::client::refusal::RequestError;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::{self, print_note, print_notes};
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::fleet::Reloaded;
-use sensorctl_gateway::api::kinds::ErrorKind;
+use sensorctl_api::endpoints;
+use sensorctl_api::fleet::Reloaded;
+use sensorctl_api::kinds::ErrorKind;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -17,11 +17,11 @@ use crate::print::output::{print_note, print_outcome};
 use crate::print::progress::Progress;
 use crate::verbs::reload::with_exit_code;
 use crate::verbs::wait::until_complete;
-use sensorctl_core::system::upgrade_advice;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::kinds::{ErrorKind, GatewayState};
-use sensorctl_gateway::api::model::Status;
-use sensorctl_gateway::api::request::Call;
+use sensorctl_api::endpoints;
+use sensorctl_api::kinds::{ErrorKind, GatewayState};
+use sensorctl_api::model::Status;
+use sensorctl_api::request::Call;
+use sensorctl_core::data::system::upgrade_advice;
 
 /// In a large region many others may be queued first. The gateway refuses if no gateway gets the restart lease.
 pub(crate) const TURN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);

@@ -15,11 +15,11 @@ use crate::signals::wait_for;
 use crate::values;
 use crate::verbs::cluster::{ClusterName, recover};
 use crate::verbs::membership;
-use sensorctl_core::id::{GroupId, RegionId};
-use sensorctl_core::ledger::document::{Document, DocumentError};
+use sensorctl_core::data::ledger::document::{Document, DocumentError};
 use sensorctl_gateway::config::NodeConfig;
 use sensorctl_runtime::access::seed;
 use sensorctl_runtime::storage::Storage;
+use sensorctl_values::id::{GroupId, RegionId};
 
 #[derive(Args)]
 pub struct RestoreArgs {

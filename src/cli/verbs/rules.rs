@@ -18,18 +18,18 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{Column, number, print_note, print_notes, text};
 use crate::print::{output, time};
 use crate::verbs::status::refuse_lost_store;
-use sensorctl_core::fusion::params::GroupRule;
-use sensorctl_core::ledger::rules::{ALARM, GROUP, SENSOR, Table};
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_gateway::api::effective_rules::{EffectiveRule, Watched};
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::kinds::ErrorCause;
-use sensorctl_gateway::api::request::Call;
-use sensorctl_gateway::api::rules::{
+use sensorctl_api::effective_rules::{EffectiveRule, Watched};
+use sensorctl_api::endpoints;
+use sensorctl_api::kinds::ErrorCause;
+use sensorctl_api::request::Call;
+use sensorctl_api::rules::{
     AdoptedUnits, AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RuleDifference, RulesApplied,
 };
+use sensorctl_api::text::{and_more, first_few};
+use sensorctl_core::data::ledger::rules::{ALARM, GROUP, SENSOR, Table};
+use sensorctl_fusion::params::GroupRule;
 use sensorctl_gateway::config::rules::{self, saved};
-use sensorctl_gateway::text::{and_more, first_few};
+use sensorctl_values::vec_map::VecSet;
 
 const TIMEOUT: Duration = Duration::from_secs(45);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);

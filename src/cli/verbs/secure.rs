@@ -13,11 +13,9 @@ use crate::poll::until;
 use crate::print::output;
 use crate::print::output::{Column, print_note, text};
 use crate::verbs::status;
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{
-    AccessState, KeyRow, NodeStatus, Status, WantedAccess, WantedAdmin, WantedServices,
-};
+use sensorctl_api::endpoints;
+use sensorctl_api::model::{AccessState, KeyRow, NodeStatus, Status, WantedAccess, WantedAdmin, WantedServices};
+use sensorctl_values::vec_map::VecSet;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for all gateways to apply the change.

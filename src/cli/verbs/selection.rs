@@ -9,12 +9,12 @@ use serde_json::{Map, Value};
 use crate::client::Client;
 use crate::error::{CliError, Kind};
 use crate::print::output::print_note;
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_gateway::api::effective_rules::GroupMembers;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{ReadingRow, Readings};
+use sensorctl_api::effective_rules::GroupMembers;
+use sensorctl_api::endpoints;
+use sensorctl_api::model::{ReadingRow, Readings};
 pub(super) use sensorctl_gateway::names::Selection;
 use sensorctl_gateway::names::{Names, candidates};
+use sensorctl_values::vec_map::VecSet;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const SUGGESTIONS_MAX: usize = 4;

@@ -14,8 +14,8 @@ use crate::print::order::natural;
 use crate::print::output::{Column, duration_ms, number, or_dash, printable, text, wide};
 use crate::print::{fields, output, skipped, time};
 use crate::verbs::calibrate;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{SourceStatus, Sources};
+use sensorctl_api::endpoints;
+use sensorctl_api::model::{SourceStatus, Sources};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -7,10 +7,10 @@ use serde_json::{Map, Value};
 use crate::client::Client;
 use crate::error::CliError;
 use crate::print::output::print_note;
-use sensorctl_core::id::RegionId;
-use sensorctl_core::ledger::rules::ALARM;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::rules::EditRule;
+use sensorctl_api::endpoints;
+use sensorctl_api::rules::EditRule;
+use sensorctl_core::data::ledger::rules::ALARM;
+use sensorctl_values::id::RegionId;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 const KEYS: [(&str, &str); 4] = [("name", "site lost"), ("region", "*"), ("when", "lost"), ("for", "5m")];

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::print_note;
-use sensorctl_gateway::api::endpoints;
+use sensorctl_api::endpoints;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 

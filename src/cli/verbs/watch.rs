@@ -14,13 +14,12 @@ use crate::client::retry::{Reconnect, is_transient};
 use crate::complete;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::fields;
 use crate::print::output::{Format, json_line, or_dash, print_note, printable, value_text};
-use crate::print::{flat, time};
+use crate::print::{fields, flat, time};
 use crate::verbs::selection::{self, suggestions};
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::kinds::ReadingQuality;
-use sensorctl_gateway::api::model::ReadingRow;
+use sensorctl_api::endpoints;
+use sensorctl_api::kinds::ReadingQuality;
+use sensorctl_api::model::ReadingRow;
 
 /// Timeout for fetching the current readings.
 const TIMEOUT: Duration = Duration::from_secs(10);

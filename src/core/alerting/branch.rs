@@ -22,10 +22,10 @@ use crate::data::alarm::incident::Incident;
 use crate::data::alarm::receipt::{Receipt, Receipts};
 use crate::data::alarm::state::{Alarm, Alarms, Delivery, State, is_later};
 use crate::data::ledger::rules_report::RuleWarnings;
-use crate::id::NodeId;
 use crate::interface::work::Looked;
-use crate::time::{Now, Wall};
-use crate::vec_map::VecMap;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::{Now, Wall};
+use sensorctl_values::vec_map::VecMap;
 
 /// Unconfirmed evaluation begins after this time without a leader. An election is over sooner.
 pub(super) const UNCONFIRMED_AFTER: Duration = Duration::from_secs(10);

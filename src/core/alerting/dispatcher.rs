@@ -27,11 +27,11 @@ use crate::data::alarm::state::{Alarms, Ending};
 use crate::data::state::entry::Value;
 use crate::data::system;
 use crate::data::system::LeaderClaim;
-use crate::id::{Index, NodeId, RegionId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
-use crate::time::{Mono, Now, Wall};
-use crate::vec_map::{VecMap, VecSet};
+use sensorctl_values::id::{Index, NodeId, RegionId};
+use sensorctl_values::time::{Mono, Now, Wall};
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 /// A receipt for another region is remembered this long after that region's last request, since its next leader may ask
 /// again.

@@ -10,7 +10,7 @@ use crate::alerting::Inputs;
 use crate::data::alarm::about::{Cause, Observation};
 use crate::data::alarm::episode::{Episode, Series};
 use crate::data::alarm::state::{Alarm, Alarms, State};
-use crate::time::Wall;
+use sensorctl_values::time::Wall;
 
 /// A pending alarm goes on in an upload that begins within this time after its document.
 const INTERRUPTED_VALID: Duration = Duration::from_secs(120);

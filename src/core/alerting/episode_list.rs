@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::alerting::downtime::UploadReport;
 use crate::data::alarm::episode::Episode;
 use crate::data::system;
-use crate::id::NodeId;
+use sensorctl_values::id::NodeId;
 
 /// Older versions know only `episodes` and `open`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

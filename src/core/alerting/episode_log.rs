@@ -24,8 +24,8 @@ use crate::data::alarm::about::{Cause, Observation};
 use crate::data::alarm::episode::Episode;
 use crate::data::state::entry::{VALUE_BYTES_MAX, Value};
 use crate::data::system;
-use crate::id::NodeId;
-use crate::time::{Mono, Now};
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::{Mono, Now};
 
 /// The part of an entry that the log may fill.
 const LOG_BYTES_MAX: usize = VALUE_BYTES_MAX / 2;

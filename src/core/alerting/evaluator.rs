@@ -25,16 +25,15 @@ use crate::data::alarm::carried;
 use crate::data::alarm::receipt::{Receipt, Receipts};
 use crate::data::alarm::rule::{Checked, When, position_of};
 use crate::data::alarm::selection::Alarmed;
-use crate::data::alarm::state::flapping;
-use crate::data::alarm::state::{Alarm, Alarms, Ending};
+use crate::data::alarm::state::{Alarm, Alarms, Ending, flapping};
 use crate::data::ledger::rules_report::{RuleWarnings, WARNINGS_MAX};
 use crate::data::state::entry::{Entry, Key};
 use crate::data::system;
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::work::{EvaluationInput, Looked, Work};
-use crate::time::{Mono, Now, Wall};
-use crate::vec_map::VecSet;
+use sensorctl_values::time::{Mono, Now, Wall};
+use sensorctl_values::vec_map::VecSet;
 
 /// Base interval between evaluations. One more is added per `READINGS_PER_INTERVAL` readings.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -31,9 +31,9 @@ use crate::data::alarm::rule::Checked;
 use crate::data::alarm::state::Alarms;
 use crate::data::replica::Replica;
 use crate::data::state::entry::Key;
-use crate::id::{Channel, Index, NodeId};
-use crate::reading::Reading;
-use crate::time::{Mono, Now, Wall};
+use sensorctl_values::id::{Channel, Index, NodeId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::{Mono, Now, Wall};
 
 /// Maximum number of readings that wait to be checked.
 const WAITING_MAX: usize = 200_000;

@@ -38,9 +38,9 @@ use crate::data::alarm::state::{Alarm, Ending, State};
 use crate::data::ledger::epoch::ALARM_SPAN;
 use crate::data::state::entry::{VALUE_BYTES_MAX, Value};
 use crate::data::system;
-use crate::id::{NodeId, RegionId};
-use crate::time::{Mono, Now, Wall};
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::time::{Mono, Now, Wall};
+use sensorctl_values::vec_map::VecMap;
 
 /// Maximum number of incidents in memory. The disk has the newest ones that fit into an entry.
 const INCIDENTS_MAX: usize = 4096;

@@ -14,21 +14,20 @@ use crate::data::alarm::losses::Loss;
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::silence::Subjects;
 use crate::data::alarm::state::{Alarm, Alarms};
-use crate::data::fusion::params::Rules;
 use crate::data::ledger::rules::RuleSet;
 use crate::data::ledger::rules_report::RulesReport;
 use crate::data::replica::Replica;
 use crate::data::roster::Roster;
 use crate::data::state::entry::{Entry, Key, Value};
 use crate::data::system;
-use crate::data::system::NodeInfo;
-use crate::data::system::SystemChannel;
-use crate::id::{Index, NodeId, RegionId, Voter};
+use crate::data::system::{NodeInfo, SystemChannel};
 use crate::interface::params::Params;
 use crate::interface::view::Liveness;
-use crate::reading::Reading;
-use crate::time::{Mono, Now, Wall};
-use crate::vec_map::VecSet;
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::id::{Index, NodeId, RegionId, Voter};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::{Mono, Now, Wall};
+use sensorctl_values::vec_map::VecSet;
 
 /// The node at one moment.
 pub(crate) struct Inputs<'a> {

@@ -22,10 +22,10 @@ use crate::data::alarm::finding::{Finding, Verdict};
 use crate::data::alarm::rule::{Checked, position_of};
 use crate::data::alarm::selection::Aliases;
 use crate::data::alarm::state::{Alarm, Alarms};
-use crate::id::NodeId;
 use crate::interface::work::Looked;
-use crate::time::Wall;
-use crate::vec_map::{VecMap, VecSet};
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 /// A source does not mark the messages that have waited at its broker through an outage of up to this length.
 const UNMARKED_WAIT_MAX: Duration = Duration::from_secs(15);

@@ -17,10 +17,10 @@ use crate::data::alarm::episode::{Episode, Limits, OtherReading, Series};
 use crate::data::alarm::queued;
 use crate::data::replica::Replica;
 use crate::data::state::entry::Key;
-use crate::id::Channel;
-use crate::reading::Reading;
-use crate::time::{Now, Wall};
-use crate::vec_map::VecSet;
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::{Now, Wall};
+use sensorctl_values::vec_map::VecSet;
 
 /// The wall clock has stepped if it differs by this much from the time that has passed.
 const STEP_MIN: Duration = Duration::from_secs(2);

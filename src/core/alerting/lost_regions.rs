@@ -18,8 +18,8 @@ use crate::alerting::Inputs;
 use crate::data::alarm::incident::Incident;
 use crate::data::alarm::notification::Notification;
 use crate::data::alarm::state::{Alarms, HANDLE_BIT, repeat};
-use crate::id::{NodeId, RegionId};
-use crate::time::Wall;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::time::Wall;
 
 /// The table of each lost region. An alarm that was never agreed has its handle for a number.
 pub(super) fn tables(inputs: &Inputs<'_>, listed: &[(&NodeId, Incident)], now: Wall) -> BTreeMap<RegionId, Alarms> {

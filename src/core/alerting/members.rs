@@ -11,12 +11,12 @@ use crate::alerting::downtime::RECEIVED_WITHIN;
 use crate::alerting::episode_list::EpisodeList;
 use crate::data::alarm::episode::Limits;
 use crate::data::alarm::queued;
-use crate::data::fusion::groups::Groups;
 use crate::data::replica::Replica;
 use crate::data::state::entry::Key;
-use crate::id::{Channel, NodeId};
-use crate::reading::Reading;
-use crate::time::Wall;
+use sensorctl_fusion::groups::Groups;
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 /// What this gateway knows about its own sensors with late readings.
 #[derive(Debug, Default)]

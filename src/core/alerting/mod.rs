@@ -75,7 +75,7 @@
 //! | W13, W15 | what documents lack | [`incidents`], [`lost_regions`] |
 //! | W14 | the heartbeat | `node/alarms.rs` |
 //! | W16 | several readers of a device | [`other_readers`] |
-//! | W17 | readings of lost gateways | [`losses`](crate::alarm::losses) |
+//! | W17 | readings of lost gateways | [`losses`](crate::data::alarm::losses) |
 //!
 //! Invariant: missing information never resolves an alarm, and never drops a notification.
 
@@ -116,11 +116,11 @@ use crate::data::ledger::rules_report::RuleWarnings;
 use crate::data::replica::Replica;
 use crate::data::state::entry::{Entry, Key, Value};
 use crate::data::system;
-use crate::id::{Channel, NodeId, RegionId};
 use crate::interface::cx::Cx;
 use crate::interface::work::Looked;
-use crate::reading::Reading;
-use crate::time::{Mono, Now, Wall};
+use sensorctl_values::id::{Channel, NodeId, RegionId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::{Mono, Now, Wall};
 
 use dispatcher::Dispatcher;
 use episode_log::EpisodeLog;

@@ -22,9 +22,9 @@ use crate::data::alarm::episode::Limits;
 use crate::data::alarm::queued;
 use crate::data::replica::Replica;
 use crate::data::state::entry::{Entry, Key, Value};
-use crate::id::NodeId;
-use crate::reading::Reading;
-use crate::time::{Mono, Wall};
+use sensorctl_values::id::NodeId;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::{Mono, Wall};
 
 /// A gateway that has just started knows the other readers within this time.
 const KNOWN_WITHIN: Duration = Duration::from_secs(60);

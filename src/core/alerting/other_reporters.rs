@@ -9,7 +9,7 @@ use crate::alerting::{Inputs, RegionState};
 use crate::data::alarm::about::{About, Cause};
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::state::Alarm;
-use crate::id::{NodeId, RegionId};
+use sensorctl_values::id::{NodeId, RegionId};
 
 /// The handles of the alarms that fire in the regions that may report a lost gateway of this survey.
 #[derive(Debug, Default)]

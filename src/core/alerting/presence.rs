@@ -23,8 +23,7 @@ use std::time::Duration;
 use crate::alerting::other_reporters::OtherReporters;
 use crate::alerting::{Fact, Inputs, Leadership, RegionState};
 use crate::data::alarm::about::{About, Cause, DETAIL_CHARS_MAX, Observation};
-use crate::data::alarm::finding::ProblemId;
-use crate::data::alarm::finding::{Finding, Findings, Verdict};
+use crate::data::alarm::finding::{Finding, Findings, ProblemId, Verdict};
 use crate::data::alarm::gap;
 use crate::data::alarm::losses::Losses;
 use crate::data::alarm::notification::ReceiverStates;
@@ -33,10 +32,10 @@ use crate::data::alarm::state::outages::GatewayState;
 use crate::data::alarm::state::{Alarm, Alarms};
 use crate::data::ledger::rules_report::RulesReport;
 use crate::data::system::{Problem, UplinkReport, text_hash};
-use crate::id::{NodeId, RegionId};
 use crate::interface::view::Liveness;
-use crate::time::{Mono, Now, Wall};
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::time::{Mono, Now, Wall};
+use sensorctl_values::vec_map::VecMap;
 
 /// A gateway has this long to connect after our start, after it was admitted, or after its clean shutdown.
 const CONNECT_WITHIN: Duration = Duration::from_secs(45);

@@ -13,8 +13,8 @@ use crate::data::alarm::episode::{Episode, Granularity, Limits, Series};
 use crate::data::alarm::queued;
 use crate::data::alarm::state::{Alarms, Basis};
 use crate::data::state::entry::Key;
-use crate::reading::Reading;
-use crate::time::Wall;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 /// An excursion is followed for this long after the evaluator should have fired its alarm.
 const FOLLOWED_FOR: Duration = Duration::from_secs(60);

@@ -7,7 +7,7 @@ use crate::data::alarm::SEEN_WITHIN;
 use crate::data::alarm::about::{About, Cause};
 use crate::data::alarm::episode::Episode;
 use crate::data::alarm::state::{Alarm, Alarms, Basis};
-use crate::time::Wall;
+use sensorctl_values::time::Wall;
 
 /// Maximum number of remembered alarms.
 const ALARMS_MAX: usize = 2048;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::alerting::Inputs;
 use crate::data::alarm::notification::{FAILED_CHARS_MAX, ReceiverStates, SendFailure};
 use crate::data::alarm::receipt::Receipts;
-use crate::time::{Mono, Now};
+use sensorctl_values::time::{Mono, Now};
 
 /// Backoff after the first failure. Doubles up to the maximum.
 const RETRY_MIN: Duration = Duration::from_secs(1);

@@ -9,11 +9,11 @@ use crate::alerting::other_readers::Superseded;
 use crate::data::alarm::episode::{Episode, Granularity, Limits, Series};
 use crate::data::alarm::queued;
 use crate::data::alarm::state::Alarms;
-use crate::data::fusion::groups::Groups;
 use crate::data::state::entry::{Entry, Key, Value};
-use crate::id::{Channel, NodeId};
-use crate::reading::Reading;
-use crate::time::{Mono, Now};
+use sensorctl_fusion::groups::Groups;
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::{Mono, Now};
 
 /// Readings are kept this long, and up to this many.
 const KEPT_FOR: Duration = Duration::from_secs(60);

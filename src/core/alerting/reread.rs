@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use crate::alerting::upload::came_late;
 use crate::data::replica::Replica;
 use crate::data::state::entry::{Entry, Key};
-use crate::id::{Channel, NodeId};
-use crate::reading::Reading;
-use crate::time::Wall;
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 #[derive(Debug, Default)]
 pub(super) struct Reread {

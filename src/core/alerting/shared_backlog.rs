@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use crate::data::alarm::about::About;
 use crate::data::alarm::state::{Alarm, Alarms};
-use crate::time::{Mono, Now};
-use crate::vec_map::VecSet;
+use sensorctl_values::time::{Mono, Now};
+use sensorctl_values::vec_map::VecSet;
 
 /// How long the other side may take to send a resolution after this side has sent it.
 const REPEAT_AFTER: Duration = Duration::from_secs(15 * 60);

@@ -14,12 +14,12 @@ use crate::alerting::other_readers::Superseded;
 use crate::alerting::queue::Queue;
 use crate::alerting::raised::Raised;
 use crate::data::alarm::episode::{Episode, Granularity, Limits, Series};
-use crate::data::fusion::groups::Groups;
 use crate::data::replica::Replica;
 use crate::data::state::entry::Key;
-use crate::id::Channel;
-use crate::reading::Reading;
-use crate::time::{Mono, Now, Wall};
+use sensorctl_fusion::groups::Groups;
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::{Mono, Now, Wall};
 
 /// A reading is late if it is older than this when it arrives.
 const LATE_MIN: Duration = Duration::from_secs(10);

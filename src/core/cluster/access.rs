@@ -12,7 +12,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::data::roster::{Change, Grant, Roster};
-use crate::id::{Hash, LinkId, NodeId, PersistSeq, RequestId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::event::{RefusedCommand, Reply};
@@ -20,8 +19,9 @@ use crate::interface::hard_state::Record;
 use crate::interface::message::AccessMessage;
 use crate::interface::message::access::Roster as RosterMessage;
 use crate::interface::message::session::Hello;
-use crate::time::Mono;
-use crate::vec_map::{VecMap, VecSet};
+use sensorctl_values::id::{Hash, LinkId, NodeId, PersistSeq, RequestId};
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 /// Maximum lines per message, well below the frame limit. Each use of a token counts as an extra line.
 const LINES_SENT: usize = 2000;

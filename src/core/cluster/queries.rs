@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use crate::id::{LinkId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::message::QueryMessage;
 use crate::interface::message::query::{Ask, Outcome};
-use crate::time::Mono;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{LinkId, NodeId};
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecMap;
 
 /// Longest body of a request, and longest part of an answer before it is compressed, in bytes.
 pub const PART_BYTES_MAX: usize = 64 * 1024;

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use crate::id::{LinkId, NodeId};
-use crate::time::Mono;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{LinkId, NodeId};
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecMap;
 
 /// While a frame is arriving, the driver reports that this often, and for the first time after this long.
 pub const REPORT_INTERVAL: Duration = Duration::from_millis(200);

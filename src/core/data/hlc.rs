@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::id::NodeId;
-use crate::time::Wall;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Wall;
 
 /// A hybrid timestamp: 48 bits of milliseconds since the Unix epoch, 16 bits of counter.
 ///

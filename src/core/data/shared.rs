@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
-use crate::id::Hash;
+use sensorctl_values::id::Hash;
 
 /// Minimum table size at which dead references are purged.
 const CLEAN_AT_LEAST: usize = 64;

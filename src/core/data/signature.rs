@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 use crate::data::base64_bytes;
 use crate::data::hlc::Hlc;
 use crate::data::state::entry::{KeyRef, Scope, Value};
-use crate::id::{Channel, Hash};
+use sensorctl_values::id::{Channel, Hash};
 
 /// Channels of batches begin with this.
 pub const SIGNED: &str = "@signed/";

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::{NodeId, RegionId, Voter};
-use crate::vec_map::VecSet;
+use sensorctl_values::id::{NodeId, RegionId, Voter};
+use sensorctl_values::vec_map::VecSet;
 
 /// The voters of a document, by region. At least one region, none of them empty, no node twice. Cheap to clone: at the
 /// top there may be thousands.
@@ -152,7 +152,7 @@ fn is_majority(voters: &BTreeSet<Voter>, agrees: impl Fn(&Voter) -> bool) -> boo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::StoreId;
+    use sensorctl_values::id::StoreId;
 
     fn voter(name: &str) -> Voter {
         Voter { node: NodeId::new(name).unwrap(), store: StoreId(1) }

@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use sensorctl_core::effect::Effect;
-use sensorctl_core::event::{Ack, Command, Event};
-use sensorctl_core::hard_state::{Record, Recovered, StoreIdentity};
-use sensorctl_core::id::{Channel, Hash, LinkId, NodeId, RegionId, RequestId, StoreId};
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_core::interface::effect::Effect;
+use sensorctl_core::interface::event::{Ack, Command, Event};
+use sensorctl_core::interface::hard_state::{Record, Recovered, StoreIdentity};
+use sensorctl_core::interface::params::Params;
 use sensorctl_core::node::Node;
-use sensorctl_core::params::Params;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::state::entry::Key;
-use sensorctl_core::time::{Mono, Now, Wall};
+use sensorctl_values::id::{Channel, Hash, LinkId, NodeId, RegionId, RequestId, StoreId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::{Mono, Now, Wall};
 
 /// The names of the gateways, which are also their addresses.
 const NAMES: [&str; 3] = ["gw-1", "gw-2", "gw-3"];

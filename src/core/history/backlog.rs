@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::history::History;
 use crate::history::seal::{SEAL_BYTES_MAX, SEAL_SAMPLES};
-use crate::time::Mono;
+use sensorctl_values::time::Mono;
 
 /// Size of the tail from which clients are refused.
 const REFUSE_BYTES: usize = 12 << 20;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::interface::keeping::Block;
-use crate::time::Mono;
+use sensorctl_values::time::Mono;
 
 /// A batch is full with this many blocks or bytes. These bound its memory, and how long other writes wait behind it.
 pub(super) const BLOCKS_MAX: usize = 512;

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::history::{Fact, History, MESSAGE_BYTES};
-use crate::id::{ChainId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::keeping::{Segment, TailPosition};
 use crate::interface::message::HistoryMessage;
 use crate::interface::message::history::{HistoryFetch, Part};
+use sensorctl_values::id::{ChainId, NodeId};
 
 /// Time between two requests to the other replica.
 const INTERVAL: Duration = Duration::from_secs(2);

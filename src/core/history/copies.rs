@@ -12,13 +12,12 @@ use crate::data::hlc::Hlc;
 use crate::history::backlog::DROP_BYTES;
 use crate::history::replicas::COPIES;
 use crate::history::{Fact, History, MESSAGE_BYTES, REPLACED_AFTER};
-use crate::id::{ChainId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::keeping::{Segment, TailPosition};
 use crate::interface::message::HistoryMessage;
 use crate::interface::message::history::{HistoryConfirm, HistoryFetch, HistoryReturn, HistoryTail, Medium, Part};
-use crate::series;
-use crate::time::Mono;
+use sensorctl_values::id::{ChainId, NodeId};
+use sensorctl_values::time::Mono;
 
 /// After this time missing segments are asked for again.
 const REQUEST_RETRY: Duration = Duration::from_secs(5);
@@ -204,7 +203,7 @@ impl History {
 
         if *chain == self.me && !self.fresh.is_empty() {
             let position = TailPosition { incarnation: self.last.incarnation.next(), number: 0 };
-            segments.push(Arc::new(Segment { position, samples: series::pack(&self.fresh) }));
+            segments.push(Arc::new(Segment { position, samples: sensorctl_series::pack(&self.fresh) }));
         }
         HistoryReturn { chain: chain.clone(), segments }
     }
@@ -241,7 +240,7 @@ impl History {
             let covered = self.covered_by_blocks(chain);
             let mut unsealed = copy.segments().filter(|segment| segment.position > covered);
             let (newest, _) = copy.segments.last_key_value()?;
-            unsealed.any(|segment| series::count(&segment.samples) > 0).then_some((chain, newest.incarnation))
+            unsealed.any(|segment| sensorctl_series::count(&segment.samples) > 0).then_some((chain, newest.incarnation))
         });
 
         let of_region = copies.chain(self.returns.unadopted()).filter(|(chain, _)| !self.is_guest(&chain.node));
@@ -426,7 +425,7 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::StoreId;
+    use sensorctl_values::id::StoreId;
 
     fn at(incarnation: u64, number: u64) -> TailPosition {
         TailPosition { incarnation: Hlc::from_bits(incarnation), number }

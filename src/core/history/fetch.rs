@@ -16,14 +16,14 @@ use crate::data::congestion::postponed;
 use crate::data::system::{Chain, Chains};
 use crate::history::batch::Batch;
 use crate::history::{Fact, History, MEMBERS_DELAY};
-use crate::id::{ChainId, Hash, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::keeping::{Block, Keep};
 use crate::interface::message::HistoryMessage;
 use crate::interface::message::history::{HistoryBlock, HistoryFetch, Part};
-use crate::series::Header;
-use crate::time::Mono;
+use sensorctl_series::Header;
+use sensorctl_values::id::{ChainId, Hash, NodeId};
+use sensorctl_values::time::Mono;
 
 /// Bytes of a payload in one message, before base64.
 const CHUNK_BYTES: usize = 64 << 10;

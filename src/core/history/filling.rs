@@ -15,11 +15,11 @@ use crate::data::system::HistoryLag;
 use crate::history::fetch::ANSWER_MAX;
 use crate::history::replicas::Ring;
 use crate::history::{Fact, History, MEMBERS_DELAY};
-use crate::id::{ChainId, NodeId, StoreId};
 use crate::interface::cx::Cx;
 use crate::interface::message::HistoryMessage;
 use crate::interface::message::history::{HistoryBlock, HistoryFetch, Holdings, Part};
-use crate::time::Mono;
+use sensorctl_values::id::{ChainId, NodeId, StoreId};
+use sensorctl_values::time::Mono;
 
 /// For this long after a start, progress is checked more often than each second, and nobody is named as awaited.
 const STARTUP: Duration = Duration::from_secs(3);

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use crate::history::writers::WAIT_MAX;
 use crate::history::{Fact, History};
-use crate::id::RequestId;
 use crate::interface::cx::Cx;
 use crate::interface::event::Ack;
 use crate::interface::keeping::TailPosition;
-use crate::time::Mono;
+use sensorctl_values::id::RequestId;
+use sensorctl_values::time::Mono;
 
 /// Live writes earn one flush in this time. A write that is answered from memory is flushed within it.
 pub const FLUSH_INTERVAL: Duration = Duration::from_secs(1);

@@ -4,11 +4,11 @@
 //! proved and backed up together with the readings that they correct.
 
 use crate::history::History;
-use crate::id::{ChainId, NodeId, RequestId, StoreId};
 use crate::interface::cx::Cx;
 use crate::interface::event::RefusedCommand;
 use crate::interface::keeping::TailPosition;
-use crate::series::{self, Series};
+use sensorctl_series::Series;
+use sensorctl_values::id::{ChainId, NodeId, RequestId, StoreId};
 
 /// The upper half of the store id of such a chain. The lower half is that of the correcting store.
 const PREFIX: u128 = u64::from_be_bytes(*b"corrects") as u128;
@@ -35,7 +35,7 @@ impl History {
         if self.correcting.is_some() || self.fetching.newest_of(&chain).is_some_and(|newest| newest > number) {
             return Err(RefusedCommand::HistoryBehind);
         }
-        let sealed = series::seal([series::pack(samples).as_slice()], |_| None);
+        let sealed = sensorctl_series::seal([sensorctl_series::pack(samples).as_slice()], |_| None);
         // Before every position of a real tail, so that it covers none.
         let covers = TailPosition { number: number + 1, ..TailPosition::default() };
         self.store_blocks(cx, &self.next_blocks(&chain, sealed, covers), None);

@@ -6,9 +6,9 @@
 use crate::data::roster::Roster;
 use crate::data::system::Chains;
 use crate::history::{History, REPLACED_AFTER};
-use crate::id::{ChainId, NodeId};
 use crate::interface::cx::Cx;
-use crate::time::Mono;
+use sensorctl_values::id::{ChainId, NodeId};
+use sensorctl_values::time::Mono;
 
 impl History {
     /// Sets the hub gateway that stores our history. Returns true if it has changed.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::data::system::HistoryLag;
 use crate::history::{Fact, History};
-use crate::id::NodeId;
-use crate::time::Mono;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Mono;
 
 /// A lag of a history that is not filling is reported after this time.
 const REPORTED_AFTER: Duration = Duration::from_secs(60);

@@ -33,10 +33,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::data::fusion::params::Rules;
 use crate::data::hlc::Hlc;
 use crate::data::system::{Chain, Chains};
-use crate::id::{ChainId, Channel, NodeId, RegionId, RequestId};
 use crate::interface::cx::Cx;
 use crate::interface::event::Ack;
 use crate::interface::keeping::{
@@ -45,11 +43,12 @@ use crate::interface::keeping::{
 use crate::interface::message::HistoryMessage;
 use crate::interface::message::history::{HistoryBlock, HistoryFetch, HistoryTail, Part};
 use crate::interface::params::HistoryParams;
-use crate::reading::Reading;
-use crate::series;
-use crate::series::{Sample, Series, Source};
-use crate::time::{Mono, Wall};
-use crate::vec_map::{VecMap, VecSet};
+use sensorctl_fusion::params::Rules;
+use sensorctl_series::{Sample, Series, Source};
+use sensorctl_values::id::{ChainId, Channel, NodeId, RegionId, RequestId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::{Mono, Wall};
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 use copies::TailCopy;
 use fetch::Fetching;
@@ -204,7 +203,7 @@ impl History {
             .rfind(|position| gap.is_none_or(|gap| *position < gap))
             .unwrap_or(covered);
         let bytes = tail.iter().map(|segment| segment.samples.len()).sum();
-        let tail_samples = tail.iter().map(|segment| series::count(&segment.samples)).sum();
+        let tail_samples = tail.iter().map(|segment| sensorctl_series::count(&segment.samples)).sum();
 
         let mut inventory = found.inventory;
         inventory.insert_up_to((me.store, covered));
@@ -382,7 +381,7 @@ impl History {
         }
 
         let position = self.last.next();
-        let samples = series::pack(&fresh);
+        let samples = sensorctl_series::pack(&fresh);
         if position.number == 1 {
             self.push(cx, Segment::first(position, samples, (self.me.store, self.before)));
         } else {
@@ -395,7 +394,7 @@ impl History {
     fn push(&mut self, cx: &mut Cx<'_>, segment: Segment) {
         self.last = segment.position;
         self.tail_bytes += segment.samples.len();
-        self.tail_samples += series::count(&segment.samples);
+        self.tail_samples += sensorctl_series::count(&segment.samples);
         self.tail.push_back(Arc::new(segment));
         self.notify_host();
 
@@ -441,7 +440,7 @@ impl History {
         debug_assert!(is_covered, "a segment is dropped only once a durable block covers it");
         while let Some(segment) = self.tail.pop_front_if(|segment| segment.position <= up_to) {
             self.tail_bytes -= segment.samples.len();
-            self.tail_samples -= series::count(&segment.samples);
+            self.tail_samples -= sensorctl_series::count(&segment.samples);
         }
         if self.sealing.is_some_and(|sealing| sealing <= up_to) {
             self.sealing = None;

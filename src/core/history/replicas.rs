@@ -5,7 +5,7 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::id::NodeId;
+use sensorctl_values::id::NodeId;
 
 /// Copies of a history besides its gateway's own.
 pub(super) const COPIES: usize = 2;

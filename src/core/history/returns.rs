@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use crate::data::hlc::Hlc;
 use crate::history::{Fact, History, MESSAGE_BYTES};
-use crate::id::{ChainId, Channel, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::keeping::{Segment, TailPosition};
 use crate::interface::message::HistoryMessage;
 use crate::interface::message::history::{HistoryConfirm, HistoryReturn, Medium};
-use crate::series::{self, Sample, Series, Source};
-use crate::time::{Mono, Wall};
+use sensorctl_series::{Sample, Series, Source};
+use sensorctl_values::id::{ChainId, Channel, NodeId};
+use sensorctl_values::time::{Mono, Wall};
 
 /// Segments that their gateway has not confirmed are sent again after this time.
 const RESEND_INTERVAL: Duration = Duration::from_secs(3);
@@ -72,7 +72,7 @@ impl Returns {
     }
 
     pub(super) fn add(&mut self, now: Mono, chain: &ChainId, segments: &[Arc<Segment>]) {
-        for segment in segments.iter().filter(|segment| series::count(&segment.samples) > 0) {
+        for segment in segments.iter().filter(|segment| sensorctl_series::count(&segment.samples) > 0) {
             let pending = self.chains.entry(chain.clone()).or_insert(Pending {
                 segments: BTreeMap::new(),
                 since: now,
@@ -262,6 +262,6 @@ fn each_samples<'a>(
     mut take: impl FnMut(Source, Vec<Sample>),
 ) {
     for segment in segments {
-        let _ = series::each_samples(&segment.samples, &wanted, Wall::default()..end, &mut take);
+        let _ = sensorctl_series::each_samples(&segment.samples, &wanted, Wall::default()..end, &mut take);
     }
 }

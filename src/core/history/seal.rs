@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::data::fusion::params::Rules;
 use crate::history::History;
-use crate::id::{ChainId, Hash, RegionId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::keeping::{Block, Inventory, Keep, TailPosition};
 use crate::interface::work::Work;
-use crate::series::{self, Header, Sealed, Span};
-use crate::time::{Mono, Wall};
+use sensorctl_fusion::params::Rules;
+use sensorctl_series::{Header, Sealed, Span};
+use sensorctl_values::id::{ChainId, Hash, RegionId};
+use sensorctl_values::time::{Mono, Wall};
 
 /// Approximate number of samples and bytes per seal. An unpacked sample takes a hundred bytes of memory.
 pub(super) const SEAL_SAMPLES: usize = 250_000;
@@ -57,7 +57,7 @@ impl History {
                 self.seal_due = cx.now.mono + self.params.try_again;
                 break;
             }
-            samples += series::count(&segment.samples);
+            samples += sensorctl_series::count(&segment.samples);
             bytes += segment.samples.len();
             segments.push(Arc::clone(segment));
         }

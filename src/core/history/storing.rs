@@ -7,14 +7,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::history::{Fact, History};
-use crate::id::{ChainId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::keeping::{Block, Keep, Segment, TailPosition};
 use crate::interface::message::HistoryMessage;
 use crate::interface::message::history::HistoryConfirm;
-use crate::series::Kind;
-use crate::time::Mono;
+use sensorctl_series::Kind;
+use sensorctl_values::id::{ChainId, NodeId};
+use sensorctl_values::time::Mono;
 
 /// The progress of writing segments to disk.
 #[derive(Debug)]

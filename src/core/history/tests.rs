@@ -7,13 +7,13 @@ mod tails;
 
 use super::*;
 use crate::data::congestion::{Congestion, Direction};
-use crate::id::{Hash, LinkId, StoreId};
 use crate::interface::cx::with_test_cx;
 use crate::interface::effect::Effect;
 use crate::interface::keeping::Keep;
 use crate::interface::message::history::HistoryBlock;
-use crate::series::{Header, Kind};
-use crate::time::Now;
+use sensorctl_series::{Header, Kind};
+use sensorctl_values::id::{Hash, LinkId, StoreId};
+use sensorctl_values::time::Now;
 
 /// The history of `gw-1`, its clock, and the effects that it has asked for.
 struct Gateway {

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use crate::data::hlc::Hlc;
 use crate::history::History;
-use crate::id::{ChainId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::keeping::{Keep, StoredWatermark, TailPosition, Watermark, Watermarks, missing_segments};
-use crate::time::Mono;
+use sensorctl_values::id::{ChainId, NodeId};
+use sensorctl_values::time::Mono;
 
 /// Watermarks that only advance are written this often.
 const WRITE_INTERVAL: Duration = Duration::from_secs(3600);

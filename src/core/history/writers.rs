@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use crate::history::replicas::COPIES;
 use crate::history::{Fact, History};
-use crate::id::{NodeId, RequestId};
 use crate::interface::cx::Cx;
 use crate::interface::keeping::{Segment, TailPosition};
 use crate::interface::message::HistoryMessage;
 use crate::interface::message::history::{HistoryConfirm, HistoryTail, Medium};
-use crate::time::Mono;
+use sensorctl_values::id::{NodeId, RequestId};
+use sensorctl_values::time::Mono;
 
 /// Initial and maximum backoff for re-requesting confirmations from replicas.
 const REQUEST_RETRY: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(16)];

@@ -2,15 +2,15 @@
 //! writes and of links, and the list of effects.
 
 use crate::data::congestion::Congestion;
-use crate::id::{LinkId, PersistSeq, RequestId};
 use crate::interface::effect::Effect;
 use crate::interface::event::{RefusedCommand, Reply};
 use crate::interface::hard_state::Record;
 use crate::interface::message::Message;
 use crate::interface::notice::Notice;
 use crate::interface::writes::Writes;
-use crate::rng::Rng;
-use crate::time::{Now, Wall};
+use sensorctl_values::id::{LinkId, PersistSeq, RequestId};
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::{Now, Wall};
 
 /// The context of one call.
 pub struct Cx<'a> {

@@ -4,7 +4,6 @@ use crate::data::alarm::notification::Notification;
 use crate::data::roster::Change;
 use crate::data::state::entry::{Entry, Key};
 use crate::data::system::Addr;
-use crate::id::{ChainId, Hash, LinkId, PersistSeq, RequestId};
 use crate::interface::event::Reply;
 use crate::interface::hard_state::Record;
 use crate::interface::keeping::Keep;
@@ -12,7 +11,8 @@ use crate::interface::message::content::Content;
 use crate::interface::message::{Message, QueryMessage};
 use crate::interface::notice::Notice;
 use crate::interface::work::Work;
-use crate::time::Wall;
+use sensorctl_values::id::{ChainId, Hash, LinkId, PersistSeq, RequestId};
+use sensorctl_values::time::Wall;
 
 /// Something that the driver is to do.
 ///
@@ -35,7 +35,7 @@ pub enum Effect {
     Keep { seq: u64, items: Vec<Keep> },
     /// Read a block of a chain; answered by `BlockRead`.
     ReadBlock { chain: ChainId, number: u64 },
-    /// Compute the due rollups of this store's own chain: see [`due`](crate::series::due). Answered by `SummedUp`.
+    /// Compute the due rollups of this store's own chain: see [`due`](sensorctl_series::due). Answered by `SummedUp`.
     SumUp { now: Wall },
     /// Do this work on another thread; answered by `Computed`.
     Compute { work: Work },

@@ -10,15 +10,15 @@ use crate::data::ledger::rules::RuleSet;
 use crate::data::roster::{Closed, Grant, Newcomer, NotAdmitted, Welcome};
 use crate::data::state::entry::Key;
 use crate::data::system::{Addr, OutputProgress, Problem};
-use crate::id::{ChainId, Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, RequestId};
 use crate::interface::keeping::Block;
 use crate::interface::message::content::Content;
 use crate::interface::message::test_entry::Arrival;
 use crate::interface::message::{Message, QueryMessage};
 use crate::interface::work::Done;
-use crate::reading::Reading;
-use crate::series::{Sample, Sealed};
-use crate::time::Wall;
+use sensorctl_series::{Sample, Sealed};
+use sensorctl_values::id::{ChainId, Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, RequestId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 /// Something that happened.
 #[derive(Clone, Debug)]
@@ -36,7 +36,7 @@ pub enum Event {
     DialFailed { addr: Addr, refused: bool },
     /// Everything sent on this link with `notify` has been handed to the network: there is room for more.
     LinkReady { link: LinkId },
-    /// More bytes of a frame have come that has been arriving for a while: see [`crate::congestion`].
+    /// More bytes of a frame have come that has been arriving for a while: see [`crate::data::congestion`].
     Receiving { link: LinkId },
     /// A message came.
     Received { link: LinkId, message: Box<Message> },

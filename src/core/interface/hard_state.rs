@@ -10,9 +10,9 @@ use crate::data::ledger::document::Document;
 use crate::data::roster::{Line, Roster};
 use crate::data::state::entry::KeyedEntry;
 use crate::data::system::Addr;
-use crate::id::{Channel, ClusterId, GroupId, Hash, Index, NodeId, StoreId, Term, Voter};
 use crate::interface::keeping::RecoveredHistory;
-use crate::time::Wall;
+use sensorctl_values::id::{Channel, ClusterId, GroupId, Hash, Index, NodeId, StoreId, Term, Voter};
+use sensorctl_values::time::Wall;
 
 /// The newest on-disk layout. An older store migrates to it once an upgrade is finished.
 pub const LAYOUT: u32 = 3;

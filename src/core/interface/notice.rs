@@ -1,12 +1,12 @@
-//! Notices are the log of the core. The shell writes them to the log and counts them, and the simulator traces them.
+//! Notices are the log of the core. The runtime writes them to the log and counts them, and the simulator traces them.
 
 use std::time::Duration;
 
 use crate::data::state::entry::{EntryRefusal, Key};
 use crate::data::system::Addr;
-use crate::id::{ClusterId, GroupId, Hash, LinkId, NodeId, StoreId, Term, Voter};
 use crate::interface::hard_state::Position;
 use crate::interface::message::agreement::Refusal;
+use sensorctl_values::id::{ClusterId, GroupId, Hash, LinkId, NodeId, StoreId, Term, Voter};
 
 /// Something for the log.
 #[derive(Clone, Debug, PartialEq)]

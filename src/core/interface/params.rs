@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::data::alarm::rule::Rule;
-use crate::data::fusion::params::Rules;
 use crate::data::ledger::document::PROTOCOL_VERSION;
 use crate::data::state::entry::Scope;
 use crate::data::system::Addr;
-use crate::id::{Channel, Hash, NodeId, RegionId};
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::id::{Channel, Hash, NodeId, RegionId};
 
 /// Up to this many nodes on one machine keep the usual timeouts.
 pub const CROWD: usize = 100;

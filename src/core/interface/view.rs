@@ -7,12 +7,12 @@ use crate::data::ledger::document::Counts;
 use crate::data::state::entry::{Entry, Key, Value};
 use crate::data::system;
 use crate::data::system::{Addr, UplinkReport};
-use crate::id::{ClusterId, GroupId, Hash, NodeId, RegionId, StoreId, Term, Voter};
 use crate::interface::hard_state::{Fork, Position};
 use crate::interface::message::Message;
 use crate::interface::notice::Notice;
 use crate::interface::params::Params;
-use crate::time::{Mono, Wall};
+use sensorctl_values::id::{ClusterId, GroupId, Hash, NodeId, RegionId, StoreId, Term, Voter};
+use sensorctl_values::time::{Mono, Wall};
 
 /// A node's view of its cluster.
 #[derive(Clone, Debug, PartialEq)]

@@ -1,4 +1,4 @@
-//! Work that takes long. The shell does it on another thread while the node goes on, and hands back the result.
+//! Work that takes long. The runtime does it on another thread while the node goes on, and hands back the result.
 //!
 //! Invariant: the result depends on the work alone, and not on when or where it is done.
 
@@ -15,19 +15,18 @@ use crate::data::alarm::rule::Checked;
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::selection::{Alarmed, Aliases, Discarded, Selected, Wanted};
 use crate::data::fusion::document::{Chosen, Fused, Summary, fuse_region, summarize};
-use crate::data::fusion::params::Rules;
 use crate::data::hlc::Hlc;
 use crate::data::ledger::body::{Body, BodyError, text_len};
 use crate::data::ledger::difference;
 use crate::data::ledger::document::Counts;
 use crate::data::state::entry::{Entry, Key};
-use crate::id::{Channel, Hash, Index, NodeId, RegionId};
 use crate::interface::keeping::Segment;
-use crate::reading::Reading;
-use crate::series;
-use crate::series::Sealed;
-use crate::time::Wall;
-use crate::vec_map::VecSet;
+use sensorctl_fusion::params::Rules;
+use sensorctl_series::Sealed;
+use sensorctl_values::id::{Channel, Hash, Index, NodeId, RegionId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecSet;
 
 /// One unit of work.
 #[derive(Clone, Debug, PartialEq)]
@@ -143,8 +142,10 @@ pub enum Done {
     Looked(Looked),
 }
 
-fn seal(segments: &[Arc<Segment>], retention: impl Fn(&series::Source) -> Option<u64>) -> Done {
-    Done::Sealed { sealed: series::seal(segments.iter().map(|segment| segment.samples.as_slice()), retention) }
+fn seal(segments: &[Arc<Segment>], retention: impl Fn(&sensorctl_series::Source) -> Option<u64>) -> Done {
+    Done::Sealed {
+        sealed: sensorctl_series::seal(segments.iter().map(|segment| segment.samples.as_slice()), retention),
+    }
 }
 
 /// A checkpoint's body and estimates.

@@ -5,8 +5,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::id::PersistSeq;
-use crate::time::Mono;
+use sensorctl_values::id::PersistSeq;
+use sensorctl_values::time::Mono;
 
 /// Number of completed flushes from which the speed of the disk is judged.
 const FLUSHES_KEPT: usize = 5;

@@ -5,15 +5,14 @@ use std::sync::Arc;
 
 use crate::cluster::access;
 use crate::data::signature::Signer;
-use crate::id::{LinkId, NodeId, RegionId, RequestId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::event::RefusedCommand;
 use crate::interface::message::session::Hello;
 use crate::interface::message::{AccessMessage, GossipMessage};
-use crate::node::Node;
-use crate::node::admission;
 use crate::node::admission::RosterChange;
+use crate::node::{Node, admission};
+use sensorctl_values::id::{LinkId, NodeId, RegionId, RequestId};
 
 impl Node {
     /// Rejects a peer whose claimed identity is false.

@@ -7,10 +7,10 @@ use crate::data::roster::{
     Assignment, Change, Closed, Grant, Line, Naming, Newcomer, Roster, Setting, TOKEN_NAME_MAX, Welcome,
 };
 use crate::data::system::NodeInfo;
-use crate::id::{Hash, NodeId, RegionId};
 use crate::interface::event::{RefusedCommand, Reply};
 use crate::node::topology::Topology;
-use crate::time::Wall;
+use sensorctl_values::id::{Hash, NodeId, RegionId};
+use sensorctl_values::time::Wall;
 
 /// A requested change of the roster that has passed the checks.
 pub(super) struct RosterChange {

@@ -1,12 +1,10 @@
 //! Passes messages and facts between the region's group, the archive and the links.
 
-use crate::cluster::archive;
 use crate::cluster::archive::Archive;
-use crate::cluster::consensus;
 use crate::cluster::consensus::Group;
+use crate::cluster::{archive, consensus};
 use crate::data::ledger::document::Document;
 use crate::data::system::CheckpointRef;
-use crate::id::{GroupId, Hash, LinkId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::event::{RefusedCommand, Reply};
 use crate::interface::hard_state::Position;
@@ -18,6 +16,7 @@ use crate::node::news::Outbox;
 use crate::node::region::TopLevel;
 use crate::node::topology::topology;
 use crate::node::{Node, alarms};
+use sensorctl_values::id::{GroupId, Hash, LinkId, NodeId};
 
 impl Node {
     fn top_level(&self) -> TopLevel {

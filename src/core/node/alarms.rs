@@ -20,18 +20,17 @@ use crate::data::ledger::document::Document;
 use crate::data::ledger::rules_report::RulesReport;
 use crate::data::system;
 use crate::data::system::Outline;
-use crate::id::{Channel, NodeId, RegionId, RequestId, StoreId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::event::{RefusedCommand, Reply};
 use crate::interface::view::Liveness;
 use crate::interface::work::Looked;
-use crate::node::Node;
 use crate::node::commands::index_or_redirect;
 use crate::node::rules::RuleState;
 use crate::node::topology::{Topology, topology};
-use crate::node::{losses, uplink};
-use crate::reading::Reading;
-use crate::time::{Mono, Now, Wall};
+use crate::node::{Node, losses, uplink};
+use sensorctl_values::id::{Channel, NodeId, RegionId, RequestId, StoreId, Voter};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::{Mono, Now, Wall};
 
 /// A global document's list of overdue regions is trusted until the next document is this late.
 const GLOBAL_LATE_MAX: Duration = Duration::from_secs(60);

@@ -14,13 +14,13 @@ use crate::cluster::consensus::Group;
 use crate::cluster::gossip::{Border, BorderMap};
 use crate::data::state::entry::{Key, Scope};
 use crate::data::system::{self, BorderClaim};
-use crate::id::{NodeId, RegionId};
 use crate::interface::cx::Cx;
 use crate::node::borders::direct_links::{DirectLinks, single_uplinks};
 use crate::node::replication::Replication;
 use crate::node::topology::Topology;
-use crate::time::{Mono, Wall};
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::time::{Mono, Wall};
+use sensorctl_values::vec_map::VecMap;
 
 /// With more regions than this, no further one gets a border gateway. Each of those may keep a link to all others, which
 /// costs its uplink about 5 MB a day for each. Filtered and metered sites do not count.

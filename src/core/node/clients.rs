@@ -8,15 +8,15 @@ use crate::cluster::consensus::Group;
 use crate::cluster::session::Sessions;
 use crate::data::hlc::Hlc;
 use crate::data::ledger::document::Document;
-use crate::id::{Channel, Index, NodeId, PersistSeq, RegionId, RequestId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::event::{Ack, RefusedCommand, Reply};
 use crate::interface::message::gossip::Confirm;
 use crate::interface::work::Work;
 use crate::node::replication::{Replication, Retracted, Stamped};
-use crate::time::Mono;
-use crate::vec_map::{VecMap, VecSet};
+use sensorctl_values::id::{Channel, Index, NodeId, PersistSeq, RegionId, RequestId};
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 /// All peers are asked again to confirm an entry after this time. A peer that got it by repair, or refused it at first
 /// as one from the future, confirms only when it is asked.

@@ -7,17 +7,14 @@ use crate::cluster::consensus::Group;
 use crate::data::roster::NotAdmitted;
 use crate::data::state::entry::Key;
 use crate::history::{FlushWait, History};
-use crate::id::{Channel, Index, NodeId, RegionId, RequestId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::event::{Ack, Command, RefusedCommand, Reply, Unconfirmed};
-use crate::lookup::Lookup;
-use crate::node::Node;
-use crate::node::admission;
 use crate::node::clients::{RegionChange, put};
-use crate::node::forgetting;
 use crate::node::topology::Topology;
-use crate::node::upgrade;
-use crate::reading::Reading;
+use crate::node::{Node, admission, forgetting, upgrade};
+use sensorctl_values::id::{Channel, Index, NodeId, RegionId, RequestId, Voter};
+use sensorctl_values::lookup::Lookup;
+use sensorctl_values::reading::Reading;
 
 type Readings = Vec<(Channel, Reading)>;
 

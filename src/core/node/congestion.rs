@@ -1,13 +1,13 @@
 //! Records which links are congested, so that the parts that wait for a peer go on waiting instead of asking again (L11).
 
 use crate::data::congestion::Direction;
-use crate::id::{LinkId, NodeId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::message::SessionMessage;
 use crate::interface::message::session::Keepalive;
 use crate::interface::view::Liveness;
 use crate::node::Node;
 use crate::node::topology::Topology;
+use sensorctl_values::id::{LinkId, NodeId, Voter};
 
 impl Node {
     /// Part of a long frame has come.

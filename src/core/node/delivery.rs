@@ -3,11 +3,11 @@
 use crate::data::state::entry::{KeyedEntry, Value};
 use crate::data::system;
 use crate::data::system::{OutputProgress, SenderState};
-use crate::id::Channel;
 use crate::interface::cx::Cx;
 use crate::node::Node;
 use crate::node::replication::Replication;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::Channel;
+use sensorctl_values::vec_map::VecMap;
 
 /// The progress of this node's output targets.
 #[derive(Debug)]

@@ -7,14 +7,14 @@ use crate::data::hlc::{Hlc, Stamp};
 use crate::data::ledger::document::Document;
 use crate::data::state::entry::Scope;
 use crate::data::system::RegionVoters;
-use crate::id::{RegionId, RequestId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::event::RefusedCommand;
 use crate::node::Node;
 use crate::node::clients::RegionChange;
 use crate::node::commands::refuse_or_redirect_top;
 use crate::node::topology::Topology;
-use crate::time::Wall;
+use sensorctl_values::id::{RegionId, RequestId, Voter};
+use sensorctl_values::time::Wall;
 
 /// After this long without a checkpoint, a region may be recovered although its known voters run.
 const STALLED_AFTER: Duration = Duration::from_secs(60);

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::data::state::entry::Key;
 use crate::data::system::{self, HistoryLag, LagReport, NodeInfo};
 use crate::history::{History, Incarnation, Sources};
-use crate::id::NodeId;
 use crate::interface::cx::Cx;
 use crate::interface::view::Footprint;
 use crate::node::{Node, uplink};
+use sensorctl_values::id::NodeId;
 
 impl Node {
     pub(super) fn advance_filling(&mut self, cx: &mut Cx<'_>) {

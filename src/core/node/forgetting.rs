@@ -3,13 +3,13 @@
 //! Each function returns the disk write for which the reply waits.
 
 use crate::data::state::entry::Key;
-use crate::id::{NodeId, PersistSeq};
 use crate::interface::cx::Cx;
 use crate::interface::event::RefusedCommand;
 use crate::interface::view::Liveness;
 use crate::node::region::Region;
 use crate::node::replication::Replication;
-use crate::time::Wall;
+use sensorctl_values::id::{NodeId, PersistSeq};
+use sensorctl_values::time::Wall;
 
 /// Drops the entries of a dead node on all nodes.
 pub(super) fn forget_node(

@@ -7,25 +7,24 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::cluster::consensus::Group;
-use crate::data::fusion::params::Rules;
 use crate::data::state::entry::{Key, Value};
 use crate::data::system::{self, Chains, LagReport};
 use crate::history::{Fact, FlushWait, History, REPLACED_AFTER, Safety};
-use crate::id::{Channel, LinkId, NodeId, RequestId};
 use crate::interface::cx::Cx;
 use crate::interface::event::{Ack, RefusedCommand, Reply, Unconfirmed};
 use crate::interface::keeping::TailPosition;
 use crate::interface::message::HistoryMessage;
 use crate::interface::message::history::Medium;
 use crate::interface::view::Liveness;
-use crate::lookup::Lookup;
-use crate::node::Node;
 use crate::node::clients::put;
 use crate::node::replication::Stamped;
 use crate::node::topology::Topology;
-use crate::node::uplink;
-use crate::reading::Reading;
-use crate::series::Sample;
+use crate::node::{Node, uplink};
+use sensorctl_fusion::params::Rules;
+use sensorctl_series::Sample;
+use sensorctl_values::id::{Channel, LinkId, NodeId, RequestId};
+use sensorctl_values::lookup::Lookup;
+use sensorctl_values::reading::Reading;
 
 /// Batches of at least this many readings are grouped by channel first, which saves a search for each.
 const GROUPED_MIN: usize = 4096;

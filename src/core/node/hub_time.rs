@@ -3,13 +3,13 @@
 //! A site is a region that was added to a closed cluster. The first regions are the hub.
 
 use crate::cluster::session::Peer;
-use crate::id::{LinkId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::message::AccessMessage;
 use crate::interface::message::access::Roster;
 use crate::node::Node;
 use crate::node::topology::Topology;
-use crate::time::Wall;
+use sensorctl_values::id::{LinkId, NodeId};
+use sensorctl_values::time::Wall;
 
 impl Node {
     /// Sends the time to all neighbours that follow it, if that is due.

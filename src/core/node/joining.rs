@@ -12,7 +12,6 @@ use crate::data::alarm::carried;
 use crate::data::ledger::document::{Document, TopOrigin};
 use crate::data::state::entry::Key;
 use crate::data::system;
-use crate::id::{GroupId, Hash, Index, LinkId, NodeId, PersistSeq};
 use crate::interface::cx::Cx;
 use crate::interface::hard_state::{Accepted, HardState, Position, Record};
 use crate::interface::message::content::Content;
@@ -20,7 +19,8 @@ use crate::interface::notice::Notice;
 use crate::node::Node;
 use crate::node::ledgers::Ledgers;
 use crate::node::topology::{Topology, topology};
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{GroupId, Hash, Index, LinkId, NodeId, PersistSeq};
+use sensorctl_values::vec_map::VecMap;
 
 /// The cluster and the groups that this node is about to join.
 #[derive(Debug, Default)]

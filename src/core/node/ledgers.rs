@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use crate::cluster::archive::Archive;
 use crate::cluster::consensus::Group;
 use crate::data::ledger::document::Document;
-use crate::id::{GroupId, Index};
 use crate::interface::cx::Cx;
 use crate::interface::hard_state::Position;
 use crate::node::topology::Topology;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{GroupId, Index};
+use sensorctl_values::vec_map::VecMap;
 
 /// This node's progress in each ledger.
 #[derive(Debug, Default)]

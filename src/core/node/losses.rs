@@ -3,11 +3,11 @@
 //! Invariant: the times are those of this gateway's failure detector, so a new leader does not count again.
 
 use crate::data::alarm::losses::{Loss, Losses};
-use crate::id::NodeId;
 use crate::interface::view::Liveness;
 use crate::node::Node;
 use crate::node::topology::Topology;
-use crate::time::{Now, Wall};
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::{Now, Wall};
 
 impl Node {
     /// The gateways whose readings have stopped by now.

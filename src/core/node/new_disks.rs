@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use crate::data::ledger::document::Document;
-use crate::id::{NodeId, RegionId, Voter};
 use crate::node::topology::Topology;
+use sensorctl_values::id::{NodeId, RegionId, Voter};
 
 /// Those of one region. `global` is the newest committed global document, if this node follows them.
 pub(super) fn unreplaced(topology: Topology<'_>, region: &RegionId, global: Option<&Document>) -> Vec<NodeId> {

@@ -10,10 +10,10 @@ use crate::data::fusion::document::Summary;
 use crate::data::ledger::difference::{apply, between};
 use crate::data::state::entry::{VALUE_BYTES_MAX, Value};
 use crate::data::system::CheckpointRef;
-use crate::id::{Hash, Index, NodeId, RegionId};
 use crate::interface::message::news::{RegionNews, RegionNewsAck};
-use crate::time::Mono;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{Hash, Index, NodeId, RegionId};
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecMap;
 
 /// Maximum number of unacknowledged summaries at a sender: enough for two batches of a metered region.
 const UNACKNOWLEDGED_MAX: usize = 24;
@@ -178,8 +178,8 @@ impl Inbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::Term;
-    use crate::time::Wall;
+    use sensorctl_values::id::Term;
+    use sensorctl_values::time::Wall;
 
     const RETRY: Duration = Duration::from_secs(3);
 

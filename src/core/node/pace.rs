@@ -5,18 +5,18 @@
 use std::time::Duration;
 
 use crate::data::fusion::document::Summary;
-use crate::data::fusion::params::Rules;
-use crate::data::fusion::partial::Content;
 use crate::data::state::entry::{Key, Value};
 use crate::data::system;
 use crate::data::system::Waiting;
-use crate::id::RegionId;
 use crate::interface::cx::Cx;
 use crate::interface::message::uplink::BATCH_INTERVAL;
 use crate::interface::params::Params;
 use crate::node::region::{Region, TopLevel};
 use crate::node::replication::Replication;
 use crate::node::topology::Topology;
+use sensorctl_fusion::params::Rules;
+use sensorctl_fusion::partial::Content;
+use sensorctl_values::id::RegionId;
 
 /// Brings the region's next checkpoint forward when somebody needs it.
 #[derive(Debug)]

@@ -5,13 +5,13 @@
 
 use crate::cluster::queries::{HOPS_MAX, Queries, is_within_limits};
 use crate::data::roster::Role;
-use crate::id::{LinkId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::message::QueryMessage;
 use crate::interface::message::query::{Outcome, Query, QueryAnswer};
 use crate::interface::notice::Notice;
 use crate::node::topology::Topology;
+use sensorctl_values::id::{LinkId, NodeId};
 
 /// Routes a query or an answer: one of this node's driver, or one of a peer that has passed the checks.
 #[inline(never)]

@@ -9,7 +9,6 @@ use crate::cluster::consensus::Group;
 use crate::data::state::entry::Value;
 use crate::data::system;
 use crate::data::system::{LeaderClaim, Outline, TopClaim};
-use crate::id::{NodeId, Term};
 use crate::interface::cx::Cx;
 use crate::interface::hard_state::Position;
 use crate::interface::message::agreement::CheckpointPropose;
@@ -18,6 +17,7 @@ use crate::interface::message::{AgreementMessage, Message, RelayMessage};
 use crate::interface::view::Liveness;
 use crate::node::Node;
 use crate::node::topology::{Topology, topology};
+use sensorctl_values::id::{NodeId, Term};
 
 /// Above this many regions, leaders forward global documents to each other.
 const MANY_REGIONS: usize = 32;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::id::Channel;
 use crate::interface::cx::Cx;
 use crate::node::Node;
-use crate::reading::{NOTE_BYTES_MAX, Reading};
-use crate::time::{FAST_MAX, Wall};
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::{NOTE_BYTES_MAX, Reading};
+use sensorctl_values::time::{FAST_MAX, Wall};
 
 const ESTIMATED: &str = "time estimated: the gateway's clock was not set";
 

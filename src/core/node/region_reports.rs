@@ -8,7 +8,6 @@ use crate::cluster::gossip::Gossip;
 use crate::cluster::hierarchy::{Hierarchy, Lead};
 use crate::cluster::session::Sessions;
 use crate::data::ledger::document::{Document, RegionCheckpoint};
-use crate::id::RegionId;
 use crate::interface::cx::Cx;
 use crate::interface::message::NewsMessage;
 use crate::interface::message::news::{RegionNews, RegionNewsAck};
@@ -18,7 +17,8 @@ use crate::interface::view::Liveness;
 use crate::node::news::{Inbox, Outbox};
 use crate::node::topology::Topology;
 use crate::node::uplink;
-use crate::time::Mono;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::time::Mono;
 
 /// A global document marks a region's checkpoint as stale if the region has missed this many since.
 const STALE_AFTER: u32 = 3;

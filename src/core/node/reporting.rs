@@ -8,16 +8,13 @@ use crate::data::ledger::payload::Payload;
 use crate::data::state::entry::{Scope, Value};
 use crate::data::system;
 use crate::data::system::CheckpointRef;
-use crate::id::LinkId;
 use crate::interface::cx::Cx;
 use crate::interface::message::NewsMessage;
 use crate::interface::message::news::RegionNews;
-use crate::node::Node;
-use crate::node::pace;
-use crate::node::queries;
 use crate::node::region_reports::Timing;
 use crate::node::topology::topology;
-use crate::node::uplink;
+use crate::node::{Node, pace, queries, uplink};
+use sensorctl_values::id::LinkId;
 
 /// Hop limit for reports.
 const HOPS_MAX: usize = 16;

@@ -11,13 +11,13 @@ use crate::cluster::consensus::Group;
 use crate::data::state::entry::Value;
 use crate::data::system;
 use crate::data::system::Turn;
-use crate::id::{NodeId, RequestId};
 use crate::interface::cx::Cx;
 use crate::interface::event::{RefusedCommand, Reply};
 use crate::interface::params::Params;
 use crate::node::region::Region;
 use crate::node::replication::Replication;
-use crate::time::Mono;
+use sensorctl_values::id::{NodeId, RequestId};
+use sensorctl_values::time::Mono;
 
 /// A lease expires after this time, even if its gateway has not returned. Also how long to wait for a missing voter.
 pub const TURN_MAX: Duration = Duration::from_secs(120);

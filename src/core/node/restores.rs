@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
-use crate::id::LinkId;
 use crate::interface::cx::Cx;
 use crate::interface::message::session::Hello;
 use crate::node::Node;
-use crate::time::Mono;
+use sensorctl_values::id::LinkId;
+use sensorctl_values::time::Mono;
 
 /// How long a cluster must have had no leader to give way. Elections and restarts take less.
 const LEADERLESS_MIN: Duration = Duration::from_secs(10);

@@ -15,7 +15,6 @@ use crate::cluster::consensus::Group;
 use crate::cluster::hierarchy::Hierarchy;
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::state::{Alarm, Alarms, State};
-use crate::data::fusion::params::Rules;
 use crate::data::ledger::document::Document;
 use crate::data::ledger::rules::{RuleSet, RuleSetError};
 use crate::data::ledger::rules_body::Compiled;
@@ -24,14 +23,15 @@ use crate::data::ledger::rules_report::RulesReport;
 use crate::data::replica::{Replica, Share};
 use crate::data::state::entry::{Key, Scope, VALUE_BYTES_MAX, Value};
 use crate::data::system;
-use crate::id::{Index, NodeId, RegionId, RequestId};
 use crate::interface::cx::Cx;
 use crate::interface::event::{RefusedCommand, Reply};
 use crate::interface::params::Params;
 use crate::node::Node;
 use crate::node::region::{DocumentRules, Recorded, Region};
 use crate::node::topology::{Topology, topology};
-use crate::time::Now;
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::id::{Index, NodeId, RegionId, RequestId};
+use sensorctl_values::time::Now;
 
 /// The rules of this node.
 #[derive(Debug)]

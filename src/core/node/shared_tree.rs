@@ -10,13 +10,13 @@ use crate::cluster::consensus::Group;
 use crate::cluster::gossip::SharedTreeState;
 use crate::data::state::entry::Scope;
 use crate::data::system::NodeInfo;
-use crate::id::NodeId;
 use crate::interface::cx::Cx;
 use crate::interface::params::Params;
 use crate::interface::view::Liveness;
 use crate::node::region::Region;
 use crate::node::replication::Replication;
-use crate::time::Mono;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Mono;
 
 /// In a smaller region an origin has links to many of the others, and a shared tree would only add hops.
 const MEMBERS_MIN: usize = 20;

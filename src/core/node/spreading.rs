@@ -2,27 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster::gossip;
-use crate::cluster::liveness;
 use crate::cluster::session::Peer;
+use crate::cluster::{gossip, liveness};
 use crate::data::hlc::Hlc;
 use crate::data::state::entry::{Entry, Key, KeyedEntry, Value};
 use crate::data::system;
 use crate::data::system::{Addr, NodeInfo, SystemValue};
 use crate::history::History;
-use crate::id::{ChainId, NodeId, RegionId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::hard_state::Record;
 use crate::interface::view::Liveness;
-use crate::node::Node;
-use crate::node::hub_time;
-use crate::node::quiet;
 use crate::node::replication::ClockReport;
-use crate::node::test_entries;
 use crate::node::topology::topology;
 use crate::node::upgrade::finish_upgrade;
-use crate::time::{Now, Wall};
+use crate::node::{Node, hub_time, quiet, test_entries};
+use sensorctl_values::id::{ChainId, NodeId, RegionId};
+use sensorctl_values::time::{Now, Wall};
 
 impl Node {
     /// For large simulations: takes the `@node` entries of the other gateways without any message. The next event acts

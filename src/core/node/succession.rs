@@ -6,11 +6,11 @@
 
 use crate::cluster::consensus::Group;
 use crate::data::system::LeaderClaim;
-use crate::id::{NodeId, RegionId, RequestId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::event::{RefusedCommand, Reply};
 use crate::node::topology::Topology;
 use crate::node::{LEAVE_DRAIN, Node};
+use sensorctl_values::id::{NodeId, RegionId, RequestId, Voter};
 
 impl Node {
     /// A gateway has announced its shutdown.

@@ -11,13 +11,13 @@ use std::sync::Arc;
 use crate::data::replica::Replica;
 use crate::data::state::entry::Key;
 use crate::data::system::Metering;
-use crate::id::{Channel, NodeId, PersistSeq};
 use crate::interface::cx::Cx;
 use crate::interface::keeping::Segment;
 use crate::node::Node;
-use crate::reading::Reading;
-use crate::series::{self, Sample, Sealed};
-use crate::time::{FAST_MAX, Wall};
+use sensorctl_series::{Sample, Sealed};
+use sensorctl_values::id::{Channel, NodeId, PersistSeq};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::{FAST_MAX, Wall};
 
 /// What the tail has and the store lacks.
 #[derive(Debug, Default)]
@@ -120,7 +120,7 @@ fn newer_than_entries(
     let mut searches = BTreeMap::new();
     for segment in segments {
         // A seal skips unreadable segments too.
-        let _ = series::each_samples(
+        let _ = sensorctl_series::each_samples(
             &segment.samples,
             |node, _| node == me,
             times.clone(),

@@ -8,13 +8,13 @@ use crate::data::hlc::Hlc;
 use crate::data::state::entry::{Key, Value};
 use crate::data::system;
 use crate::data::system::TestEntry;
-use crate::id::{LinkId, NodeId, RequestId};
 use crate::interface::cx::Cx;
 use crate::interface::event::RefusedCommand;
 use crate::interface::message::TestEntryMessage;
 use crate::node::Node;
 use crate::node::replication::Replication;
 use crate::node::topology::Topology;
+use sensorctl_values::id::{LinkId, NodeId, RequestId};
 
 impl Node {
     pub(super) fn on_test_entry_request(

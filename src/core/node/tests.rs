@@ -45,7 +45,6 @@ use crate::data::ledger::document::Document;
 use crate::data::roster::{Assignment, Closed, Grant, Line, Newcomer, NotAdmitted, Roster, Welcome};
 use crate::data::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
 use crate::data::system;
-use crate::id::{Channel, GroupId, Hash, Index, RegionId, RequestId, StoreId};
 use crate::interface::event::{Ack, Command, RefusedCommand, Reply};
 use crate::interface::hard_state::{HardState, Position, Record};
 use crate::interface::keeping::MemoryHistory;
@@ -57,8 +56,9 @@ use crate::interface::message::{AgreementMessage, ContentMessage, GossipMessage}
 use crate::interface::view::Liveness;
 use crate::interface::work::Work;
 use crate::node::tests::world::{SECONDS, Sealing, THREE, Tamper, World, key_of, name, params_of};
-use crate::reading::Reading;
-use crate::time::Wall;
+use sensorctl_values::id::{Channel, GroupId, Hash, Index, RegionId, RequestId, StoreId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 #[test]
 fn three_fresh_nodes_found_a_cluster_and_commit_checkpoints() {
@@ -526,7 +526,7 @@ fn messages_with_a_wrong_sender_or_region_are_ignored() {
     let (own, term) = (group.id().clone(), group.hard().term);
     world.notices.clear();
     for (group, from) in [(own, leader.as_str()), (GroupId::Region(RegionId::new("other").unwrap()), speaker)] {
-        let (leader, round) = (name(from), crate::id::Round(1));
+        let (leader, round) = (name(from), sensorctl_values::id::Round(1));
         let beat = Heartbeat { group, term: term.next(), leader, round, committed: None };
         let event = Event::Received { link, message: Box::new(AgreementMessage::Heartbeat(beat).into()) };
         world.queue.push_back((hearer.to_owned(), event));

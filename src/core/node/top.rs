@@ -1,26 +1,24 @@
 //! Passes messages and facts between the top level and the other parts: what crosses regions, and what the leaders of
 //! regions publish.
 
-use crate::cluster::consensus;
 use crate::cluster::consensus::Group;
-use crate::cluster::hierarchy;
 use crate::cluster::hierarchy::Hierarchy;
+use crate::cluster::{consensus, hierarchy};
 use crate::data::ledger::document::Document;
 use crate::data::state::entry::Value;
 use crate::data::system;
 use crate::data::system::{CheckpointRef, Outline, SystemValue, TopClaim};
-use crate::id::{GroupId, Hash, Index, LinkId, NodeId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::event::{RefusedCommand, Reply};
 use crate::interface::hard_state::Position;
 use crate::interface::message::relay::Carried;
 use crate::interface::message::{AgreementMessage, RelayMessage};
 use crate::interface::view::Liveness;
-use crate::node::Node;
 use crate::node::agreement::deliver_to_group;
-use crate::node::quiet;
 use crate::node::replication::Replication;
 use crate::node::topology::topology;
+use crate::node::{Node, quiet};
+use sensorctl_values::id::{GroupId, Hash, Index, LinkId, NodeId, Voter};
 
 impl Node {
     /// A message of the top group came on a direct link from its sender.

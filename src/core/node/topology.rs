@@ -14,13 +14,13 @@ use crate::data::roster::Setting;
 use crate::data::state::entry::Entry;
 use crate::data::system;
 use crate::data::system::UplinkReport;
-use crate::id::{LinkId, NodeId, RegionId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::event::RefusedCommand;
 use crate::interface::params::Params;
 use crate::interface::view::Liveness;
 use crate::node::region::Region;
 use crate::node::replication::Replication;
+use sensorctl_values::id::{LinkId, NodeId, RegionId, Voter};
 
 /// Number of preferred regions: the first regions, which campaign first and to whose leaders all other leaders keep a
 /// link.

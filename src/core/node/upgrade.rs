@@ -3,10 +3,10 @@
 use crate::data::state::entry::Value;
 use crate::data::system;
 use crate::data::system::Upgrade;
-use crate::id::PersistSeq;
 use crate::interface::cx::Cx;
 use crate::interface::hard_state::{LAYOUT, Record};
 use crate::node::replication::Replication;
+use sensorctl_values::id::PersistSeq;
 
 /// Announces to all gateways that there will be no rollback.
 ///

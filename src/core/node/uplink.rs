@@ -6,7 +6,6 @@ use crate::data::state::entry::{Scope, Value};
 use crate::data::system;
 use crate::data::system::{Chains, UplinkReport};
 use crate::history::History;
-use crate::id::{LinkId, NodeId, RegionId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::message::uplink::{UplinkBatch, UplinkDigest};
 use crate::interface::message::{GossipMessage, Message, UplinkMessage};
@@ -14,7 +13,8 @@ use crate::interface::notice::Notice;
 use crate::node::Node;
 use crate::node::metering::Metering;
 use crate::node::topology::topology;
-use crate::time::Mono;
+use sensorctl_values::id::{LinkId, NodeId, RegionId, Voter};
+use sensorctl_values::time::Mono;
 
 impl Node {
     /// Decides whether our region is metered now (M1).

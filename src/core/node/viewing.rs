@@ -6,19 +6,17 @@ use crate::cluster::consensus::Group;
 use crate::data::ledger::document::Document;
 use crate::data::system::NodeInfo;
 use crate::data::voters::Voters;
-use crate::id::{GroupId, NodeId, RegionId, Term, Voter};
 use crate::interface::hard_state::Position;
 use crate::interface::view::{
     CheckpointView, Condition, Footprint, GroupView, Liveness, MemberView, RegionView, Role, View,
 };
-use crate::node::Node;
 use crate::node::metering::Metering;
-use crate::node::new_disks;
 use crate::node::quiet::Quiet;
-use crate::node::rules;
 use crate::node::topology::Topology;
-use crate::spelling::check_label;
-use crate::time::Now;
+use crate::node::{Node, new_disks, rules};
+use sensorctl_values::id::{GroupId, NodeId, RegionId, Term, Voter};
+use sensorctl_values::spelling::check_label;
+use sensorctl_values::time::Now;
 
 impl Node {
     /// A plain copy of what this node knows, as of now.

@@ -4,9 +4,8 @@ use serde_json::{Map, Value};
 
 use super::Decoded;
 use super::walk::{FIELDS_MAX, Walk};
-use crate::json::CLOCKS_SET;
 use crate::profile::Origin;
-use sensorctl_values::time::Wall;
+use sensorctl_values::time::{CLOCKS_SET, Wall};
 
 /// Times below this many seconds are relative to now: section 4.5.3.
 const ABSOLUTE_FROM: f64 = (1 << 28) as f64;

@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 use super::Decoded;
 use super::walk::{FIELDS_MAX, Walk};
 use crate::description::Identity;
-use crate::json::CLOCKS_SET;
 use crate::line_protocol::{Point, Precision, points};
 use crate::names::whole_part;
 use crate::opcua_status::{OPCUA_STATUS, apply_opcua_status};
@@ -21,7 +20,7 @@ use crate::telegraf::{json_metrics, parts};
 use crate::text::StrayByte;
 use crate::{columns, path, value};
 use sensorctl_values::id::Hash;
-use sensorctl_values::time::Wall;
+use sensorctl_values::time::{CLOCKS_SET, Wall};
 
 /// Digits of the hash that identifies a series.
 const ID_DIGITS: usize = 16;

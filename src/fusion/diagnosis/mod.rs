@@ -38,7 +38,7 @@ use sensorctl_values::time::Wall;
 
 pub use crate::diagnosis::baseline::Baseline;
 pub use crate::diagnosis::peers::{Comparison, Levels};
-pub use sensorctl_values::reading::fault::Fault;
+use sensorctl_values::reading::fault::Fault;
 
 /// What is known of a sensor beforehand, in its own unit.
 #[derive(Clone, Copy, Debug, PartialEq)]

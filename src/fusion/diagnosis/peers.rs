@@ -11,9 +11,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::calibration::Record;
 use crate::circle::shortest;
+use crate::diagnosis::Peers;
 use crate::diagnosis::baseline::{Baseline, Tolerance, Tracker};
 use crate::diagnosis::nature::Nature;
-use crate::diagnosis::{Fault, Peers};
 use crate::groups::{GroupKey, Groups};
 use crate::kind::Kind;
 use crate::moments::Moments;
@@ -22,6 +22,7 @@ use crate::partial::{Member, Sensor};
 use crate::robust::{MAD_TO_SIGMA, median_of};
 use crate::units::Conversion;
 use sensorctl_values::id::{Channel, NodeId, RegionId};
+use sensorctl_values::reading::fault::Fault;
 use sensorctl_values::time::Wall;
 use sensorctl_values::vec_map::VecSet;
 

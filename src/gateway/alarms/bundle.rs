@@ -6,7 +6,7 @@ use crate::alarms::message::Message;
 use crate::alarms::services::line;
 use crate::config::SendConfig;
 use crate::config::receivers::Service;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_values::vec_map::VecMap;
 
 /// Sorts the waiting messages, the next one first. `failures` says how often one was refused before.
 ///

@@ -6,7 +6,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use crate::config::hours::Hours;
-use sensorctl_core::event::Command;
+use sensorctl_core::interface::event::Command;
 use sensorctl_runtime::runner::NodeHandle;
 
 const INTERVAL: Duration = Duration::from_secs(2);

@@ -5,9 +5,9 @@
 
 use ring::hmac;
 
-use sensorctl_core::id::{Hash, NodeId, RegionId};
-use sensorctl_core::time::Wall;
 use sensorctl_runtime::access::Identity;
+use sensorctl_values::id::{Hash, NodeId, RegionId};
+use sensorctl_values::time::Wall;
 
 /// Bytes of a signature: half of HMAC-SHA256 (RFC 2104, section 5).
 const SIGNATURE_BYTES: usize = 16;

@@ -19,7 +19,7 @@ use crate::alarms::Refusal;
 use crate::alarms::message::Message;
 use crate::alarms::services::{and_more, line};
 use crate::config::SendConfig;
-use crate::text::chain;
+use sensorctl_api::text::chain;
 
 use backlog::{Deferred, Partial, Progress};
 use smtp::{Failure, Mail, mailbox, submit};

@@ -8,16 +8,15 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::alarms::Names;
-use crate::api::Time;
-use crate::api::alarms::may_be_elsewhere;
-use crate::api::rfc3339;
-use sensorctl_core::alarm::about::{About, Cause, Observation};
-use sensorctl_core::alarm::losses::RESTART_MAX;
-use sensorctl_core::alarm::notification::Notification;
-use sensorctl_core::alarm::rule::Severity;
-use sensorctl_core::alarm::state::{Alarm, Ending, State};
-use sensorctl_core::id::Hash;
-use sensorctl_core::time::Wall;
+use sensorctl_api::alarms::may_be_elsewhere;
+use sensorctl_api::{Time, rfc3339};
+use sensorctl_core::data::alarm::about::{About, Cause, Observation};
+use sensorctl_core::data::alarm::losses::RESTART_MAX;
+use sensorctl_core::data::alarm::notification::Notification;
+use sensorctl_core::data::alarm::rule::Severity;
+use sensorctl_core::data::alarm::state::{Alarm, Ending, State};
+use sensorctl_values::id::Hash;
+use sensorctl_values::time::Wall;
 
 const SCHEMA: &str = "sensorctl/alarm/v1";
 
@@ -317,7 +316,7 @@ pub(crate) fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> 
     // An all-clear that was held back until another alarm followed says what was not sent meanwhile.
     let was_held = alarm.ended == Some(Ending::Replaced) && alarm.observation.cause.is_none();
     let unsent = if was_held { alarm.observation.detail.as_deref() } else { None };
-    let age = age_of_old_value(alarm).map(|age| format!("the value is {} old", crate::text::duration(age)));
+    let age = age_of_old_value(alarm).map(|age| format!("the value is {} old", sensorctl_api::text::duration(age)));
     let why: String =
         unsent.into_iter().chain(why).chain(age.as_deref()).map(|why| format!("; {}", plain(why))).collect();
 
@@ -399,7 +398,7 @@ mod tests {
             let observation =
                 Observation { value: Some(4.2), detail: Some(detail.to_owned().into()), ..Default::default() };
             let alarm = Alarm { rule: "warm".into(), state: State::Over, observation, ..Alarm::default() };
-            let by = sensorctl_core::id::NodeId::new("gw-1").unwrap();
+            let by = sensorctl_values::id::NodeId::new("gw-1").unwrap();
             let notification =
                 Notification { by, region: None, id: "1".into(), to: "duty".into(), unconfirmed: false, alarm };
             let context = Context { names: Names::default(), page: None, public_page: None, zone: TimeZone::UTC };

@@ -30,15 +30,15 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use crate::api::problem::Code;
 use crate::config::receivers::Service;
 use crate::config::{NodeConfig, SendConfig};
-use sensorctl_core::alarm::notification::Notification;
-use sensorctl_core::alarm::state::{Ending, State};
-use sensorctl_core::id::RegionId;
+use sensorctl_api::problem::Code;
+use sensorctl_core::data::alarm::notification::Notification;
+use sensorctl_core::data::alarm::state::{Ending, State};
 use sensorctl_runtime::access::Identity;
 use sensorctl_runtime::runner::{LiveRules, NodeHandle, Notify};
 use sensorctl_runtime::task;
+use sensorctl_values::id::RegionId;
 
 use links::{LinkSigner, LinkedAlarm};
 use mail::Backlog;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use sensorctl_core::alarm::about::About;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::params::Params;
-use sensorctl_core::spelling::written;
+use sensorctl_core::data::alarm::about::About;
+use sensorctl_core::interface::params::Params;
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::spelling::written;
 
 /// The labels of a gateway's own region and of the groups that its rules make.
 #[derive(Clone, Debug, Default)]
@@ -69,7 +69,7 @@ impl Names {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::fusion::params::{FusionParams, GroupRule};
+    use sensorctl_fusion::params::{FusionParams, GroupRule};
 
     #[test]
     fn locations_use_their_display_names() {

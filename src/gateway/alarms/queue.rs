@@ -17,7 +17,7 @@ use crate::alarms::web::WebClient;
 use crate::alarms::{Refusal, bundle, command, services};
 use crate::config::SendConfig;
 use crate::config::receivers::Service;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_values::vec_map::VecMap;
 
 /// How long to collect messages before a request, so that those that become due together are sent together.
 const BATCH_WINDOW: Duration = Duration::from_millis(100);

@@ -9,8 +9,8 @@ use crate::alarms::incidents::{self, LabelledAlerts};
 use crate::alarms::message::{Kind, Message};
 use crate::config::SendConfig;
 use crate::config::receivers::Service;
-use crate::formats::body_template;
-use sensorctl_core::alarm::rule::Severity;
+use sensorctl_core::data::alarm::rule::Severity;
+use sensorctl_formats::body_template;
 
 const JSON: &str = "application/json";
 /// A longer sentence is cut, so that it fits each service after escaping.

@@ -15,7 +15,7 @@ use tracing::warn;
 
 use crate::alarms::Notifier;
 use crate::alarms::message::{Failure, Message};
-use sensorctl_core::id::Hash;
+use sensorctl_values::id::Hash;
 
 const REPEAT_AFTER: Duration = Duration::from_secs(3600);
 

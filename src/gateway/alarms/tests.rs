@@ -12,10 +12,10 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
 
 use super::*;
-use sensorctl_core::alarm::about::{Cause, Observation};
-use sensorctl_core::alarm::rule::Severity;
-use sensorctl_core::alarm::state::{Alarm, State};
-use sensorctl_core::id::NodeId;
+use sensorctl_core::data::alarm::about::{Cause, Observation};
+use sensorctl_core::data::alarm::rule::Severity;
+use sensorctl_core::data::alarm::state::{Alarm, State};
+use sensorctl_values::id::NodeId;
 
 /// A name with the markup and mentions of all services.
 const NAME: &str = "*<!channel>* @everyone [a](b) &";

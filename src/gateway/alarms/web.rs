@@ -17,8 +17,8 @@ use crate::config::credentials::{SecretError, SecretFormat};
 use crate::config::receivers::{Service, is_web_address};
 use crate::connect::http;
 use crate::connect::web::retry_after;
-use crate::formats::{body_template, text};
 use crate::tls::ca_file::explain;
+use sensorctl_formats::{body_template, text};
 
 const TELEGRAM: &str = "https://api.telegram.org";
 const PAGERDUTY: &str = "https://events.pagerduty.com";

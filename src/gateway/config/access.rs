@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use crate::config::declare::settings;
 use crate::config::path_settings::{PathKind, PathSetting};
 use crate::config::token::{RawToken, TokenSource};
-use sensorctl_core::roster::Role;
+use sensorctl_core::data::roster::Role;
 
 settings! {
     /// The `[access]` section before validation.

@@ -9,7 +9,7 @@ use crate::config::error::did_you_mean;
 use crate::config::findings::Findings;
 use crate::config::fusion::RawFusion;
 use crate::config::receivers::{self, SendConfig};
-use sensorctl_core::alarm::rule::{Checked, Rule, Severity, When};
+use sensorctl_core::data::alarm::rule::{Checked, Rule, Severity, When};
 
 /// Maximum number of rules in a file, since they are gossiped in one message.
 const RULES_MAX: usize = 64;

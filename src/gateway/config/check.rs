@@ -14,16 +14,16 @@ use crate::config::joined::ExplicitSettings;
 use crate::config::mqtt::{self, MqttConfig};
 use crate::config::node::{IN_MEMORY, NodeConfig};
 use crate::config::path_settings::PathError;
-use crate::config::raw::{RawLogFormat, RawNode, RawUplink};
+use crate::config::raw::{RawLogFormat, RawNode};
 use crate::config::token::TokenSource;
 use crate::config::tuning::DefaultAck;
 use crate::config::{address, alarms, fusion, level, outputs, paths, receivers, units};
 use crate::tls::certificate;
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::params::{AlarmParams, Params};
-use sensorctl_core::roster::Role;
-use sensorctl_core::spelling::check_label;
+use sensorctl_core::data::roster::Role;
+use sensorctl_core::interface::params::{AlarmParams, Params, UplinkKind};
 use sensorctl_runtime::telemetry::LogFormat;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::spelling::check_label;
 
 /// Checks everything and reports all findings at once.
 ///
@@ -106,8 +106,8 @@ pub(super) fn node(
     raw.consensus.apply(&mut params.consensus);
     raw.hierarchy.apply(&mut params);
     params.history.flushes_by_default = raw.history.default_ack == DefaultAck::History;
-    params.uplink.metered = raw.node.uplink == RawUplink::Metered;
-    params.uplink.filtered = raw.node.uplink == RawUplink::Filtered;
+    params.uplink.metered = raw.node.uplink == UplinkKind::Metered;
+    params.uplink.filtered = raw.node.uplink == UplinkKind::Filtered;
     params.uplink.direct_links = raw.node.direct_links;
     let offset = raw.node.clock_offset.0.as_millis();
     Ok(NodeConfig {

@@ -15,8 +15,8 @@ use crate::config::parse::{self, SettingsFile};
 use crate::config::raw::RawNode;
 use crate::config::sources::{SimulatedSource, SourceConfig, SystemSource};
 use crate::config::{address, check};
-use sensorctl_core::params::{CROWD, ConsensusParams, LivenessParams};
-use sensorctl_core::vec_map::VecSet;
+use sensorctl_core::interface::params::{CROWD, ConsensusParams, LivenessParams};
+use sensorctl_values::vec_map::VecSet;
 
 /// Generated clusters with more nodes than this count as large for one machine.
 const MANY: usize = 30;

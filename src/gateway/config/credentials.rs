@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use crate::formats::text;
+use sensorctl_formats::text;
 
 /// The credentials of a source, an output or a receiver. An empty string means that the setting is unset.
 #[derive(Clone, Copy, Default)]

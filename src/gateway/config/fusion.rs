@@ -6,11 +6,11 @@ use crate::config::declare::{Ranges, outside, settings};
 use crate::config::duration::Span;
 use crate::config::findings::Findings;
 use crate::config::sources::SourceConfig;
-use sensorctl_core::fusion::derived::DerivedRule;
-use sensorctl_core::fusion::interval::Method;
-use sensorctl_core::fusion::params::{Edition, FusionParams, GroupRule, Rules, SensorRule};
-use sensorctl_core::fusion::units::Conversion;
-use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_fusion::derived::DerivedRule;
+use sensorctl_fusion::interval::Method;
+use sensorctl_fusion::params::{Edition, FusionParams, GroupRule, Rules, SensorRule};
+use sensorctl_fusion::units::Conversion;
+use sensorctl_values::id::{Channel, NodeId};
 
 settings! {
     pub struct RawFusion {

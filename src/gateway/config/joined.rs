@@ -11,8 +11,8 @@ use crate::config::error::{ConfigError, typed};
 use crate::config::overrides::Overrides;
 use crate::config::raw::{RawCluster, RawIdentity, RawNode};
 use crate::config::text;
-use sensorctl_core::params::UplinkKind;
-use sensorctl_core::roster::Welcome;
+use sensorctl_core::data::roster::Welcome;
+use sensorctl_core::interface::params::UplinkKind;
 use sensorctl_runtime::access::seed;
 
 const JOINED_FILE: &str = "joined.toml";
@@ -115,7 +115,7 @@ pub fn write_with(dir: &Path, welcome: &Welcome, uplink: UplinkKind, direct_link
 mod tests {
     use super::*;
     use crate::config::NodeConfig;
-    use sensorctl_core::id::{NodeId, RegionId};
+    use sensorctl_values::id::{NodeId, RegionId};
 
     fn welcome() -> Welcome {
         let (node, region) = (NodeId::new("gw-4").unwrap(), RegionId::new("eu").unwrap());

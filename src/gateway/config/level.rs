@@ -63,8 +63,8 @@ mod tests {
 
     /// JSON logs show the target, and the runtime rewrites the filter `sensorctl::shell` to it.
     #[test]
-    fn the_log_targets_of_this_crate_begin_with_sensorctl_shell() {
-        assert_eq!(module_path!(), "sensorctl_shell::config::level::tests");
+    fn the_log_targets_of_this_crate_begin_with_sensorctl_gateway() {
+        assert_eq!(module_path!(), "sensorctl_gateway::config::level::tests");
     }
 
     #[test]

@@ -13,8 +13,8 @@ use crate::config::raw::RawNode;
 use crate::config::sources::SourceConfig;
 use crate::config::units::{self, UnitRules};
 use crate::config::{access, alarms, check, fusion, paths, receivers};
-use sensorctl_core::alarm::rule::Checked;
-use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::data::alarm::rule::Checked;
+use sensorctl_fusion::params::Rules;
 
 impl NodeConfig {
     /// Reads and checks a node's file. A missing file with the secret of a source or an output is one of its `doubts`.

@@ -7,7 +7,7 @@ use crate::config::credentials::Credentials;
 use crate::config::declare::settings;
 use crate::config::findings::Findings;
 use crate::config::path_settings::{self, PathSetting};
-use sensorctl_core::pattern::Pattern;
+use sensorctl_values::pattern::Pattern;
 
 /// The ports of MQTT without TLS and with it.
 const PORTS: [u16; 2] = [1883, 8883];

@@ -14,10 +14,10 @@ use crate::config::raw::RawNode;
 use crate::config::receivers::SendConfig;
 use crate::config::sources::SourceConfig;
 use crate::config::units::UnitRules;
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::params::Params;
-use sensorctl_core::roster::Welcome;
+use sensorctl_core::data::roster::Welcome;
+use sensorctl_core::interface::params::Params;
 use sensorctl_runtime::telemetry::LogFormat;
+use sensorctl_values::id::{NodeId, RegionId};
 
 /// The value of `node.data_dir` that keeps everything in memory.
 pub(crate) const IN_MEMORY: &str = ":memory:";

@@ -10,7 +10,7 @@ use crate::config::files::Destination;
 use crate::config::findings::Findings;
 use crate::config::path_settings::{self, PathKind, PathSetting};
 use crate::config::proxy;
-use sensorctl_core::pattern::Pattern;
+use sensorctl_values::pattern::Pattern;
 
 /// One output. After validation, all its paths are resolved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -17,7 +17,8 @@ use crate::config::receivers::SendConfig;
 use crate::config::sources::SourceConfig;
 use crate::config::tuning::{RawConsensus, RawGossip, RawHierarchy, RawHistory, RawLiveness, RawState};
 use crate::config::units::RawUnitRule;
-use sensorctl_core::ledger::document::PROTOCOL_VERSION;
+use sensorctl_core::data::ledger::document::PROTOCOL_VERSION;
+use sensorctl_core::interface::params::UplinkKind;
 
 /// A node's file.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -99,7 +100,7 @@ settings! {
         pub api_hosts: Vec<String> = Vec::new(),
         #[serde(skip_serializing_if = "String::is_empty")]
         pub public_url: String = String::new(),
-        pub uplink: RawUplink = RawUplink::Unmetered,
+        pub uplink: UplinkKind = UplinkKind::Unmetered,
         #[serde(skip_serializing_if = "Option::is_none")]
         pub direct_links: Option<bool> = None,
         pub data_dir: String = "data".into(),
@@ -107,8 +108,6 @@ settings! {
         pub protocol: [u32; 2] = [PROTOCOL_VERSION; 2],
     }
 }
-
-pub use sensorctl_core::params::UplinkKind as RawUplink;
 
 settings! {
     pub struct RawCluster {

@@ -15,8 +15,8 @@ use crate::config::findings::Findings;
 use crate::config::hours::{Hours, first_gap};
 use crate::config::path_settings::{self, PathKind, PathSetting};
 use crate::config::proxy;
-use crate::formats::body_template;
-use sensorctl_core::alarm::rule::NAME_BYTES_MAX;
+use sensorctl_core::data::alarm::rule::NAME_BYTES_MAX;
+use sensorctl_formats::body_template;
 
 /// What `config show` prints in place of a secret.
 const HIDDEN: &str = "(hidden)";

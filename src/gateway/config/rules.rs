@@ -9,16 +9,16 @@ use std::path::Path;
 
 use serde_json::{Map, Value};
 
-use crate::api::kinds::ChangeKind;
 use crate::config::alarms::RawAlarm;
 use crate::config::error::{self, ConfigError};
 use crate::config::findings::Findings;
 use crate::config::parse::SettingsFile;
 use crate::config::raw::RawNode;
 use crate::config::{fusion, text, value_limit};
-use sensorctl_core::id::RegionId;
-use sensorctl_core::ledger::rules::{ALARM, ByName, Table};
-use sensorctl_core::time::Wall;
+use sensorctl_api::kinds::ChangeKind;
+use sensorctl_core::data::ledger::rules::{ALARM, ByName, Table};
+use sensorctl_values::id::RegionId;
+use sensorctl_values::time::Wall;
 
 /// Maximum size of a text of rules.
 pub(crate) const TEXT_BYTES_MAX: usize = 16 << 20;

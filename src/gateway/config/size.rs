@@ -5,7 +5,7 @@ use std::fmt;
 use serde::Deserializer;
 use serde::de::{self, Unexpected, Visitor};
 
-use sensorctl_core::fusion::units::Conversion;
+use sensorctl_fusion::units::Conversion;
 
 /// Reads a size, in bytes.
 pub(super) fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {

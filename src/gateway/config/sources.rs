@@ -21,10 +21,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::mqtt::Broker;
 use crate::config::path_settings::PathSetting;
-use crate::formats::text::Encoding;
 use modbus::ModbusSource;
 use opcua::OpcuaSource;
 use scrape::ScrapeSource;
+use sensorctl_formats::text::Encoding;
 
 pub use http::HttpSource;
 pub(crate) use http::WebSettings;

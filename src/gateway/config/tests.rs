@@ -2,8 +2,8 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 
 use super::locator::Locator;
 use super::*;
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::params::{LivenessParams, Params};
+use sensorctl_core::interface::params::{LivenessParams, Params};
+use sensorctl_values::id::{NodeId, RegionId};
 
 fn error(text: &str) -> String {
     NodeConfig::parse(text, "node.toml", &Overrides::default()).map(|_| ()).unwrap_err().to_string()
@@ -309,14 +309,14 @@ fn large_local_clusters_have_lower_rates_and_few_bootstrap_peers() {
     };
     let (voter, one) = (node(&many, 450), node(&many, 455));
     assert_eq!((voter.params.bootstrap.len(), one.params.bootstrap.len(), one.sources.len()), (89, 10, 1));
-    assert_eq!(one.params.scope, sensorctl_core::state::entry::Scope::Region);
+    assert_eq!(one.params.scope, sensorctl_core::data::state::entry::Scope::Region);
     assert_eq!(one.params.liveness.silence_max, 9 * LivenessParams::default().silence_max, "as many times as crowds");
     let intervals = [one.params.consensus.checkpoint_interval, one.params.top.checkpoint_interval];
     assert_eq!(intervals.map(|interval| interval.as_secs()), [45, 90]);
     let few = node(&ClusterConfig::regions("few", &names[..3], 3), 0);
     assert_eq!((few.params.bootstrap.len(), few.sources.len()), (8, 2));
     assert_eq!(few.params.liveness, LivenessParams::default());
-    assert_eq!(few.params.scope, sensorctl_core::state::entry::Scope::Global);
+    assert_eq!(few.params.scope, sensorctl_core::data::state::entry::Scope::Global);
 }
 
 /// The warnings for the file called `name` in `folder`.

@@ -122,7 +122,7 @@ pub(super) fn masked(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::Hash;
+    use sensorctl_values::id::Hash;
 
     fn token(kind: Kind) -> String {
         Token::new(kind, &Hash::of(b"key"), ["127.0.0.1:7401".into()]).to_string()

@@ -5,13 +5,13 @@ use std::time::Duration;
 use crate::config::declare::{Ranges, outside, settings};
 use crate::config::duration::Span;
 use crate::config::findings::Findings;
-use sensorctl_core::archive::PRUNED_AFTER;
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::params::{
+use sensorctl_core::cluster::archive::PRUNED_AFTER;
+use sensorctl_core::data::state::entry::Scope;
+use sensorctl_core::interface::params::{
     ConsensusParams, GossipParams, LivenessParams, Params, TOP_ELECTION_TIMEOUT_MAX, UplinkParams, election_spread,
 };
-use sensorctl_core::state::entry::Scope;
 use sensorctl_runtime::history;
+use sensorctl_values::id::{NodeId, RegionId};
 
 /// Declares a section whose settings are the core's parameters of the same names, and have their defaults.
 macro_rules! parameters {

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::config::findings::Findings;
-use sensorctl_core::id::Channel;
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::reading::{Reading, UNIT_BYTES_MAX};
+use sensorctl_values::id::Channel;
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::reading::{Reading, UNIT_BYTES_MAX};
 
 /// A `[[units]]` table before validation.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -77,7 +77,7 @@ pub(super) fn check(units: &[RawUnitRule], f: &mut Findings<'_>) -> UnitRules {
 mod tests {
     use super::*;
     use crate::config::raw::RawNode;
-    use sensorctl_core::time::Wall;
+    use sensorctl_values::time::Wall;
 
     fn checked(text: &str) -> (UnitRules, Vec<String>) {
         let units = toml::from_str::<RawNode>(text).unwrap().units;

@@ -12,7 +12,7 @@ use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
 use crate::config::credentials::SecretError;
 use crate::config::sources::WebSettings;
 use crate::connect::http;
-use crate::text::{cause, chain};
+use sensorctl_api::text::{cause, chain};
 
 /// Longest page, in bytes.
 const PAGE_BYTES_MAX: usize = 16 << 20;

@@ -8,8 +8,8 @@ use reqwest::redirect::Policy;
 use reqwest::{Client, Proxy, Url};
 use rustls::RootCertStore;
 
-use crate::text::chain;
 use crate::tls::{ca_file, verifier};
+use sensorctl_api::text::chain;
 
 /// The scheme of URLs that use TLS.
 const SECURE: &str = "https:";

@@ -24,9 +24,9 @@ use tokio_modbus::{Error, ProtocolError, Request, Response};
 use tokio_serial::{SerialStream, StopBits};
 
 use crate::config::sources::modbus::{Framing, Parity};
-use crate::formats::registers::Table;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_formats::registers::Table;
 use sensorctl_runtime::entropy;
+use sensorctl_values::vec_map::VecMap;
 
 use rtu_line::{Header, RECEIVED_BYTES_MAX, RtuLine};
 

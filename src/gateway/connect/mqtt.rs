@@ -19,9 +19,9 @@ use tokio::time::timeout;
 
 use crate::config::credentials::{SecretError, SecretFormat};
 use crate::config::mqtt::Broker;
-use crate::text::{cause, chain};
 use crate::tls::ca_file::{TrustError, explain};
 use crate::tls::verifier::client_config;
+use sensorctl_api::text::{cause, chain};
 use sensorctl_runtime::task;
 
 pub(crate) use subscriber::{Incoming, Receipt, Subscriber};

@@ -20,9 +20,9 @@ use tokio::time::timeout;
 use tracing::instrument::WithSubscriber as _;
 use tracing::subscriber::NoSubscriber;
 
-use sensorctl_core::reading::Quality;
-use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
+use sensorctl_values::reading::Quality;
+use sensorctl_values::time::Wall;
 
 /// Timeouts for connecting and for requests.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -11,9 +11,9 @@ use parquet::file::properties::WriterProperties;
 use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
 use parquet::schema::parser::parse_message_type;
 
-use sensorctl_core::reading::Quality;
-use sensorctl_core::series::{Sample, Series, Source};
-use sensorctl_core::time::Wall;
+use sensorctl_series::{Sample, Series, Source};
+use sensorctl_values::reading::Quality;
+use sensorctl_values::time::Wall;
 
 /// Users' queries depend on these column names: never rename them, and append new columns.
 const SCHEMA: &str = "message reading {

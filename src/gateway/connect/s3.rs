@@ -16,7 +16,7 @@ use crate::config::outputs::OutputConfig;
 use crate::connect::http::{self, ClientError};
 use crate::connect::login::Login;
 use crate::tls::ca_file::explain;
-use sensorctl_core::time::Wall;
+use sensorctl_values::time::Wall;
 
 /// The region that most services without regions accept.
 const REGION: &str = "us-east-1";

@@ -3,9 +3,9 @@
 use std::io;
 use std::path::Path;
 
-use crate::api::events::Event;
 use crate::events::log::{EVENTS_MAX, Log};
 use crate::events::merge::{Occurrences, merge};
+use sensorctl_api::events::Event;
 
 /// The record in these lists, each under a name of its own: each occurrence once, oldest first, and no more than a
 /// gateway keeps.
@@ -43,8 +43,8 @@ pub fn restore(dir: &Path, record: &[Event]) -> io::Result<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::rfc3339;
-    use sensorctl_core::time::Wall;
+    use sensorctl_api::rfc3339;
+    use sensorctl_values::time::Wall;
 
     /// Alarm `number` rings at this second.
     fn ringing(number: usize, second: u64) -> Event {

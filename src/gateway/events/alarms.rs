@@ -5,14 +5,13 @@
 use std::collections::BTreeMap;
 
 use crate::alarms::{Names, sentence};
-use crate::api::Time;
-use crate::api::events::Event;
-use crate::api::kinds::{EventKind, EventLevel};
-use crate::api::rfc3339;
-use sensorctl_core::alarm::about::Cause;
-use sensorctl_core::alarm::state::{Alarm, Alarms, State};
-use sensorctl_core::spelling::written;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_api::events::Event;
+use sensorctl_api::kinds::{EventKind, EventLevel};
+use sensorctl_api::{Time, rfc3339};
+use sensorctl_core::data::alarm::about::Cause;
+use sensorctl_core::data::alarm::state::{Alarm, Alarms, State};
+use sensorctl_values::spelling::written;
+use sensorctl_values::vec_map::VecMap;
 
 /// What the log has of each alarm, by its number.
 #[derive(Debug, Default)]
@@ -204,8 +203,8 @@ fn firing_event(id: &str, region: &str, alarm: &Alarm, names: &Names) -> Event {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::alarm::about::{About, Observation};
-    use sensorctl_core::time::Wall;
+    use sensorctl_core::data::alarm::about::{About, Observation};
+    use sensorctl_values::time::Wall;
 
     fn alarm(state: State, seen: bool) -> Alarms {
         let alarm = Alarm {

@@ -9,17 +9,16 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
-use crate::api::Time;
-use crate::api::events::Event;
-use crate::api::kinds::{EventKind, EventLevel, TokenRight};
-use crate::api::rfc3339;
 use crate::events::Events;
 use crate::events::log::EVENTS_MAX;
-use sensorctl_core::id::{Hash, NodeId};
-use sensorctl_core::ledger::rules::RuleSet;
-use sensorctl_core::roster::{Action, Closed, Grant, Line, Role, Roster, RosterNote, Setting};
-use sensorctl_core::time::Wall;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_api::events::Event;
+use sensorctl_api::kinds::{EventKind, EventLevel, TokenRight};
+use sensorctl_api::{Time, rfc3339};
+use sensorctl_core::data::ledger::rules::RuleSet;
+use sensorctl_core::data::roster::{Action, Closed, Grant, Line, Role, Roster, RosterNote, Setting};
+use sensorctl_values::id::{Hash, NodeId};
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecMap;
 
 /// How long to wait for the actor who closed or opened the cluster, which is recorded after the change itself.
 const ACTOR_TIMEOUT: Duration = Duration::from_secs(2);

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use sensorctl_core::alarm::state::Alarms;
-use sensorctl_core::id::Hash;
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::alarm::state::Alarms;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_values::id::Hash;
+use sensorctl_values::time::Wall;
 
 /// How far before the newest checkpoint others are read. A gateway that was away for longer leaves those to its peers.
 const LOOKBACK: Duration = Duration::from_secs(60);
@@ -72,8 +72,8 @@ impl CheckpointCursor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::hlc::Hlc;
-    use sensorctl_core::id::{Index, NodeId, RegionId, StoreId, Voter};
+    use sensorctl_core::data::hlc::Hlc;
+    use sensorctl_values::id::{Index, NodeId, RegionId, StoreId, Voter};
 
     /// A ledger with a checkpoint each second, whose last alarm number is its index.
     fn ledger(length: u64) -> Vec<Document> {

@@ -9,11 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::api::events::Event;
-use crate::api::kinds::{EventKind, EventLevel};
-use crate::text::duration;
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::time::{Mono, Wall};
+use sensorctl_api::events::Event;
+use sensorctl_api::kinds::{EventKind, EventLevel};
+use sensorctl_api::text::duration;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::time::{Mono, Wall};
 
 /// Time for a covered condition to clear once its cause is gone.
 const GRACE: Duration = Duration::from_secs(30);

@@ -8,13 +8,13 @@ use std::path::Path;
 
 use tracing::warn;
 
-use crate::api::events::Event;
-use crate::api::kinds::{EventKind, EventLevel};
 use crate::events::conditions::{standing, stopped};
 use crate::events::{Events, log};
 use crate::file_times::{last_written, wall};
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::time::Wall;
+use sensorctl_api::events::Event;
+use sensorctl_api::kinds::{EventKind, EventLevel};
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::time::Wall;
 
 /// An empty file in the data directory, from a gateway's start until its orderly stop.
 const MARKER: &str = "running";

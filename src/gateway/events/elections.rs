@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::api::events::Event;
-use crate::api::kinds::{EventKind, EventLevel};
-use crate::api::rfc3339;
-use sensorctl_core::id::{GroupId, NodeId, RegionId, Term};
-use sensorctl_core::notice::Notice;
-use sensorctl_core::time::Wall;
-use sensorctl_core::view::View;
+use sensorctl_api::events::Event;
+use sensorctl_api::kinds::{EventKind, EventLevel};
+use sensorctl_api::rfc3339;
+use sensorctl_core::interface::notice::Notice;
+use sensorctl_core::interface::view::View;
+use sensorctl_values::id::{GroupId, NodeId, RegionId, Term};
+use sensorctl_values::time::Wall;
 
 /// What `sensorctl events` lists by default.
 const LISTED_FOR: Duration = Duration::from_secs(7 * 24 * 3600);

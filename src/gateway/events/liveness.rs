@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::api::events::Event;
-use crate::api::kinds::EventKind;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::notice::Notice;
-use sensorctl_core::time::Wall;
-use sensorctl_core::view::{Liveness, View};
+use sensorctl_api::events::Event;
+use sensorctl_api::kinds::EventKind;
+use sensorctl_core::interface::notice::Notice;
+use sensorctl_core::interface::view::{Liveness, View};
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Wall;
 
 /// An event that is reported later than this keeps the time of its report, or `events --watch` would miss it.
 const BACKDATED_MAX: Duration = Duration::from_secs(60);

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use tracing::warn;
 
-use crate::api::events::Event;
+use sensorctl_api::events::Event;
 use sensorctl_runtime::file;
 
 pub(super) const FILE: &str = "events.jsonl";

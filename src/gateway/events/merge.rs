@@ -5,11 +5,11 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use crate::api::events::Event;
-use crate::api::kinds::EventKind;
 use crate::events::audit::without_actor;
 use crate::events::conditions::{end_of, implied_start, set_duration, set_duration_since, start_of_outage};
-use sensorctl_core::time::Wall;
+use sensorctl_api::events::Event;
+use sensorctl_api::kinds::EventKind;
+use sensorctl_values::time::Wall;
 
 /// Gateways that run report the same condition within this time.
 const SPREAD_MAX: Duration = Duration::from_secs(120);
@@ -212,7 +212,7 @@ fn topic(event: &Event) -> Topic {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::rfc3339;
+    use sensorctl_api::rfc3339;
 
     /// An event from `SECOND KIND SUBJECT [TERM]`. The subject is an alarm's id or a gateway.
     fn event(words: &str) -> Event {

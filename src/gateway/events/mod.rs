@@ -20,9 +20,9 @@ mod watch;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::api::events::Event;
-use crate::api::rfc3339;
-use sensorctl_core::time::Wall;
+use sensorctl_api::events::Event;
+use sensorctl_api::rfc3339;
+use sensorctl_values::time::Wall;
 
 use log::Log;
 use parking_lot::Mutex;

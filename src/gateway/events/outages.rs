@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::api::events::Event;
-use crate::api::kinds::EventKind;
 use crate::events::conditions::end_of;
-use sensorctl_core::time::Wall;
+use sensorctl_api::events::Event;
+use sensorctl_api::kinds::EventKind;
+use sensorctl_values::time::Wall;
 
 /// The end of an outage that still lasts.
 const NEVER: Wall = Wall::from_millis(u64::MAX);
@@ -257,7 +257,7 @@ impl Party<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::rfc3339;
+    use sensorctl_api::rfc3339;
 
     /// A witness that has lost these subjects from one second to another. A region's name is one letter, which the
     /// names of its gateways begin with; `s` and `t` are sites. `-` stands for the loss of the leader.

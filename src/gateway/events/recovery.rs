@@ -4,16 +4,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::events::Event;
-use crate::api::kinds::EventKind;
 use crate::events::conditions::Outcome;
 use crate::fusion::EstimateView;
 use crate::status::rooms::is_automatic;
-use sensorctl_core::fusion::estimate::{Contribution, Status};
-use sensorctl_core::fusion::rejection::Rejection;
-use sensorctl_core::roster::Roster;
-use sensorctl_core::spelling::written;
-use sensorctl_core::view::{Liveness, View};
+use sensorctl_api::events::Event;
+use sensorctl_api::kinds::EventKind;
+use sensorctl_core::data::roster::Roster;
+use sensorctl_core::interface::view::{Liveness, View};
+use sensorctl_fusion::estimate::{Contribution, Status};
+use sensorctl_fusion::rejection::Rejection;
+use sensorctl_values::spelling::written;
 
 /// What a gateway sees now.
 pub(super) struct Evidence<'a> {

@@ -8,8 +8,6 @@ use std::time::Duration;
 use tokio::time::MissedTickBehavior;
 
 use crate::alarms::Names;
-use crate::api::events::Event;
-use crate::api::kinds::{EventKind, EventLevel, RegionState};
 use crate::events::alarms::AlarmEvents;
 use crate::events::checkpoints::CheckpointCursor;
 use crate::events::conditions::{Condition, Debouncer, stopped};
@@ -22,17 +20,19 @@ use crate::offload::offload;
 use crate::status::reasons::stale_after;
 use crate::status::regions::region_state;
 use crate::status::rooms::{by_region, candidates, is_automatic};
-use sensorctl_core::fusion::estimate::{Contribution, Status};
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::fusion::rejection::Rejection;
-use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_api::events::Event;
+use sensorctl_api::kinds::{EventKind, EventLevel, RegionState};
+use sensorctl_core::interface::notice::Notice;
+use sensorctl_core::interface::view::{Liveness, View};
 use sensorctl_core::node::Node;
-use sensorctl_core::notice::Notice;
-use sensorctl_core::spelling::written;
-use sensorctl_core::time::{Now, Wall};
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_core::view::{Liveness, View};
+use sensorctl_fusion::estimate::{Contribution, Status};
+use sensorctl_fusion::params::Rules;
+use sensorctl_fusion::rejection::Rejection;
 use sensorctl_runtime::runner::NodeHandle;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::spelling::written;
+use sensorctl_values::time::{Now, Wall};
+use sensorctl_values::vec_map::VecSet;
 
 /// The polling interval.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -211,7 +211,7 @@ fn of_deletions(node: &NodeHandle) -> Option<Event> {
     if !node.history().take_has_deleted() {
         return None;
     }
-    let since = crate::api::rfc3339(node.history().usage().earliest?);
+    let since = sensorctl_api::rfc3339(node.history().usage().earliest?);
     let name = &node.params().node;
     let text = format!("the history of {name} is full and has deleted old data; it has all readings since {since}");
     Some(Event {

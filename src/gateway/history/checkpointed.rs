@@ -10,11 +10,11 @@ use std::{fs, io};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 
-use sensorctl_core::coverage::Checkpointed;
-use sensorctl_core::id::{ClusterId, GroupId, Index, RegionId};
-use sensorctl_core::roster::AcceptedLoss;
+use sensorctl_core::data::roster::AcceptedLoss;
+use sensorctl_core::services::coverage::Checkpointed;
 use sensorctl_runtime::file;
 use sensorctl_runtime::storage::{ReadError, Storage};
+use sensorctl_values::id::{ClusterId, GroupId, Index, RegionId};
 
 const FILE: &str = "history-checkpointed.json";
 /// The file is written after this many documents.

@@ -4,12 +4,12 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::api::history_page::PageRow;
 use crate::history::local::{HistoryRequest, Rows};
 use crate::spans::Spans;
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::series::Source;
-use sensorctl_core::time::Wall;
+use sensorctl_api::history_page::PageRow;
+use sensorctl_series::Source;
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::time::Wall;
 
 /// Answers queries of the history.
 pub(crate) trait PageSource: Send {

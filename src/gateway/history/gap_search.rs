@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::api::Time;
-use crate::api::history_page::PageRow;
 use crate::history::cursor::{Cursor, PageSource};
 use crate::history::gaps::Gaps;
 use crate::history::local::Rows;
 use crate::history::members::Members;
 use crate::spans::Spans;
-use sensorctl_core::fusion::partial::Sensor;
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::series::Span;
-use sensorctl_core::time::Wall;
+use sensorctl_api::Time;
+use sensorctl_api::history_page::PageRow;
+use sensorctl_fusion::partial::Sensor;
+use sensorctl_series::Span;
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::time::Wall;
 
 /// A sensor that has had a reading within this time before a period is expected to have more.
 pub(super) const LOOKBACK: Duration = Duration::from_secs(62 * 24 * 3600);

@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::api::Time;
-use crate::api::backtest::Gap;
-use crate::api::history_page::PageRow;
-use crate::api::rfc3339;
 use crate::history::spacing::IN_A_ROW;
 use crate::spans::Spans;
-use sensorctl_core::fusion::partial::Sensor;
-use sensorctl_core::time::Wall;
+use sensorctl_api::backtest::Gap;
+use sensorctl_api::history_page::PageRow;
+use sensorctl_api::{Time, rfc3339};
+use sensorctl_fusion::partial::Sensor;
+use sensorctl_values::time::Wall;
 
 /// Single readings do not say how long they hold, so only a longer pause between them is a gap.
 const PAUSE_MAX: Duration = Duration::from_secs(24 * 3600);

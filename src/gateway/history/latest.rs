@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::api::history_page::PageRow;
 use crate::history::Record;
 use crate::history::cursor::{Cursor, PageSource};
 use crate::history::gap_search::one_span;
 use crate::history::sensors::Sensors;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::fusion::partial::Sensor;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::reading::{Quality, Reading};
-use sensorctl_core::time::Wall;
+use sensorctl_api::history_page::PageRow;
+use sensorctl_fusion::params::Rules;
+use sensorctl_fusion::partial::Sensor;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::time::Wall;
 
 const PAGE_ROWS: usize = 20_000;
 /// A summary has the quality of all its readings, so short times are read first.

@@ -8,16 +8,16 @@ mod summaries;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::api::history_page::PageRow;
 use crate::history::rows::{ReadingRows, stored_row};
 use crate::spans::Spans;
-use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_core::message::history::HistoryReturn;
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::series::{self, Due, Kind, Profile, Row, Sample, Series, Source, Span, Table};
-use sensorctl_core::time::Wall;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_api::history_page::PageRow;
+use sensorctl_core::interface::message::history::HistoryReturn;
 use sensorctl_runtime::history::{ChannelSearch, History, SeriesFilter, SummaryQuery, Unsealed, part_records};
+use sensorctl_series::{Due, Kind, Profile, Row, Sample, Series, Source, Span, Table};
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecMap;
 
 const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;
@@ -54,7 +54,7 @@ pub(crate) fn read(
 ) -> (Rows, Option<Wall>) {
     let wanted = |node: &NodeId, channel: &Channel| {
         !channel.is_system()
-            && !channel.as_str().starts_with(sensorctl_core::pattern::LOAD_PREFIX)
+            && !channel.as_str().starts_with(sensorctl_values::pattern::LOAD_PREFIX)
             && request.pattern.matches(&region(node), node.as_str(), &channel.written())
             && (request.unneeded.is_empty() || !request.unneeded.contains(&(node.clone(), channel.clone())))
     };
@@ -193,7 +193,7 @@ impl Reader<'_> {
                 self.store.rows(time, &SummaryQuery { wanted: &wanted, recent, channels: self.live_channels })
             {
                 let (Some(stored), Some(profile)) = (hours.get_mut(&source), profiles.get(&source)) else { continue };
-                for hour in series::coarser_by(&minutes, Span::Hour, **profile) {
+                for hour in sensorctl_series::coarser_by(&minutes, Span::Hour, **profile) {
                     if let Ok(at) = stored.binary_search_by_key(&hour.from, |row| row.from)
                         && stored[at].samples() == hour.samples()
                     {

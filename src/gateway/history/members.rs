@@ -5,20 +5,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::api::history_page::PageRow;
-use crate::api::model::{HistoryRow, Outage};
-use crate::api::rfc3339;
 use crate::fusion::EstimateFilter;
 use crate::history::gaps::Gaps;
 use crate::history::sensors::Sensors;
 use crate::membership::regions::Regions;
-use sensorctl_core::fusion::estimate::Subject;
-use sensorctl_core::fusion::groups::{Groups, is_meant};
-use sensorctl_core::fusion::params::{GroupRule, Rules};
-use sensorctl_core::fusion::partial::Sensor;
-use sensorctl_core::id::RegionId;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::spelling::written;
+use sensorctl_api::history_page::PageRow;
+use sensorctl_api::model::{HistoryRow, Outage};
+use sensorctl_api::rfc3339;
+use sensorctl_fusion::estimate::Subject;
+use sensorctl_fusion::groups::{Groups, is_meant};
+use sensorctl_fusion::params::{GroupRule, Rules};
+use sensorctl_fusion::partial::Sensor;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::spelling::written;
 
 /// The members of the wanted estimates, as far as their rows have been seen.
 pub(crate) struct Members<'a> {
@@ -160,10 +160,10 @@ fn may_measure(rule: &GroupRule, wanted: &str) -> bool {
 mod tests {
     use super::*;
     use crate::spans::Spans;
-    use sensorctl_core::fusion::params::FusionParams;
-    use sensorctl_core::id::Channel;
-    use sensorctl_core::pattern::Pattern;
-    use sensorctl_core::time::Wall;
+    use sensorctl_fusion::params::FusionParams;
+    use sensorctl_values::id::Channel;
+    use sensorctl_values::pattern::Pattern;
+    use sensorctl_values::time::Wall;
 
     #[test]
     fn the_readings_of_one_region_hide_no_gap_of_another() {

@@ -6,11 +6,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::api::history_page::PageRow;
-use crate::api::model::HistoryRow;
 use crate::history::local::{HistoryRequest, Rows};
 use crate::history::rows::stored_length;
-use sensorctl_core::time::Wall;
+use sensorctl_api::history_page::PageRow;
+use sensorctl_api::model::HistoryRow;
+use sensorctl_values::time::Wall;
 
 /// The limit of a request is raised this far to get all readings of a mean's span into one page.
 const LIMIT_MAX: usize = 100_000;
@@ -137,7 +137,7 @@ fn readings_in(row: &HistoryRow) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::pattern::Pattern;
+    use sensorctl_values::pattern::Pattern;
 
     fn at(second: u64) -> Wall {
         Wall::from_millis(second * 1000)

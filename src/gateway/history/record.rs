@@ -1,19 +1,19 @@
 //! A row of the history in the types of the core. This is the one place that turns rows back into readings.
 
-use crate::api::Time;
-use crate::api::history_page::PageRow;
-use crate::api::kinds::SummaryKind;
-use crate::api::model::HistoryRow;
-use crate::formats::parse_quality;
-use sensorctl_core::fusion::estimate::negligible_shift;
-use sensorctl_core::fusion::partial::Sensor;
-use sensorctl_core::id::{Channel, NodeId, RegionId};
-use sensorctl_core::reading::fault::Fault;
-use sensorctl_core::reading::note::Note;
-use sensorctl_core::reading::{Quality, Reading};
-use sensorctl_core::series::Quantity;
-use sensorctl_core::state::entry::Key;
-use sensorctl_core::time::Wall;
+use sensorctl_api::Time;
+use sensorctl_api::history_page::PageRow;
+use sensorctl_api::kinds::SummaryKind;
+use sensorctl_api::model::HistoryRow;
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_formats::parse_quality;
+use sensorctl_fusion::estimate::negligible_shift;
+use sensorctl_fusion::partial::Sensor;
+use sensorctl_series::Quantity;
+use sensorctl_values::id::{Channel, NodeId, RegionId};
+use sensorctl_values::reading::fault::Fault;
+use sensorctl_values::reading::note::Note;
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::time::Wall;
 
 /// A reading, or the summary of a span.
 #[derive(Clone, Debug)]

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::history::Record;
-use sensorctl_core::fusion::derived::Operation;
-use sensorctl_core::fusion::estimate::Estimate;
-use sensorctl_core::fusion::groups::{GroupKey, Groups};
-use sensorctl_core::fusion::kind::Kind;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::fusion::partial::Sensor;
-use sensorctl_core::fusion::units::Conversion;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::time::Wall;
+use sensorctl_fusion::derived::Operation;
+use sensorctl_fusion::estimate::Estimate;
+use sensorctl_fusion::groups::{GroupKey, Groups};
+use sensorctl_fusion::kind::Kind;
+use sensorctl_fusion::params::Rules;
+use sensorctl_fusion::partial::Sensor;
+use sensorctl_fusion::units::Conversion;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 /// The sensors as they were at some time.
 pub(crate) struct Replay {

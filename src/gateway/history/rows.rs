@@ -4,11 +4,11 @@ mod summary;
 
 use std::sync::Arc;
 
-use crate::api::history_page::PageRow;
-use crate::api::model::HistoryRow;
-use sensorctl_core::fusion::kind::Kind as Quantity;
-use sensorctl_core::reading::SeriesKind;
-use sensorctl_core::series::{KindOrigin, Profile, Sample, Source};
+use sensorctl_api::history_page::PageRow;
+use sensorctl_api::model::HistoryRow;
+use sensorctl_fusion::kind::Kind as Quantity;
+use sensorctl_series::{KindOrigin, Profile, Sample, Source};
+use sensorctl_values::reading::SeriesKind;
 
 pub(crate) use summary::stored_length;
 pub(super) use summary::{span_row, stored_row};

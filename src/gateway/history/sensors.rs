@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::history_page::PageRow;
 use crate::candidates::pattern_candidates;
 use crate::history::Record;
 use crate::membership::regions::Regions;
 use crate::names::{PASSES_MAX, covering_pattern};
-use sensorctl_core::fusion::partial::Sensor;
-use sensorctl_core::id::RegionId;
-use sensorctl_core::pattern::{LOAD_PREFIX, Pattern};
-use sensorctl_core::reading::Reading;
+use sensorctl_api::history_page::PageRow;
+use sensorctl_fusion::partial::Sensor;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
+use sensorctl_values::id::RegionId;
+use sensorctl_values::pattern::{LOAD_PREFIX, Pattern};
+use sensorctl_values::reading::Reading;
 
 #[derive(Default)]
 pub(crate) struct Sensors {
@@ -94,7 +94,7 @@ fn covering(patterns: &[String]) -> Pattern {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::time::Wall;
+    use sensorctl_values::time::Wall;
 
     #[test]
     fn devices_are_read_one_by_one_only_among_many_others() {

@@ -5,8 +5,8 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use sensorctl_core::series::{Profile, Row};
-use sensorctl_core::time::Wall;
+use sensorctl_series::{Profile, Row};
+use sensorctl_values::time::Wall;
 
 /// So many equal pauses in a row establish an interval, and as many others end it.
 pub(super) const IN_A_ROW: usize = 3;

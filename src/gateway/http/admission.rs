@@ -9,12 +9,12 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
 
-use crate::api::model::ApiErrorBody;
 use crate::http::auth::access::{Access, Caller, Connection};
 use crate::http::state::Api;
 use crate::http::tls::Tls;
 use crate::sensors::listener::{Admission, Peer, Stream};
-use sensorctl_core::roster::Role;
+use sensorctl_api::model::ApiErrorBody;
+use sensorctl_core::data::roster::Role;
 use sensorctl_runtime::clock::Clock;
 
 /// Longest refusal, in bytes.

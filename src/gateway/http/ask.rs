@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use crate::http::error::Failure;
 use crate::http::state::Api;
-use sensorctl_core::event::{Ack, Command, RefusedCommand, Reply};
-use sensorctl_core::hard_state::Position;
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::message::test_entry::Arrival;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::interface::event::{Ack, Command, RefusedCommand, Reply};
+use sensorctl_core::interface::hard_state::Position;
+use sensorctl_core::interface::message::test_entry::Arrival;
+use sensorctl_values::id::NodeId;
 
 /// Time that a busy node may take beyond a test entry's timeout.
 const TEST_ENTRY_MARGIN: Duration = Duration::from_secs(10);

@@ -8,11 +8,11 @@ use axum::http::{HeaderMap, StatusCode, header};
 use futures_util::{FutureExt, StreamExt};
 use hyper::body::Body as _;
 
-use crate::api::kinds::ErrorKind;
 use crate::config::rules;
 use crate::http::budget::{Budget, SHORT_BYTES_MAX};
 use crate::http::error::Failure;
-use sensorctl_core::roster::Role;
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_core::data::roster::Role;
 use sensorctl_runtime::task;
 
 /// Largest body of a request, in bytes.

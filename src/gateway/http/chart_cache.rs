@@ -7,10 +7,10 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Mutex as AsyncMutex;
 
 use crate::history::replay::Replay;
-use sensorctl_core::fusion::estimate::Subject;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::time::Mono;
+use sensorctl_fusion::estimate::Subject;
+use sensorctl_fusion::params::Rules;
 use sensorctl_runtime::guard::ResetOnPanic;
+use sensorctl_values::time::Mono;
 
 /// A chart point: an estimate's value, its lower and upper bounds, and the lowest and highest reading behind it.
 pub(super) type Point = [f64; 5];

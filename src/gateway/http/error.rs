@@ -5,11 +5,11 @@ use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use tokio::task::JoinError;
 
-use crate::api::kinds::{ErrorCause, ErrorKind};
-use crate::api::model::{ApiError, ApiErrorBody};
 use axum::http::header::RETRY_AFTER;
-use sensorctl_core::event::RefusedCommand;
-use sensorctl_core::roster::NotAdmitted;
+use sensorctl_api::kinds::{ErrorCause, ErrorKind};
+use sensorctl_api::model::{ApiError, ApiErrorBody};
+use sensorctl_core::data::roster::NotAdmitted;
+use sensorctl_core::interface::event::RefusedCommand;
 use sensorctl_runtime::guard::Panic;
 use sensorctl_runtime::runner::AskError;
 use sensorctl_runtime::storage::ReadError;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use sensorctl_core::time::Mono;
+use sensorctl_values::time::Mono;
 
 /// A problem that is over sooner is not listed.
 const BRIEF: Duration = Duration::from_secs(2);

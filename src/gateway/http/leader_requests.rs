@@ -9,13 +9,13 @@ use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
-use crate::api::endpoints;
-use crate::api::request::Request;
 use crate::http::error::{LEADER, NO_LEADER, NOT_BEGUN};
 use crate::http::remote::{self, SendError};
 use crate::http::state::Api;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::queries::PART_BYTES_MAX;
+use sensorctl_api::endpoints;
+use sensorctl_api::request::Request;
+use sensorctl_core::cluster::queries::PART_BYTES_MAX;
+use sensorctl_values::id::NodeId;
 
 /// How long another gateway may take. Some commands wait for five minutes, and a client that leaves ends the wait.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(330);
@@ -124,7 +124,7 @@ fn redirect_of(response: &Response) -> Option<NodeId> {
 mod tests {
     use super::*;
     use crate::http::error::Failure;
-    use sensorctl_core::event::RefusedCommand;
+    use sensorctl_core::interface::event::RefusedCommand;
 
     #[test]
     fn a_request_that_a_leader_may_have_carried_out_is_repeated_only_if_that_is_harmless() {

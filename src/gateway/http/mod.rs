@@ -1,7 +1,7 @@
 //! The HTTP API beside the peer port, which `sensorctl` itself uses.
 //!
 //! A request passes `server` (connections), `service`, `router` (access check and limits), and reaches its handler in
-//! `routes`. [`crate::api`] describes the JSON.
+//! `routes`. [`sensorctl_api`] describes the JSON.
 
 pub(crate) mod admission;
 pub mod auth;

@@ -8,12 +8,12 @@ use axum::http::Method;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::{Map, Value, json};
 
-use crate::api::endpoints;
-use crate::api::model::{ApiErrorBody, EstimateRow, ReadingRow};
-use crate::api::request::Request;
 use crate::http::signature::Operation;
-use sensorctl_core::roster::Role;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_api::endpoints;
+use sensorctl_api::model::{ApiErrorBody, EstimateRow, ReadingRow};
+use sensorctl_api::request::Request;
+use sensorctl_core::data::roster::Role;
+use sensorctl_values::vec_map::VecMap;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Where schemas stand in the description.
@@ -289,7 +289,7 @@ mod tests {
             of_path.as_object().unwrap().iter().map(move |(method, operation)| (format!("{method} {path}"), operation))
         });
         let operations: BTreeMap<String, &Value> = operations.collect();
-        assert_eq!(operations.len(), crate::api::endpoints::COUNT);
+        assert_eq!(operations.len(), sensorctl_api::endpoints::COUNT);
         for (name, operation) in &operations {
             assert_ne!(operation["summary"], "", "{name} has no summary");
             assert_eq!(operation.get("tags"), None, "tags would move the modules of generated clients");

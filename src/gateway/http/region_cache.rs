@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::api::alarms::{AlarmRow, ReportedAlarms};
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::time::Mono;
+use sensorctl_api::alarms::{AlarmRow, ReportedAlarms};
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::time::Mono;
 
 /// How often the charts of an open page read across a metered uplink. That costs more than many batches.
 const CHARTS_INTERVAL: Duration = Duration::from_secs(6 * 3600);

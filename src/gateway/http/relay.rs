@@ -6,15 +6,15 @@ use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
 
-use crate::api::kinds::ErrorKind;
-use crate::api::request;
 use crate::http::error::Failure;
 use crate::http::leader_requests::{self, TIMEOUT};
 use crate::http::remote;
 use crate::http::state::Api;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::queries::PART_BYTES_MAX;
-use sensorctl_core::roster::Role;
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_api::request;
+use sensorctl_core::cluster::queries::PART_BYTES_MAX;
+use sensorctl_core::data::roster::Role;
+use sensorctl_values::id::NodeId;
 
 const PREFIX: &str = "/via/";
 /// Maximum `/via/NAME` prefixes per path: a gateway in another region, then one that only that region knows.

@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use crate::http::state::Api;
-use sensorctl_core::event::Command;
-use sensorctl_core::id::NodeId;
+use sensorctl_core::interface::event::Command;
 use sensorctl_core::node::Node;
+use sensorctl_values::id::NodeId;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);

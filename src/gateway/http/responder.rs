@@ -19,12 +19,12 @@ use crate::http::error::{LEADER, NO_LEADER};
 use crate::http::remote::{UPLOAD, compress, decompress};
 use crate::http::service::ApiService;
 use crate::offload::offload;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::message::query::{Ask, Outcome, Part, Query};
-use sensorctl_core::queries::PART_BYTES_MAX;
-use sensorctl_core::roster::Role;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_core::cluster::queries::PART_BYTES_MAX;
+use sensorctl_core::data::roster::Role;
+use sensorctl_core::interface::message::query::{Ask, Outcome, Part, Query};
 use sensorctl_runtime::runner::NodeHandle;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::vec_map::VecMap;
 
 /// Requests of other gateways that are open at a time, watches included.
 const OPEN_MAX: usize = 256;

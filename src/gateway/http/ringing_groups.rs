@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 
-use crate::api::alarms::AlarmList;
-use sensorctl_core::alarm::state::State;
+use sensorctl_api::alarms::AlarmList;
+use sensorctl_core::data::alarm::state::State;
 use sensorctl_core::node::Node;
 
 /// The names of groups, by region.

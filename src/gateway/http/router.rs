@@ -10,8 +10,6 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
 use futures_util::FutureExt as _;
 
-use crate::api::endpoints;
-use crate::api::request::{self, Endpoint};
 use crate::http::auth::access::{Connection, OwnGatewayOnly};
 use crate::http::auth::revocation::Admitted;
 use crate::http::openapi::Route;
@@ -20,8 +18,10 @@ use crate::http::signature::Signature;
 use crate::http::state::Api;
 use crate::http::stream_limit::StreamLimit;
 use crate::http::{body, error, leader_requests, page, pattern_limit, stream_limit};
-use sensorctl_core::roster::Role;
-use sensorctl_core::spelling::encode;
+use sensorctl_api::endpoints;
+use sensorctl_api::request::{self, Endpoint};
+use sensorctl_core::data::roster::Role;
+use sensorctl_values::spelling::encode;
 
 /// Routes with the roles that they need. Only these become the API's router, and its description.
 #[derive(Default)]

@@ -18,8 +18,6 @@ use hyper::Request;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 
-use crate::api::model::PutReply;
-use crate::api::{endpoints, request};
 use crate::http::auth::access::Connection;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
@@ -28,6 +26,8 @@ use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
 use crate::http::{body, compress, relay};
 use crate::offload::offload;
+use sensorctl_api::model::PutReply;
+use sensorctl_api::{endpoints, request};
 use sensorctl_runtime::guard::Guard;
 
 /// Largest body that is parsed inline. Longer ones take a millisecond or more.

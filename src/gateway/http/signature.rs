@@ -11,9 +11,9 @@ use schemars::JsonSchema;
 use schemars::generate::SchemaGenerator;
 use serde_json::{Value, json};
 
-use crate::api::request::Raw;
 use crate::http::error::Failure;
 use crate::http::extract::{JsonBody, Query};
+use sensorctl_api::request::Raw;
 
 /// The OpenAPI description of a route, under construction.
 pub(super) struct Operation<'a> {

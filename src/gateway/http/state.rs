@@ -11,8 +11,6 @@ use axum::http::request;
 use axum::response::Response;
 use tokio::sync::Semaphore;
 
-use crate::api::alarms::AlarmList;
-use crate::api::overview::Overview;
 use crate::config::AccessConfig;
 use crate::events::{Audit, Events};
 use crate::fusion::Fuser;
@@ -36,7 +34,9 @@ use crate::offload::offload;
 use crate::reload::Tasks;
 use crate::status::health::{Health, SourcesStatus};
 use crate::tls::certificate::CertificateFile;
-use sensorctl_core::roster::Role;
+use sensorctl_api::alarms::AlarmList;
+use sensorctl_api::overview::Overview;
+use sensorctl_core::data::roster::Role;
 use sensorctl_runtime::access::Keyring;
 use sensorctl_runtime::runner::NodeHandle;
 

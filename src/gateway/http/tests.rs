@@ -5,16 +5,16 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::api::model::{Readings, Stopped};
-use crate::api::overview::Overview;
 use crate::http::openapi::Route;
 use crate::test_poll::until;
 use crate::testing::{Closed, closed};
 use crate::tls::by_key;
-use sensorctl_core::id::{Channel, Hash};
-use sensorctl_core::reading::Reading;
-use sensorctl_core::roster::Role;
+use sensorctl_api::model::{Readings, Stopped};
+use sensorctl_api::overview::Overview;
+use sensorctl_core::data::roster::Role;
 use sensorctl_runtime::access::{Kind, Token};
+use sensorctl_values::id::{Channel, Hash};
+use sensorctl_values::reading::Reading;
 
 impl Closed {
     /// A client that authenticates the gateway by key.

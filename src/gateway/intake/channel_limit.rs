@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::{RwLock, RwLockReadGuard};
 
-use crate::formats::Readings;
-use crate::text::counted;
-use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_api::text::counted;
+use sensorctl_core::data::state::entry::Key;
 use sensorctl_core::node::Node;
-use sensorctl_core::state::entry::Key;
+use sensorctl_formats::Readings;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
+use sensorctl_values::id::{Channel, NodeId};
 
 /// The status names the commonest prefix of this many refused channels.
 const RECENT_MAX: usize = 100;

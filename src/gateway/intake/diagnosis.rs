@@ -19,22 +19,21 @@ use crate::config::fusion::FusionConfig;
 use crate::fusion::Fuser;
 use crate::intake::diagnosis::store::{Saved, Store};
 use crate::offload::offload;
-use sensorctl_core::fusion::diagnosis::{
-    Baseline, Comparison, Diagnosis, Fault, Levels, Limits, Observation, SensorModel, Verdict,
-};
-use sensorctl_core::fusion::groups::quantity;
-use sensorctl_core::fusion::kind::Kind;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::fusion::partial;
-use sensorctl_core::id::Channel;
+use sensorctl_core::data::state::entry::Key;
 use sensorctl_core::node::Node;
-use sensorctl_core::reading::note::Note;
-use sensorctl_core::reading::{NOTE_BYTES_MAX, Quality, Reading};
-use sensorctl_core::state::entry::Key;
-use sensorctl_core::time::{Mono, Now, Wall};
+use sensorctl_fusion::diagnosis::{Baseline, Comparison, Diagnosis, Levels, Limits, Observation, SensorModel, Verdict};
+use sensorctl_fusion::groups::quantity;
+use sensorctl_fusion::kind::Kind;
+use sensorctl_fusion::params::Rules;
+use sensorctl_fusion::partial;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 use sensorctl_runtime::task;
 use sensorctl_runtime::telemetry::fusion::StandingFault;
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::fault::Fault;
+use sensorctl_values::reading::note::Note;
+use sensorctl_values::reading::{NOTE_BYTES_MAX, Quality, Reading};
+use sensorctl_values::time::{Mono, Now, Wall};
 
 /// Interval between peer comparisons. It is shortened if too few would fit into `drift_after`.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
@@ -597,16 +596,16 @@ fn mark_faulty(reading: &mut Reading, verdict: &Verdict) {
 mod tests {
     use super::*;
 
-    use sensorctl_core::event::{Ack, Command, Reply};
-    use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules};
-    use sensorctl_core::id::{NodeId, RegionId};
-    use sensorctl_core::params::Params;
-    use sensorctl_core::time::Wall;
+    use sensorctl_core::interface::event::{Ack, Command, Reply};
+    use sensorctl_core::interface::params::Params;
+    use sensorctl_fusion::params::{FusionParams, GroupRule, Rules};
     use sensorctl_runtime::clock::Clock;
     use sensorctl_runtime::runner;
     use sensorctl_runtime::runner::Start;
     use sensorctl_runtime::storage::Storage;
     use sensorctl_runtime::transport::{Listener, listen};
+    use sensorctl_values::id::{NodeId, RegionId};
+    use sensorctl_values::time::Wall;
 
     const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 

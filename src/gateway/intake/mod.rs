@@ -1,6 +1,6 @@
 //! The intake path of all readings: from sources, HTTP requests, streams and recordings.
 //!
-//! [`crate::formats`] parses them, [`recording`] reads recorded ones, [`diagnosis`] marks those of faulty sensors, and
+//! [`sensorctl_formats`] parses them, [`recording`] reads recorded ones, [`diagnosis`] marks those of faulty sensors, and
 //! [`Intake`] gives them to the node.
 
 pub(crate) mod channel_limit;
@@ -14,16 +14,16 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::formats::description::Identity;
-use crate::formats::{Readings, arrival};
 use crate::intake::channel_limit::{ChannelLimit, TooManyChannels};
 use crate::intake::diagnosis::Diagnoser;
-use sensorctl_core::event::{Ack, Command, Reply, Unconfirmed};
-use sensorctl_core::id::Channel;
-use sensorctl_core::time::{Mono, Wall};
+use sensorctl_core::interface::event::{Ack, Command, Reply, Unconfirmed};
+use sensorctl_formats::description::Identity;
+use sensorctl_formats::{Readings, arrival};
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 use sensorctl_runtime::task;
 use sensorctl_runtime::telemetry::fusion::StandingFault;
+use sensorctl_values::id::Channel;
+use sensorctl_values::time::{Mono, Wall};
 
 /// How long the last intake delay is reported if no more readings arrive.
 const DELAY_REPORTED_FOR: Duration = Duration::from_secs(60);
@@ -288,7 +288,7 @@ async fn is_persisted(node: &NodeHandle) -> Result<bool, AskError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::reading::Reading;
+    use sensorctl_values::reading::Reading;
 
     fn posted(device: Option<&str>, channel: &str) -> Option<Arc<str>> {
         let reading = Reading { device: device.map(Into::into), ..Reading::new(1.0, Wall::default()) };

@@ -10,12 +10,12 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
 use crate::config::sources::ReplaySource;
-use crate::formats::names::{Names, composed, part};
-use crate::formats::value::{NumberError, ParsedValue};
-use crate::formats::{table, value};
-use sensorctl_core::id::{Channel, NameError};
-use sensorctl_core::reading::{Quality, Reading, ReadingError};
-use sensorctl_core::time::Wall;
+use sensorctl_formats::names::{Names, composed, part};
+use sensorctl_formats::value::{NumberError, ParsedValue};
+use sensorctl_formats::{table, value};
+use sensorctl_values::id::{Channel, NameError};
+use sensorctl_values::reading::{Quality, Reading, ReadingError};
+use sensorctl_values::time::Wall;
 
 /// The columns that a recording needs.
 const COLUMNS: [&str; 4] = ["timestamp", "node", "sensor", "value"];

@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
-use sensorctl_core::time::CLOCKS_SET;
-use sensorctl_core::time::Wall;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::runner::NodeHandle;
+use sensorctl_values::time::{CLOCKS_SET, Wall};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Two readings of the same clock differ by less than this.

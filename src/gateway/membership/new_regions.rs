@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use tracing::info;
 
-use sensorctl_core::event::{Command, RefusedCommand, Reply};
-use sensorctl_core::id::{Hash, NodeId, RegionId};
+use sensorctl_core::data::roster::Grant;
+use sensorctl_core::interface::event::{Command, RefusedCommand, Reply};
+use sensorctl_core::interface::view::Liveness;
 use sensorctl_core::node::Node;
-use sensorctl_core::roster::Grant;
-use sensorctl_core::time::Now;
-use sensorctl_core::view::Liveness;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
+use sensorctl_values::id::{Hash, NodeId, RegionId};
+use sensorctl_values::time::Now;
 
 /// Interval for checking the roster for regions to add, recover or clean up.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

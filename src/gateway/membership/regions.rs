@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::data::state::entry::{Entry, Key};
+use sensorctl_core::data::system;
+use sensorctl_core::data::system::NodeInfo;
 use sensorctl_core::node::Node;
-use sensorctl_core::state::entry::{Entry, Key};
-use sensorctl_core::system;
-use sensorctl_core::system::NodeInfo;
+use sensorctl_values::id::{NodeId, RegionId};
 
 /// The regions of all gateways that have published theirs.
 #[derive(Clone, Debug, Default)]

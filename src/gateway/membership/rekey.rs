@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
-use sensorctl_core::event::{Command, Reply};
-use sensorctl_core::id::Hash;
-use sensorctl_core::roster::Roster;
+use sensorctl_core::data::roster::Roster;
+use sensorctl_core::interface::event::{Command, Reply};
 use sensorctl_runtime::access::{Identity, IdentityError, Keyring};
 use sensorctl_runtime::runner::NodeHandle;
+use sensorctl_values::id::Hash;
 
 /// Interval for polling for a link.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -71,9 +71,9 @@ pub(crate) async fn finish(node: NodeHandle, keyring: Arc<Keyring>, old: OldKey)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::NodeId;
-    use sensorctl_core::roster::{Assignment, Grant, Line};
-    use sensorctl_core::time::Wall;
+    use sensorctl_core::data::roster::{Assignment, Grant, Line};
+    use sensorctl_values::id::NodeId;
+    use sensorctl_values::time::Wall;
 
     #[test]
     fn an_interrupted_rekey_always_leaves_a_key_that_is_on_the_roster() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use sensorctl_core::time::Mono;
+use sensorctl_values::time::Mono;
 
 /// A turn that is not renewed ends after this time.
 pub const EXPIRES_AFTER: Duration = Duration::from_secs(6);

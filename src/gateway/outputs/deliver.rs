@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use crate::outputs::output::{Down, Outcome, Output, Refusal, Tally};
 use crate::outputs::points::{Labels, Point, PointKind};
-use sensorctl_core::time::Wall;
 use sensorctl_runtime::clock::Clock;
+use sensorctl_values::time::Wall;
 
 /// A server error may be transient. It is blamed on a point only after this many consecutive failed deliveries, and if
 /// the point fails this many times while other data is accepted in between.

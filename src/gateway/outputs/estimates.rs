@@ -8,18 +8,18 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::outputs::points::{Point, of_estimates};
-use sensorctl_core::archive::PRUNED_AFTER;
-use sensorctl_core::fusion::document::Fused;
-use sensorctl_core::fusion::estimate::Estimate;
-use sensorctl_core::fusion::groups::Groups;
-use sensorctl_core::fusion::params::{Rules, SensorRule};
-use sensorctl_core::hard_state::Position;
-use sensorctl_core::id::{GroupId, Index, RegionId};
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::state::entry::{Entry, Key, KeyedEntry};
-use sensorctl_core::time::Wall;
+use sensorctl_core::cluster::archive::PRUNED_AFTER;
+use sensorctl_core::data::fusion::document::Fused;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::data::state::entry::{Entry, Key, KeyedEntry};
+use sensorctl_core::interface::hard_state::Position;
+use sensorctl_fusion::estimate::Estimate;
+use sensorctl_fusion::groups::Groups;
+use sensorctl_fusion::params::{Rules, SensorRule};
 use sensorctl_runtime::runner::NodeHandle;
 use sensorctl_runtime::storage::ReadError;
+use sensorctl_values::id::{GroupId, Index, RegionId};
+use sensorctl_values::time::Wall;
 
 /// Limits on the points and checkpoints in a batch, unless it is for a file. No checkpoint is added once either is
 /// reached.

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use serde_json::{Map, Value, json};
 
 use crate::outputs::published::REFRESH_INTERVAL;
-use sensorctl_core::fusion::kind::Kind;
-use sensorctl_core::id::Hash;
-use sensorctl_core::reading::Meaning;
+use sensorctl_fusion::kind::Kind;
+use sensorctl_values::id::Hash;
+use sensorctl_values::reading::Meaning;
 
 /// Maximum number of gateways in an entity's availability list. More than these rarely fail at once.
 const GATEWAYS_MAX: usize = 10;

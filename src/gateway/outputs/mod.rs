@@ -1,7 +1,7 @@
 //! Outputs: the databases, servers and files that get the cluster's values, with one file for each kind.
 //!
 //! An MQTT broker gets current values, and decides who sends ([`sender`]). All others get the estimates of committed checkpoints
-//! and the readings of the history. [`sensorctl_core::delivery`] says who sends what, [`run`] is the task that does it, each
+//! and the readings of the history. [`sensorctl_core::services::delivery`] says who sends what, [`run`] is the task that does it, each
 //! kind classifies its answers as an [`output::Outcome`], and [`deliver`] acts on that.
 
 mod points;
@@ -36,17 +36,17 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use crate::api::outputs::{OutputState, OutputStatus, Resend, ResendRequest};
 use crate::config::credentials::SecretFormat;
 use crate::config::mqtt::MqttConfig;
 use crate::config::outputs::{MQTT_NAME, OutputConfig, OutputKind, names};
 use crate::fusion::Fuser;
 use crate::offload::offload;
-use sensorctl_core::delivery;
-use sensorctl_core::id::{Channel, Hash};
-use sensorctl_core::system::OutputSettings;
+use sensorctl_api::outputs::{OutputState, OutputStatus, Resend, ResendRequest};
+use sensorctl_core::data::system::OutputSettings;
+use sensorctl_core::services::delivery;
 use sensorctl_runtime::runner::NodeHandle;
 use sensorctl_runtime::task;
+use sensorctl_values::id::{Channel, Hash};
 
 use influx::Influx;
 use monitor::Monitor;

@@ -6,14 +6,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tracing::warn;
 
-use crate::api::outputs::{OutputState, OutputStatus};
-use crate::api::problem::{self, Code};
-use crate::api::rfc3339;
 use crate::outputs::output::Tally;
 use crate::status::problems::Problems;
-use crate::text::duration;
-use sensorctl_core::time::{Mono, Wall};
+use sensorctl_api::outputs::{OutputState, OutputStatus};
+use sensorctl_api::problem::{self, Code};
+use sensorctl_api::rfc3339;
+use sensorctl_api::text::duration;
 use sensorctl_runtime::clock::Clock;
+use sensorctl_values::time::{Mono, Wall};
 
 /// Skipped values are reported for this long after the last one.
 const SKIPPED_REPORTED_FOR: Duration = Duration::from_secs(3600);

@@ -18,7 +18,6 @@ use tracing::info;
 
 use crate::config::mqtt::MqttConfig;
 use crate::connect::mqtt::{Ended, IncomingMessage, Link};
-use crate::formats::announced::Announced;
 use crate::fusion::Fuser;
 use crate::outputs::home_assistant::{Device, Entity};
 use crate::outputs::monitor::Monitor;
@@ -26,11 +25,12 @@ use crate::outputs::mqtt_rights::Rights;
 use crate::outputs::published::{INTERVAL_MIN, LastPublished};
 use crate::outputs::sender::{Claim, Table};
 use crate::status::rules::Reports;
-use sensorctl_core::ledger::rules::ALARM;
-use sensorctl_core::time::Mono;
-use sensorctl_core::view::Liveness;
+use sensorctl_core::data::ledger::rules::ALARM;
+use sensorctl_core::interface::view::Liveness;
+use sensorctl_formats::announced::Announced;
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
+use sensorctl_values::time::Mono;
 
 use catalog::Catalog;
 use latest::{LatestReadings, Snapshot};

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use sensorctl_core::time::Mono;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecMap;
 
 /// A message that has not come back after this time was dropped.
 const ECHO_TIMEOUT: Duration = Duration::from_secs(15);

@@ -7,14 +7,14 @@ use reqwest::Url;
 use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
 
-use crate::api::rfc3339;
 use crate::config::credentials::SecretFormat;
 use crate::config::outputs::OutputConfig;
 use crate::connect::login::Login;
 use crate::connect::nats::{ConnectError, Link, Message, PublishError, Server, Streams};
 use crate::outputs::output::{OpenError, Outcome, Output};
 use crate::outputs::points::{Point, PointKind};
-use sensorctl_core::id::Hash;
+use sensorctl_api::rfc3339;
+use sensorctl_values::id::Hash;
 
 /// Where servers listen, unless the address says otherwise.
 const PORT: u16 = 4222;
@@ -160,7 +160,7 @@ fn token(name: &str) -> String {
 mod tests {
     use super::*;
     use crate::outputs::points::Field;
-    use sensorctl_core::time::Wall;
+    use sensorctl_values::time::Wall;
 
     fn point(labels: &[(&'static str, &str)]) -> Point {
         let labels = labels.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();

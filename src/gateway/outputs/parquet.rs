@@ -13,10 +13,10 @@ use crate::connect::s3::Bucket;
 use crate::offload::offload;
 use crate::outputs::output::{Down, OpenError};
 use crate::outputs::points::{Origin, Point};
-use sensorctl_core::keeping::Block;
-use sensorctl_core::series::{Header, Sample, Series, Source};
-use sensorctl_core::time::Wall;
+use sensorctl_core::interface::keeping::Block;
 use sensorctl_runtime::clock::Clock;
+use sensorctl_series::{Header, Sample, Series, Source};
+use sensorctl_values::time::Wall;
 
 /// Tools that load the readings skip this folder because of its underscore, and its files because of their extension.
 const ESTIMATES_FOLDER: &str = "_estimates";
@@ -123,9 +123,9 @@ fn name(block: &Header) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::{Channel, Hash, NodeId, StoreId};
-    use sensorctl_core::reading::Quality;
-    use sensorctl_core::series::Kind;
+    use sensorctl_series::Kind;
+    use sensorctl_values::id::{Channel, Hash, NodeId, StoreId};
+    use sensorctl_values::reading::Quality;
 
     fn block(node: &str, number: u64) -> (Block, Series) {
         let time = Wall::from_millis(1_766_534_400_000);
@@ -176,7 +176,7 @@ mod tests {
         let source = (NodeId::new("gw-1").unwrap(), Channel::new("temp").unwrap());
         let of = |(node, start, number): (&str, u64, u64)| {
             let (mut block, _) = block(node, number);
-            block.covers.incarnation = sensorctl_core::hlc::Hlc::from_bits(start << 40);
+            block.covers.incarnation = sensorctl_core::data::hlc::Hlc::from_bits(start << 40);
             revision(&block, &source)
         };
         let revisions = [("gw-2", 9, 900), ("gw-1", 1, 7), ("gw-1", 1, 8), ("gw-1", 2, 1)].map(of);

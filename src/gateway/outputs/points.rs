@@ -8,18 +8,18 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-use sensorctl_core::fusion::estimate::{Estimate, Status, Subject};
-use sensorctl_core::fusion::kind::Kind;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_core::data::system::{NodeInfo, node_channel};
 use sensorctl_core::node::Node;
-use sensorctl_core::reading::{Quality, Reading};
-use sensorctl_core::series::{Dated, Sample, Source};
-use sensorctl_core::spelling::written;
-use sensorctl_core::state::entry::Key;
-use sensorctl_core::system::{NodeInfo, node_channel};
-use sensorctl_core::time::Wall;
+use sensorctl_fusion::estimate::{Estimate, Status, Subject};
+use sensorctl_fusion::kind::Kind;
+use sensorctl_fusion::params::Rules;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
+use sensorctl_series::{Dated, Sample, Source};
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::spelling::written;
+use sensorctl_values::time::Wall;
 
 /// A point's labels, sorted by name. None is empty.
 pub(super) type Labels = Arc<[(&'static str, String)]>;
@@ -264,7 +264,7 @@ fn labels(cluster: &str, subject: &Subject) -> Labels {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::Channel;
+    use sensorctl_values::id::Channel;
 
     fn origin() -> Origin {
         let sites = BTreeMap::from([(NodeId::new("kiosk-1").unwrap(), "kiosk".parse().unwrap())]);

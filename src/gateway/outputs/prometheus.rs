@@ -207,7 +207,7 @@ fn series(points: &[Point]) -> Vec<Series> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::time::Wall;
+    use sensorctl_values::time::Wall;
 
     #[test]
     fn answers_are_classified_as_prometheus_means_them() {

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use sensorctl_core::time::Mono;
-use sensorctl_core::vec_map::VecSet;
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecSet;
 
 /// Minimum interval between values, since subscribers may store every message.
 pub(super) const INTERVAL_MIN: Duration = Duration::from_secs(10);

@@ -9,15 +9,16 @@ use crate::outputs::deliver::Deliverer;
 use crate::outputs::output::{Down, Tally};
 use crate::outputs::parquet::Parquet;
 use crate::outputs::points::{Origin, Point, of_samples};
-use sensorctl_core::delivery::{BlockInfo, BlockStore, ChainQueue, ChainTask, PendingBlocks, Selection, Unavailable};
-use sensorctl_core::id::{ChainId, Channel, NodeId};
-use sensorctl_core::keeping::Block;
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::series;
-use sensorctl_core::series::Series;
-use sensorctl_core::time::Wall;
+use sensorctl_core::interface::keeping::Block;
+use sensorctl_core::services::delivery::{
+    BlockInfo, BlockStore, ChainQueue, ChainTask, PendingBlocks, Selection, Unavailable,
+};
 use sensorctl_runtime::history::History;
 use sensorctl_runtime::runner::NodeHandle;
+use sensorctl_series::Series;
+use sensorctl_values::id::{ChainId, Channel, NodeId};
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::time::Wall;
 
 /// A damaged block is waited for this long.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(300);
@@ -149,7 +150,8 @@ impl Reader {
     }
 
     fn read_block(&self, chain: &ChainId, number: u64) -> Result<(Block, Series), Unavailable> {
-        let samples = series::unpack(&self.payload(chain, number)?, |node, channel| self.is_wanted(node, channel));
+        let samples =
+            sensorctl_series::unpack(&self.payload(chain, number)?, |node, channel| self.is_wanted(node, channel));
         Ok((self.header(chain, number)?, samples.map_err(|_| Unavailable::Gone)?))
     }
 

@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use crate::api::outputs::{CheckpointGap, OutputState, Resend, ResendRequest};
 use crate::outputs::monitor::Monitor;
 use crate::outputs::output::{Down, Tally};
 use crate::outputs::run::Sender;
 use crate::outputs::transfer::{Recorder, Target, Transfer};
-use sensorctl_core::delivery::{ChainTask, PLAN_INTERVAL};
-use sensorctl_core::id::{ChainId, Index, NodeId};
+use sensorctl_api::outputs::{CheckpointGap, OutputState, Resend, ResendRequest};
+use sensorctl_core::data::system::ChainProgress;
 use sensorctl_core::node::Node;
-use sensorctl_core::system::ChainProgress;
-use sensorctl_core::time::Wall;
+use sensorctl_core::services::delivery::{ChainTask, PLAN_INTERVAL};
 use sensorctl_runtime::runner::AskError;
 use sensorctl_runtime::task;
+use sensorctl_values::id::{ChainId, Index, NodeId};
+use sensorctl_values::time::Wall;
 
 /// Why nothing is sent again.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

@@ -10,17 +10,16 @@ use tokio_util::sync::CancellationToken;
 use crate::outputs::monitor::{Monitor, Problem};
 use crate::outputs::output::{Down, Tally};
 use crate::outputs::transfer::{Recorder, Target, Transfer};
-use crate::text::duration;
-use crate::text::first_few;
-use sensorctl_core::delivery::{
+use sensorctl_api::text::{duration, first_few};
+use sensorctl_core::data::system::{ChainProgress, OutputSettings};
+use sensorctl_core::services::delivery::{
     Delivery, PLAN_INTERVAL, Plan, Table, delayed_sites, differing_settings, idle_claims, missing_sites, unsent,
 };
-use sensorctl_core::id::{Channel, Index, NodeId};
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::system::{ChainProgress, OutputSettings};
-use sensorctl_core::time::{Mono, Wall};
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
+use sensorctl_values::id::{Channel, Index, NodeId};
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::time::{Mono, Wall};
 
 /// The planning interval until the first progress is published. It is short, since a restart before then would start
 /// over.

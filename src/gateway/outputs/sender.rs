@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use sensorctl_core::time::Mono;
+use sensorctl_values::time::Mono;
 
 /// Time allowed for retained messages to arrive.
 const RETAINED_WAIT: Duration = Duration::from_secs(1);

@@ -14,11 +14,11 @@ use crate::outputs::output::{Down, Output, Tally};
 use crate::outputs::parquet::Parquet;
 use crate::outputs::points::{Origin, Point};
 use crate::outputs::readings::{DELETED, FileQueue, Reader, earlier};
-use sensorctl_core::delivery::{ChainQueue, ChainTask, Lane};
-use sensorctl_core::id::{ChainId, Index};
-use sensorctl_core::system::ChainProgress;
-use sensorctl_core::time::{Mono, Wall};
+use sensorctl_core::data::system::ChainProgress;
+use sensorctl_core::services::delivery::{ChainQueue, ChainTask, Lane};
 use sensorctl_runtime::runner::NodeHandle;
+use sensorctl_values::id::{ChainId, Index};
+use sensorctl_values::time::{Mono, Wall};
 
 /// A gateway that was offline fetches the checkpoints that it has missed. It waits no longer than this for them.
 const HOLE_MAX: Duration = Duration::from_secs(300);

@@ -14,8 +14,6 @@ use tokio::task::JoinHandle;
 use tracing::info;
 
 use crate::alarms::Notifier;
-use crate::api::fleet::Reloaded;
-use crate::api::model::SourceStatus;
 use crate::config::{ConfigError, NodeConfig, Origin, SourceConfig};
 use crate::fusion::Fuser;
 use crate::intake::Sensed;
@@ -24,7 +22,9 @@ use crate::preflight::{self, PreflightError};
 use crate::sensors::listener::PendingAdmission;
 use crate::sensors::{self, Positions, Sources};
 use crate::status::problems::Problems;
-use sensorctl_core::event::Command;
+use sensorctl_api::fleet::Reloaded;
+use sensorctl_api::model::SourceStatus;
+use sensorctl_core::interface::event::Command;
 use sensorctl_runtime::runner::NodeHandle;
 
 pub(crate) use receivers::Receivers;

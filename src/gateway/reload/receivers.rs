@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
 use crate::alarms::Notifier;
-use sensorctl_core::alarm::notification::Notification;
+use sensorctl_core::data::alarm::notification::Notification;
 use sensorctl_runtime::runner::Notify;
 
 /// The current notifier. In-flight messages stay with the previous notifier. Cheap to clone.

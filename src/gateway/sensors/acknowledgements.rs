@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use tokio::sync::oneshot;
 
 use crate::sensors::feed::Feed;
-use sensorctl_core::event::Unconfirmed;
+use sensorctl_core::interface::event::Unconfirmed;
 
 /// A connection stops reading while this many wait.
 const WAITING_MAX: usize = 1024;

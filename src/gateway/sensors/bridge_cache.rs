@@ -22,13 +22,13 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::formats::payload::{Decoded, Measured, mark_uncertain};
-use crate::formats::profile::Origin;
 use crate::sensors::cache_state::{CHANGES_MAX, CacheState};
 use crate::sensors::tracker::{CHANNELS_MAX, Tracker};
-use sensorctl_core::reading::Quality;
-use sensorctl_core::reading::note::CACHED;
-use sensorctl_core::time::{Mono, Wall};
+use sensorctl_formats::payload::{Decoded, Measured, mark_uncertain};
+use sensorctl_formats::profile::Origin;
+use sensorctl_values::reading::Quality;
+use sensorctl_values::reading::note::CACHED;
+use sensorctl_values::time::{Mono, Wall};
 
 /// Where a bridge with the usual base topic says that it has started or stopped.
 pub(super) const BRIDGE_STATE: &str = "zigbee2mqtt/bridge/state";

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use sensorctl_core::reading::note::CACHED;
-use sensorctl_core::reading::{Quality, Reading};
-use sensorctl_core::time::Wall;
+use sensorctl_values::reading::note::CACHED;
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::time::Wall;
 
 /// A cache does not keep changing. After so many changes in a row, the link quality is being filtered out.
 pub(super) const CHANGES_MAX: u8 = 3;

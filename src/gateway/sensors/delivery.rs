@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sensorctl_core::time::Wall;
+use sensorctl_values::time::Wall;
 
 /// How a message has come.
 #[derive(Clone, Copy, Default)]

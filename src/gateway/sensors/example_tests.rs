@@ -16,9 +16,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_serial::{SerialPort as _, SerialStream};
 
 use crate::config::{NodeConfig, Overrides};
-use crate::formats::names::digest;
 use crate::gateway::Gateway;
 use crate::sensors::mocks::{ModbusAnswer, ModbusServer, MqttPeer, Running, TIMEOUT, connect, free_address, port};
+use sensorctl_formats::names::digest;
 use sensorctl_runtime::task;
 
 const MANUAL: &str = include_str!("../../docs/devices.md");

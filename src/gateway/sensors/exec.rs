@@ -11,17 +11,17 @@ use tokio::process::{Child, Command};
 use tokio::time::{MissedTickBehavior, timeout};
 
 use crate::config::sources::ExecSource;
-use crate::formats::json::{read_line, split};
-use crate::formats::text::{decode, utf8};
-use crate::formats::value::{NumberError, ParsedValue};
-use crate::formats::{Readings, value};
 use crate::intake::append_channels_to_devices;
 use crate::machine::service;
 use crate::sensors::feed::{Feed, InternalError};
-use sensorctl_core::fusion::units::{Conversion, UnitError};
-use sensorctl_core::id::{Channel, NameError};
-use sensorctl_core::reading::{Reading, ReadingError};
-use sensorctl_core::time::Wall;
+use sensorctl_formats::json::{read_line, split};
+use sensorctl_formats::text::{decode, utf8};
+use sensorctl_formats::value::{NumberError, ParsedValue};
+use sensorctl_formats::{Readings, value};
+use sensorctl_fusion::units::{Conversion, UnitError};
+use sensorctl_values::id::{Channel, NameError};
+use sensorctl_values::reading::{Reading, ReadingError};
+use sensorctl_values::time::Wall;
 
 /// Longest output, in bytes.
 const OUTPUT_BYTES_MAX: usize = 1024 * 1024;

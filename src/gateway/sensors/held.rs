@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use sensorctl_core::reading::{Quality, Reading};
-use sensorctl_core::time::Wall;
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::time::Wall;
 
 /// The last reading of a sensor that had a value.
 #[derive(Serialize, Deserialize)]

@@ -7,12 +7,12 @@ use tokio::time::MissedTickBehavior;
 
 use crate::config::sources::HttpSource;
 use crate::connect::device_page::{FetchError, Page};
-use crate::formats::description::{Description, Identity};
-use crate::formats::payload;
-use crate::formats::payload::{BrokenJson, Decoded};
-use crate::formats::profile::{Content, Envelope, Origin, Transport};
 use crate::sensors::feed::{Feed, InternalError};
-use sensorctl_core::time::Wall;
+use sensorctl_formats::description::{Description, Identity};
+use sensorctl_formats::payload;
+use sensorctl_formats::payload::{BrokenJson, Decoded};
+use sensorctl_formats::profile::{Content, Envelope, Origin, Transport};
+use sensorctl_values::time::Wall;
 
 /// Longest page that is read as JSON, in bytes.
 const JSON_BYTES_MAX: usize = 1 << 20;

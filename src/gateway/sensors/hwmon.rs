@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::config::sources::HwmonSource;
-use crate::formats::Readings;
-use crate::formats::names::{Names, part};
-use crate::formats::profile::{Profiles, Transport};
 use crate::sensors::feed::Feed;
 use crate::sensors::sysfs::{self, Reader, SensorError, file_name, first_line};
 use crate::sensors::w1;
-use sensorctl_core::id::Channel;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::time::Wall;
+use sensorctl_formats::Readings;
+use sensorctl_formats::names::{Names, part};
+use sensorctl_formats::profile::{Profiles, Transport};
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 /// How long the drivers may take, all together. Some read slow buses.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);

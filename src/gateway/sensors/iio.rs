@@ -10,12 +10,12 @@ use std::time::Duration;
 use tokio::time::MissedTickBehavior;
 
 use crate::config::sources::IioSource;
-use crate::formats::description::{Description, Identity};
-use crate::formats::names::channel_of;
-use crate::formats::profile::Transport;
 use crate::sensors::feed::Feed;
 use crate::sensors::sysfs::{self, Reader, SensorError, file_name, first_line, number};
-use sensorctl_core::id::Channel;
+use sensorctl_formats::description::{Description, Identity};
+use sensorctl_formats::names::channel_of;
+use sensorctl_formats::profile::Transport;
+use sensorctl_values::id::Channel;
 
 /// How long the drivers may take, all together.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);

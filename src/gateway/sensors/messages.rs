@@ -11,11 +11,6 @@ use serde_json::Value;
 
 use crate::config::sources::without_share;
 use crate::connect::mqtt::{IncomingMessage, MESSAGE_BYTES_MAX};
-use crate::formats::description::{Identity, stated_interval};
-use crate::formats::payload::{Decoded, Measured, mark_uncertain};
-use crate::formats::profile::{Availability, Content, Envelope, Origin, Profiles, Transport};
-use crate::formats::topics::Pick;
-use crate::formats::{payload, topics};
 use crate::sensors::bridge_cache::{BRIDGE_STATE, BridgeCache, Doubt, HOME_ASSISTANT_STATUS, Liveness};
 use crate::sensors::delivery::Delivery;
 use crate::sensors::feed::Feed;
@@ -23,9 +18,14 @@ use crate::sensors::presence::{Presence, State, Subject};
 use crate::sensors::telegraf::{SeriesMessage, SeriesRouter};
 use crate::sensors::tracker::{CHANNELS_MAX, TimesOf, Tracker};
 use crate::sensors::{bridge_cache, retained, valves};
-use sensorctl_core::event::Unconfirmed;
-use sensorctl_core::time::Mono;
-use sensorctl_core::vec_map::VecSet;
+use sensorctl_core::interface::event::Unconfirmed;
+use sensorctl_formats::description::{Identity, stated_interval};
+use sensorctl_formats::payload::{Decoded, Measured, mark_uncertain};
+use sensorctl_formats::profile::{Availability, Content, Envelope, Origin, Profiles, Transport};
+use sensorctl_formats::topics::Pick;
+use sensorctl_formats::{payload, topics};
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecSet;
 
 /// Base topics of zigbee2mqtt that are remembered.
 const BASES_MAX: usize = 100;

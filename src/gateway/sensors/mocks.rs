@@ -17,16 +17,16 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::codec::Framed;
 
-use crate::api::model::SourceStatus;
 use crate::config::load;
 use crate::intake::{Sensed, SourceQuery};
 use crate::sensors::listener::{PendingAdmission, everybody};
 use crate::sensors::{Positions, Sources, start_guarded};
 use crate::test_poll::until;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::reading::Reading;
+use sensorctl_api::model::SourceStatus;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::task;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::reading::Reading;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -45,12 +45,12 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing::Instrument;
 
-use crate::api::model::SourceStatus;
 use crate::config::SourceConfig;
 use crate::intake::Sensed;
-use sensorctl_core::id::NodeId;
+use sensorctl_api::model::SourceStatus;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::task;
+use sensorctl_values::id::NodeId;
 
 use feed::Feed;
 pub(crate) use file::positions::Positions;

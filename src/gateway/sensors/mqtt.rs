@@ -12,8 +12,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until};
 
 use crate::config::sources::MqttSource;
 use crate::connect::mqtt::{Incoming, Receipt, Subscriber};
-use crate::formats::announced;
-use crate::formats::description::Identity;
 use crate::sensors::acknowledgements::Acknowledgements;
 use crate::sensors::bridge_cache::{BRIDGE_STATE, HOME_ASSISTANT_STATUS};
 use crate::sensors::feed::Feed;
@@ -21,10 +19,12 @@ use crate::sensors::file::positions::Positions;
 use crate::sensors::messages::Messages;
 use crate::sensors::presence::REVIEW_INTERVAL;
 use crate::sensors::state_file::StateFile;
-use sensorctl_core::event::Unconfirmed;
-use sensorctl_core::id::NodeId;
+use sensorctl_core::interface::event::Unconfirmed;
+use sensorctl_formats::announced;
+use sensorctl_formats::description::Identity;
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::entropy;
+use sensorctl_values::id::NodeId;
 
 use queue::Queue;
 

@@ -26,14 +26,14 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::config::sources::MqttListenerSource;
 use crate::connect::mqtt::IncomingMessage;
-use crate::formats::description::Identity;
 use crate::sensors::acknowledgements::Acknowledgements;
 use crate::sensors::delivery::Delivery;
 use crate::sensors::feed::Feed;
 use crate::sensors::listener::{self, Admission, Connection, OPENING_TIMEOUT, Peer, PendingAdmission, Stream};
 use crate::sensors::messages::Messages;
 use crate::sensors::presence::{REVIEW_INTERVAL, State, Subject};
-use sensorctl_core::event::Unconfirmed;
+use sensorctl_core::interface::event::Unconfirmed;
+use sensorctl_formats::description::Identity;
 
 use codec::{Codec, CodecError};
 

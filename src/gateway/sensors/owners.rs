@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use sensorctl_core::id::Channel;
+use sensorctl_values::id::Channel;
 
 /// The owners of all such channels. Cheap to clone.
 #[derive(Clone, Default)]

@@ -17,15 +17,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::formats::Readings;
-use crate::formats::announced::{Announced, Offline};
-use crate::formats::description::bad;
-use crate::formats::payload::Decoded;
 use crate::sensors::held::Held;
 use crate::sensors::tracker::{Health, TrackedSensor, Tracker, is_within};
-use sensorctl_core::id::Channel;
-use sensorctl_core::reading::{Quality, Reading};
-use sensorctl_core::time::{Mono, Now, Wall};
+use sensorctl_formats::Readings;
+use sensorctl_formats::announced::{Announced, Offline};
+use sensorctl_formats::description::bad;
+use sensorctl_formats::payload::Decoded;
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::time::{Mono, Now, Wall};
 
 /// Time between two calls of [`Presence::review`].
 pub(super) const REVIEW_INTERVAL: Duration = Duration::from_secs(1);

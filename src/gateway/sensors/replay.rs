@@ -10,10 +10,10 @@ use tracing::{Span, info};
 use crate::config::sources::ReplaySource;
 use crate::intake::recording::{Row, read_rows};
 use crate::sensors::feed::Feed;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::time::Mono;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::task;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Mono;
 
 /// Rows read ahead.
 const AHEAD: usize = 1024;

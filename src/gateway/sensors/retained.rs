@@ -2,11 +2,11 @@
 //!
 //! Invariant: a retained state replaces no value that is known to be newer, and ends no alarm.
 
-use crate::formats::payload::{Decoded, Measured};
 use crate::sensors::feed::Feed;
 use crate::sensors::tracker::TimesOf;
-use sensorctl_core::id::Channel;
-use sensorctl_core::state::entry::Key;
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_formats::payload::{Decoded, Measured};
+use sensorctl_values::id::Channel;
 
 /// Keeps the values of sensors that report changes. One that the broker already had before the sensor's last change may
 /// be left over from a time when the device retained its messages.

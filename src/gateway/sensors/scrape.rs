@@ -10,16 +10,16 @@ use tokio::time::MissedTickBehavior;
 
 use crate::config::sources::scrape::ScrapeSource;
 use crate::connect::device_page::Page;
-use crate::formats::description::{Identity, bad};
-use crate::formats::exposition::Sample;
-use crate::formats::names::{NAME_BYTES_MAX, beside, channel_of, short};
-use crate::formats::text::{StrayByte, Text, has_replacement};
-use crate::formats::{Readings, columns, exposition};
 use crate::sensors::feed::Feed;
 use crate::sensors::tracker::CHANNELS_MAX;
-use sensorctl_core::id::Channel;
-use sensorctl_core::reading::{Quality, Reading};
-use sensorctl_core::time::Wall;
+use sensorctl_formats::description::{Identity, bad};
+use sensorctl_formats::exposition::Sample;
+use sensorctl_formats::names::{NAME_BYTES_MAX, beside, channel_of, short};
+use sensorctl_formats::text::{StrayByte, Text, has_replacement};
+use sensorctl_formats::{Readings, columns, exposition};
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::time::Wall;
 
 /// How long an exporter may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -254,7 +254,7 @@ fn reading(sample: &Sample, now: Wall) -> Reading {
 mod tests {
     use super::*;
     use crate::config::sources::Source as _;
-    use crate::formats::text::decode;
+    use sensorctl_formats::text::decode;
 
     const TEXT: &str = "# TYPE node_hwmon_temp_celsius gauge\n\
         node_hwmon_temp_celsius{sensor=\"temp1\",chip=\"cpu 0\"} 45\n\

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use crate::config::sources::SimulatedSource;
 use crate::sensors::feed::Feed;
-use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_core::reading::Reading;
-use sensorctl_core::rng::Rng;
-use sensorctl_core::time::Wall;
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::Wall;
 
 /// How long a stuck sensor sticks.
 const STUCK_FOR: Duration = Duration::from_secs(60);

@@ -9,11 +9,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tracing::warn;
 
-use crate::formats::names::digest;
 use crate::sensors::feed::Feed;
 use crate::sensors::file::positions::Positions;
 use crate::sensors::owners::Claims;
 use crate::sensors::tracker::Tracker;
+use sensorctl_formats::names::digest;
 use sensorctl_runtime::{file, task};
 
 /// Least time between two writes of a source's channels, so that a burst of new ones is written once.

@@ -3,8 +3,8 @@
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::config::sources::StdinSource;
-use crate::formats::lines::Lines;
 use crate::sensors::feed::Feed;
+use sensorctl_formats::lines::Lines;
 
 /// Bytes that are read at a time.
 const CHUNK_BYTES: usize = 16 * 1024;

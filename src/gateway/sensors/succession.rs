@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::formats::payload::telegraf::Series;
-use sensorctl_core::time::{Mono, Wall};
+use sensorctl_formats::payload::telegraf::Series;
+use sensorctl_values::time::{Mono, Wall};
 
 /// Telegraf sends all series of an interval within this time.
 pub(super) const BURST: Duration = Duration::from_secs(2);

@@ -7,10 +7,10 @@ use std::{fs, io};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
-use crate::formats::Readings;
 use crate::sensors::feed::Feed;
-use sensorctl_core::vec_map::{VecMap, VecSet};
+use sensorctl_formats::Readings;
 use sensorctl_runtime::task;
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 /// Polls devices with the blocking function `read`.
 pub(super) struct Reader<T> {

@@ -3,12 +3,12 @@
 use sysinfo::{Component, Components, CpuRefreshKind, MemoryRefreshKind, RefreshKind, System};
 
 use crate::config::sources::SystemSource;
-use crate::formats::Readings;
-use crate::formats::names::part;
 use crate::sensors::feed::Feed;
-use sensorctl_core::id::Channel;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::time::Wall;
+use sensorctl_formats::Readings;
+use sensorctl_formats::names::part;
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 pub(super) async fn run(config: SystemSource, feed: &Feed) {
     let kinds = RefreshKind::nothing()

@@ -17,12 +17,12 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::connect::mqtt::IncomingMessage;
-use crate::formats::payload::telegraf::{self, Series};
-use crate::formats::profile::Origin;
 use crate::sensors::delivery::Delivery;
 use crate::sensors::succession::{BURST, Role, Succession};
 use crate::sensors::tracker::Tracker;
-use sensorctl_core::time::{Mono, Wall};
+use sensorctl_formats::payload::telegraf::{self, Series};
+use sensorctl_formats::profile::Origin;
+use sensorctl_values::time::{Mono, Wall};
 
 /// The longest that a message waits. It then gets its tags, although its series may still inherit.
 const WAIT_MAX: Duration = Duration::from_secs(90);

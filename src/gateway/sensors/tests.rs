@@ -10,12 +10,12 @@ use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use super::*;
 use crate::config::Span;
 use crate::config::sources::{ExecSource, FileSource, HwmonSource, ReplaySource, SimulatedSource, SystemSource};
-use crate::formats::Readings;
 use crate::intake::recording::{Row, read_rows};
-use sensorctl_core::id::Channel;
-use sensorctl_core::reading::{Quality, Reading};
-use sensorctl_core::time::Wall;
+use sensorctl_formats::Readings;
 use sensorctl_runtime::task;
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::time::Wall;
 
 const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -563,7 +563,7 @@ async fn only_the_first_failed_poll_in_a_row_names_its_retry() {
             assert_eq!(feed.status().retry_s, retry_s);
             feed.fail("temp", "no answer").await;
             assert_eq!(feed.status().retry_s, None);
-            feed.send(vec![("temp".parse().unwrap(), sensorctl_core::reading::Reading::new(4.0, feed.now()))]).await;
+            feed.send(vec![("temp".parse().unwrap(), sensorctl_values::reading::Reading::new(4.0, feed.now()))]).await;
         }
     }
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::sensors::held::Held;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::time::Wall;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 /// Readings that arrive together get successive timestamps. The source waits once those are this far in the future.
 pub(super) const AHEAD_MAX_MS: i64 = 20;

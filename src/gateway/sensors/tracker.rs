@@ -20,14 +20,14 @@ use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::formats::Readings;
-use crate::formats::payload::{Decoded, Measured};
 use crate::sensors::held::Held;
 use crate::sensors::owners::Claims;
-use sensorctl_core::id::Channel;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::time::Wall;
-use sensorctl_core::vec_map::VecSet;
+use sensorctl_formats::Readings;
+use sensorctl_formats::payload::{Decoded, Measured};
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecSet;
 
 pub(super) use lag::{TimesOf, Ttl};
 pub(super) use sensor::{Health, TrackedSensor};

@@ -5,14 +5,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::formats::Readings;
 use crate::membership::regions::Regions;
 use crate::sensors::feed::Feed;
 use crate::sensors::tracker::{LOCAL, TEMPERATURE};
-use sensorctl_core::fusion::groups::{is_meant, quantity};
-use sensorctl_core::id::Channel;
 use sensorctl_core::node::Node;
-use sensorctl_core::time::Wall;
+use sensorctl_formats::Readings;
+use sensorctl_fusion::groups::{is_meant, quantity};
+use sensorctl_values::id::Channel;
+use sensorctl_values::time::Wall;
 
 /// Time between two calls of [`review`], which reads the latest readings of all gateways.
 pub(super) const REVIEW_INTERVAL: Duration = Duration::from_secs(3);

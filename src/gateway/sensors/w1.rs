@@ -9,11 +9,11 @@ use std::time::Duration;
 use tokio::time::MissedTickBehavior;
 
 use crate::config::sources::W1Source;
-use crate::formats::description::{Description, Identity};
-use crate::formats::names::channel_of;
-use crate::formats::profile::{Profiles, Transport};
 use crate::sensors::feed::Feed;
 use crate::sensors::sysfs::{self, Reader, file_name};
+use sensorctl_formats::description::{Description, Identity};
+use sensorctl_formats::names::channel_of;
+use sensorctl_formats::profile::{Profiles, Transport};
 
 /// The family codes with which the serial numbers of thermometers begin.
 const THERMOMETERS: [&str; 5] = ["10-", "22-", "28-", "3b-", "42-"];

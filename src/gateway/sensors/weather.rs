@@ -14,10 +14,10 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::time::timeout;
 
 use crate::config::sources::WeatherSource;
-use crate::formats::profile::Profiles;
-use crate::formats::weather;
 use crate::sensors::feed::Feed;
 use crate::sensors::listener::{self, Admission, Connection, Peer, PendingAdmission, Stream};
+use sensorctl_formats::profile::Profiles;
+use sensorctl_formats::weather;
 
 /// Longest head of an upload, and longest body, in bytes.
 const UPLOAD_BYTES_MAX: usize = 16 << 10;

@@ -7,21 +7,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::model::Stopped;
 use crate::membership::regions::Regions;
-use sensorctl_core::alarm::losses::Losses;
-use sensorctl_core::alarm::replaced_sensors;
-use sensorctl_core::alarm::scene::Scene;
-use sensorctl_core::fusion::estimate::Contribution;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::fusion::rejection::Rejection;
-use sensorctl_core::id::RegionId;
-use sensorctl_core::message::uplink::BATCH_INTERVAL;
+use sensorctl_api::model::Stopped;
+use sensorctl_core::data::alarm::losses::Losses;
+use sensorctl_core::data::alarm::replaced_sensors;
+use sensorctl_core::data::alarm::scene::Scene;
+use sensorctl_core::data::state::entry::{Key, Value};
+use sensorctl_core::interface::message::uplink::BATCH_INTERVAL;
+use sensorctl_core::interface::view::View;
 use sensorctl_core::node::Node;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::state::entry::{Key, Value};
-use sensorctl_core::time::{Now, Wall};
-use sensorctl_core::view::View;
+use sensorctl_fusion::estimate::Contribution;
+use sensorctl_fusion::params::Rules;
+use sensorctl_fusion::rejection::Rejection;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::{Now, Wall};
 
 /// The time that the batch of a metered site may take to arrive.
 const BATCH_TRANSIT_MAX: Duration = Duration::from_secs(12);

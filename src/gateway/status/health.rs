@@ -7,19 +7,19 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::api::model::SourceStatus;
-use crate::api::problem::{self, Code};
 use crate::intake::Intake;
 use crate::preflight::FREE_BYTES_MIN;
 use crate::status::problems::Problems;
 use crate::status::{history_lag, lost_store};
-use crate::text::{counted, duration};
-use sensorctl_core::id::{GroupId, NodeId, RegionId};
-use sensorctl_core::system::{HistoryLag, Problem, ProblemDetails};
-use sensorctl_core::time::{Mono, Now};
-use sensorctl_core::view::Condition;
+use sensorctl_api::model::SourceStatus;
+use sensorctl_api::problem::{self, Code};
+use sensorctl_api::text::{counted, duration};
+use sensorctl_core::data::system::{HistoryLag, Problem, ProblemDetails};
+use sensorctl_core::interface::view::Condition;
 use sensorctl_runtime::guard::Contained;
 use sensorctl_runtime::runner::NodeHandle;
+use sensorctl_values::id::{GroupId, NodeId, RegionId};
+use sensorctl_values::time::{Mono, Now};
 
 /// How often a gateway evaluates and publishes its health.
 const REPORT_EVERY: Duration = Duration::from_secs(2);

@@ -1,9 +1,9 @@
 //! What `status` says of a gateway whose history lacks blocks that others have.
 
-use crate::api::model::{HistoryCopy, NodeStatus};
-use crate::api::problem::{Code, Problem};
-use crate::text::first_few;
-use sensorctl_core::system::HistoryLag;
+use sensorctl_api::model::{HistoryCopy, NodeStatus};
+use sensorctl_api::problem::{Code, Problem};
+use sensorctl_api::text::first_few;
+use sensorctl_core::data::system::HistoryLag;
 
 /// Maximum gateways named in the note.
 const LISTED_MAX: usize = 8;
@@ -54,7 +54,7 @@ pub(crate) fn note(nodes: &[NodeStatus]) -> Option<Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::model::OwnStatus;
+    use sensorctl_api::model::OwnStatus;
 
     #[test]
     fn filling_is_a_reason_and_another_lag_is_a_note() {

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::alarms::{AlarmList, ReportedAlarms};
-use crate::api::rfc3339;
 use crate::status::ringing::FiringRule;
-use sensorctl_core::alarm::state::State;
-use sensorctl_core::id::RegionId;
+use sensorctl_api::alarms::{AlarmList, ReportedAlarms};
+use sensorctl_api::rfc3339;
+use sensorctl_core::data::alarm::state::State;
+use sensorctl_core::interface::view::View;
 use sensorctl_core::node::Node;
-use sensorctl_core::time::{Now, Wall};
-use sensorctl_core::view::View;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::time::{Now, Wall};
 
 /// When each region was last heard of: by a message from one of its gateways, or by an entry that others passed on.
 pub(crate) fn heard(node: &Node, view: &View, now: Now) -> BTreeMap<RegionId, Wall> {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::api::problem::{Code, Problem};
-use crate::text::first_few;
-use sensorctl_core::view::{Liveness, MemberView, View};
+use sensorctl_api::problem::{Code, Problem};
+use sensorctl_api::text::first_few;
+use sensorctl_core::interface::view::{Liveness, MemberView, View};
 use sensorctl_runtime::runner::NodeHandle;
 
 /// Regions and gateways that a sentence names.

@@ -1,8 +1,8 @@
 //! What `status` says of a gateway that has lost its store (C11).
 
-use crate::api::problem::{Code, Problem};
 use crate::status::problems::Problems;
-use sensorctl_core::time::Mono;
+use sensorctl_api::problem::{Code, Problem};
+use sensorctl_values::time::Mono;
 
 pub(crate) const PROBLEM: &str = "lost store";
 

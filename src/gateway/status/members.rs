@@ -1,11 +1,11 @@
 //! The gateways that `status` shows: those of the roster, however long they have been silent.
 
 use crate::status::health;
-use sensorctl_core::id::{NodeId, RegionId, StoreId};
+use sensorctl_core::data::system;
+use sensorctl_core::interface::view::{Liveness, MemberView, View};
 use sensorctl_core::node::Node;
-use sensorctl_core::system;
-use sensorctl_core::time::Now;
-use sensorctl_core::view::{Liveness, MemberView, View};
+use sensorctl_values::id::{NodeId, RegionId, StoreId};
+use sensorctl_values::time::Now;
 
 /// Gateways whose clocks differ may seem to have admitted each other in a circle.
 const ADMITTERS_MAX: usize = 8;

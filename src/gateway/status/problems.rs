@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::api::problem::{Code, Problem};
-use sensorctl_core::time::Mono;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_api::problem::{Code, Problem};
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecMap;
 
 /// A grace period, so that a restarting target is not reported.
 const REPORTED_AFTER: Duration = Duration::from_secs(60);

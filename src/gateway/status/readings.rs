@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::model::{ReadingRow, Stopped};
-use crate::api::rfc3339;
 use crate::candidates::pattern_candidates;
 use crate::membership::regions::Regions;
-use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_api::model::{ReadingRow, Stopped};
+use sensorctl_api::rfc3339;
+use sensorctl_core::data::state::entry::{Entry, Key};
+use sensorctl_core::interface::view::Liveness;
 use sensorctl_core::node::Node;
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::state::entry::{Entry, Key};
-use sensorctl_core::time::Wall;
-use sensorctl_core::view::Liveness;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 /// No row is shorter in JSON.
 const ROW_BYTES_MIN: usize = 150;

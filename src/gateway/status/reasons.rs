@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::api::problem::{Code, Problem};
 use crate::status::health::{self, Health};
 use crate::status::links;
 use crate::status::regions::voters_alive;
 use crate::status::rules::Reports;
-use crate::text::{duration, first_few};
-use sensorctl_core::id::{NodeId, RegionId, Voter};
-use sensorctl_core::roster::{Closed, Roster};
-use sensorctl_core::system::{Addr, is_loopback, upgrade_advice};
-use sensorctl_core::time::Now;
-use sensorctl_core::view::{CheckpointView, Liveness, MemberView, RegionView, View};
+use sensorctl_api::problem::{Code, Problem};
+use sensorctl_api::text::{duration, first_few};
+use sensorctl_core::data::roster::{Closed, Roster};
+use sensorctl_core::data::system::{Addr, is_loopback, upgrade_advice};
+use sensorctl_core::interface::view::{CheckpointView, Liveness, MemberView, RegionView, View};
 use sensorctl_runtime::runner::NodeHandle;
+use sensorctl_values::id::{NodeId, RegionId, Voter};
+use sensorctl_values::time::Now;
 
 /// The last-resort remedy, if no top-level group is left to help.
 const RECOVER: &str = "stop all gateways, and run `sensorctl cluster recover` on a gateway";
@@ -637,7 +637,7 @@ pub(crate) fn openness(closed: Closed, peers: &Addr, api: Option<&Addr>) -> Opti
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::StoreId;
+    use sensorctl_values::id::StoreId;
 
     #[tokio::test]
     async fn a_problem_names_its_own_gateway_and_is_offline_only_if_it_says_no_more() {

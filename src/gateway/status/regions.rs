@@ -1,8 +1,8 @@
 //! The state of a region, in one word.
 
-use crate::api::kinds::RegionState;
-use sensorctl_core::id::RegionId;
-use sensorctl_core::view::{Liveness, MemberView, RegionView, View};
+use sensorctl_api::kinds::RegionState;
+use sensorctl_core::interface::view::{Liveness, MemberView, RegionView, View};
+use sensorctl_values::id::RegionId;
 
 /// The health of a region.
 pub(crate) fn region_state(view: &View, region: &RegionView) -> RegionState {

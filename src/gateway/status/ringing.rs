@@ -4,13 +4,13 @@
 
 use std::collections::BTreeMap;
 
-use sensorctl_core::alarm::config::AlarmConfig;
-use sensorctl_core::alarm::rule::Severity;
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::ledger::rules_report::{CHANNEL, RulesReport};
+use sensorctl_core::data::alarm::config::AlarmConfig;
+use sensorctl_core::data::alarm::rule::Severity;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::ledger::rules_report::{CHANNEL, RulesReport};
+use sensorctl_core::interface::view::{Liveness, RegionView, View};
 use sensorctl_core::node::Node;
-use sensorctl_core::view::{Liveness, RegionView, View};
+use sensorctl_values::id::{NodeId, RegionId};
 
 /// The firing alarms of the regions that are not closed.
 pub(crate) struct Firing {
@@ -97,9 +97,9 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use sensorctl_core::id::{StoreId, Voter};
-    use sensorctl_core::state::entry::Value;
-    use sensorctl_core::time::Wall;
+    use sensorctl_core::data::state::entry::Value;
+    use sensorctl_values::id::{StoreId, Voter};
+    use sensorctl_values::time::Wall;
 
     #[tokio::test]
     async fn a_region_without_a_leader_keeps_its_newest_count_of_alarms() {

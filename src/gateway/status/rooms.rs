@@ -11,12 +11,12 @@ use std::borrow::Borrow;
 use std::collections::BTreeSet;
 
 use crate::fusion::EstimateView;
-use sensorctl_core::fusion::estimate::Subject;
-use sensorctl_core::fusion::groups::{GroupKey, Groups};
-use sensorctl_core::fusion::kind::Kind;
-use sensorctl_core::fusion::partial::Sensor;
-use sensorctl_core::id::RegionId;
-use sensorctl_core::vec_map::VecSet;
+use sensorctl_fusion::estimate::Subject;
+use sensorctl_fusion::groups::{GroupKey, Groups};
+use sensorctl_fusion::kind::Kind;
+use sensorctl_fusion::partial::Sensor;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::vec_map::VecSet;
 
 /// Digits shown after an uncertainty's first significant digit.
 const DIGITS: i32 = 2;

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::problem::{Code, Problem};
-use crate::text::first_few;
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::ledger::rules::{ALARM, DERIVED, GROUP};
-use sensorctl_core::ledger::rules_report::{RuleWarnings, RulesReport};
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_core::view::{Liveness, View};
+use sensorctl_api::problem::{Code, Problem};
+use sensorctl_api::text::first_few;
+use sensorctl_core::data::ledger::rules::{ALARM, DERIVED, GROUP};
+use sensorctl_core::data::ledger::rules_report::{RuleWarnings, RulesReport};
+use sensorctl_core::interface::view::{Liveness, View};
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::vec_map::VecSet;
 
 /// Maximum names per sentence, and maximum sentences about differing files.
 const LISTED_MAX: usize = 5;

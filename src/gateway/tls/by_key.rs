@@ -8,10 +8,10 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, Error, OtherError};
 use tokio_rustls::TlsConnector;
 
-use crate::text::cause;
 use crate::tls::provider;
 use crate::tls::verifier::Verifier;
-use sensorctl_core::id::Hash;
+use sensorctl_api::text::cause;
+use sensorctl_values::id::Hash;
 
 /// Clients that offer this ALPN protocol authenticate gateways by key, and get the gateway's own certificate even if
 /// browsers get another.

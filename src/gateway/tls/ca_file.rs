@@ -8,8 +8,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 
-use crate::text::{cause, chain};
 use crate::tls::provider;
+use sensorctl_api::text::{cause, chain};
 
 /// The hint for a server certificate that no trusted authority has signed.
 pub(crate) const UNKNOWN_ISSUER_HINT: &str = "name the authority that has signed its certificate in ca_file";

@@ -22,8 +22,8 @@ use crate::verdict::{Measured, Verdict};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, duration_us, number, or_dash, text};
-use sensorctl_core::rng::Rng;
 use sensorctl_runtime::clock::machine_micros;
+use sensorctl_values::rng::Rng;
 
 #[derive(Args)]
 #[command(after_help = figure::help("Each node is a process. One random node at a time dies, and comes back once all others have \

@@ -12,23 +12,23 @@ use crate::verdict::Verdict;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, number};
-use sensorctl_core::effect::Effect;
-use sensorctl_core::event::Event;
-use sensorctl_core::hard_state::{HardState, Recovered, StoreIdentity};
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{Channel, GroupId, LinkId, NodeId, RegionId, StoreId, Voter};
-use sensorctl_core::ledger::body::Body;
-use sensorctl_core::ledger::document::{Document, PROTOCOL_VERSION};
-use sensorctl_core::message::gossip::SensorUpdate;
-use sensorctl_core::message::session::Hello;
-use sensorctl_core::message::{GossipMessage, Message, SessionMessage};
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::ledger::body::Body;
+use sensorctl_core::data::ledger::document::{Document, PROTOCOL_VERSION};
+use sensorctl_core::data::replica::{Replica, Share};
+use sensorctl_core::data::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
+use sensorctl_core::interface::effect::Effect;
+use sensorctl_core::interface::event::Event;
+use sensorctl_core::interface::hard_state::{HardState, Recovered, StoreIdentity};
+use sensorctl_core::interface::message::gossip::SensorUpdate;
+use sensorctl_core::interface::message::session::Hello;
+use sensorctl_core::interface::message::{GossipMessage, Message, SessionMessage};
+use sensorctl_core::interface::params::Params;
 use sensorctl_core::node::Node;
-use sensorctl_core::params::Params;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::replica::{Replica, Share};
-use sensorctl_core::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
-use sensorctl_core::time::{Mono, Now, Wall};
 use sensorctl_runtime::clock::machine_micros;
+use sensorctl_values::id::{Channel, GroupId, LinkId, NodeId, RegionId, StoreId, Voter};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::{Mono, Now, Wall};
 
 #[derive(Args)]
 pub(super) struct ReconcileArgs {

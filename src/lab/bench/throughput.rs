@@ -18,7 +18,7 @@ use crate::verdict::Verdict;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, NONE, or_dash, text, wide};
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_values::vec_map::VecMap;
 
 #[derive(Args)]
 #[command(

@@ -16,7 +16,7 @@ use crate::bench::pool::orders::Leave;
 use crate::bench::pool::plan::{PoolPlan, name};
 use crate::stats::whole_us;
 use sensorctl_cli::error::CliError;
-use sensorctl_core::params::GossipParams;
+use sensorctl_core::interface::params::GossipParams;
 use sensorctl_runtime::clock::machine_micros;
 use sensorctl_sim::crowd::{Links, Plan, ScaleSim};
 

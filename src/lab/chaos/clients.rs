@@ -10,14 +10,14 @@ use tokio_util::sync::CancellationToken;
 use crate::chaos::database::Database;
 use crate::chaos::history::{Action, FaultEvent, History, Level, Op, SeenCheckpoint};
 use crate::chaos::oracles;
+use sensorctl_api::endpoints;
+use sensorctl_api::model::{CheckpointRow, Readings};
 use sensorctl_cli::client::home::LocalNode;
 use sensorctl_cli::client::{Client, Target};
 use sensorctl_cli::error::CliError;
-use sensorctl_core::rng::Rng;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{CheckpointRow, Readings};
-use sensorctl_gateway::formats::json::PushReading;
+use sensorctl_formats::json::PushReading;
 use sensorctl_runtime::clock::machine_micros;
+use sensorctl_values::rng::Rng;
 
 /// How long a client waits for an answer. After that it does not know whether the operation worked.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -17,8 +17,8 @@ use crate::chaos::database::Database;
 use sensorctl_cli::client::home::{LocalCluster, LocalNode};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::local::{partition, process};
-use sensorctl_core::rng::Rng;
 use sensorctl_runtime::storage::disk_bytes;
+use sensorctl_values::rng::Rng;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]

@@ -29,8 +29,8 @@ use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{duration_ms, number, text};
 use sensorctl_cli::signals;
 use sensorctl_cli::verbs::status;
-use sensorctl_core::rng::Rng;
 use sensorctl_runtime::clock::machine_micros;
+use sensorctl_values::rng::Rng;
 
 #[derive(Args)]
 pub struct ChaosArgs {

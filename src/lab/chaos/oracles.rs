@@ -29,7 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use crate::chaos::history::{Action, FaultEvent, History, Key, Level, Op, SeenCheckpoint};
-use sensorctl_core::vec_map::{VecMap, VecSet};
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 /// A violated guarantee.
 #[derive(Clone, Debug, PartialEq, Serialize)]

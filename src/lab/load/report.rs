@@ -13,9 +13,9 @@ use crate::report::html::{Chart, Page};
 use crate::report::svg;
 use crate::report::svg::Line;
 use crate::verdict::Verdict;
+use sensorctl_api::text::counted;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output::duration_ms;
-use sensorctl_gateway::text::counted;
 
 const METHOD: &str = "Each request was due at a fixed time, whether or not earlier ones had been answered, and times \
     count from then. A reading has reached a gateway once that shows it, or a newer reading of its channel. Failed \

@@ -8,9 +8,9 @@ use crate::load::conn::RequestError;
 use crate::load::stats::Latency;
 use crate::threshold::Threshold;
 use crate::verdict::{Measured, Verdict};
+use sensorctl_api::text::counted;
 use sensorctl_cli::error::{CliError, Kind};
-use sensorctl_core::vec_map::VecMap;
-use sensorctl_gateway::text::counted;
+use sensorctl_values::vec_map::VecMap;
 
 #[derive(Serialize)]
 pub(super) struct Report {

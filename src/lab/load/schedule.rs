@@ -5,7 +5,7 @@ use std::num::ParseFloatError;
 use std::str::FromStr;
 use std::time::Duration;
 
-use sensorctl_core::rng::Rng;
+use sensorctl_values::rng::Rng;
 
 /// Why a text is not a [`Ramp`] or a [`Mix`].
 #[derive(Debug, PartialEq, thiserror::Error)]

@@ -3,8 +3,8 @@
 use crate::load::arrivals::Convergence;
 use crate::load::result::Report;
 use crate::load::stats::Latency;
+use sensorctl_api::text::counted;
 use sensorctl_cli::print::output::{Column, NONE, duration_us, number, text};
-use sensorctl_gateway::text::counted;
 
 /// One kind of latency with its name.
 pub(super) type Line<'a> = (String, &'a Latency);

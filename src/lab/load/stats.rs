@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::load::conn::RequestError;
 use crate::load::schedule::Op;
 use crate::stats::{histogram, record};
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_values::vec_map::VecMap;
 
 /// Percentiles of times in µs; zeros without samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use sensorctl_core::id::Hash;
-use sensorctl_core::roster::Roster;
+use sensorctl_core::data::roster::Roster;
+use sensorctl_values::id::Hash;
 
 /// The name and the keys of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

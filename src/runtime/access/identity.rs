@@ -19,7 +19,7 @@ use rustls::sign::SigningKey;
 use tracing::warn;
 
 use crate::file;
-use sensorctl_core::id::Hash;
+use sensorctl_values::id::Hash;
 
 const IDENTITY_FILE: &str = "identity.pem";
 /// File of the next key during a rotation.

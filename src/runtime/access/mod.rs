@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 
-use sensorctl_core::id::Hash;
-use sensorctl_core::roster::{Change, Roster};
+use sensorctl_core::data::roster::{Change, Roster};
+use sensorctl_values::id::Hash;
 
 pub use cluster::ClusterIdentity;
 pub use identity::{Identity, IdentityError};

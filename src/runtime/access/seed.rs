@@ -8,7 +8,7 @@ use std::io::{self};
 use std::path::Path;
 
 use crate::file;
-use sensorctl_core::roster::{Change, Roster};
+use sensorctl_core::data::roster::{Change, Roster};
 
 const SEED_FILE: &str = "roster.json";
 
@@ -47,9 +47,9 @@ pub fn read(dir: &Path) -> io::Result<Roster> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::{Hash, NodeId};
-    use sensorctl_core::roster::{Assignment, Grant, Line};
-    use sensorctl_core::time::Wall;
+    use sensorctl_core::data::roster::{Assignment, Grant, Line};
+    use sensorctl_values::id::{Hash, NodeId};
+    use sensorctl_values::time::Wall;
 
     #[test]
     fn a_roster_round_trips_and_a_damaged_one_is_an_error() {

@@ -6,8 +6,8 @@ use ring::signature::{
 };
 
 use crate::access::Identity;
-use sensorctl_core::id::Hash;
-use sensorctl_core::signature::Signer;
+use sensorctl_core::data::signature::Signer;
+use sensorctl_values::id::Hash;
 
 /// Bytes of an uncompressed point. A signature begins with it, and `r` and `s` follow.
 const POINT_BYTES: usize = 65;

@@ -17,9 +17,9 @@ use data_encoding::BASE32_NOPAD_NOCASE;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::entropy;
-use sensorctl_core::id::Hash;
-use sensorctl_core::params::UplinkKind;
-use sensorctl_core::system::Addr;
+use sensorctl_core::data::system::Addr;
+use sensorctl_core::interface::params::UplinkKind;
+use sensorctl_values::id::Hash;
 
 const PREFIX: &str = "sctl_";
 const ADDRS_MAX: usize = 3;

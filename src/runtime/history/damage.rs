@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use crate::clock::Clock;
 use crate::history::History;
-use sensorctl_core::id::{ChainId, Hash};
-use sensorctl_core::time::{Mono, Wall};
+use sensorctl_values::id::{ChainId, Hash};
+use sensorctl_values::time::{Mono, Wall};
 
 /// A block that is lost here.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,9 +8,9 @@ use tracing::warn;
 use crate::history::History;
 use crate::history::folder::Folder;
 use crate::history::index::{Entry, Index};
-use sensorctl_core::id::NodeId;
-use sensorctl_core::series::Kind;
-use sensorctl_core::time::Wall;
+use sensorctl_series::Kind;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Wall;
 
 /// Has the time at which retained readings were last deleted.
 const RETAINED_DELETED: &str = "retained-deleted";

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::file;
 use crate::storage::Depth;
-use sensorctl_core::time::Wall;
+use sensorctl_values::time::Wall;
 
 /// Files in memory, by name.
 pub(super) type Files = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;

@@ -15,9 +15,9 @@ use tracing::warn;
 use crate::clock::Clock;
 use crate::file;
 use crate::history::History;
-use sensorctl_core::id::ChainId;
-use sensorctl_core::keeping::{Block, Head, Segment, TailPosition, missing_segments};
-use sensorctl_core::time::{Mono, Wall};
+use sensorctl_core::interface::keeping::{Block, Head, Segment, TailPosition, missing_segments};
+use sensorctl_values::id::ChainId;
+use sensorctl_values::time::{Mono, Wall};
 
 /// The newest durable block of the own chain.
 const HEAD: &str = "history-head.json";

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::history::History;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::time::Wall;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Wall;
 
 pub(super) type GuestFilter = Box<dyn Fn(&NodeId) -> bool + Send + Sync>;
 

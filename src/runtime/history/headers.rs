@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use sensorctl_core::keeping::Block;
+use sensorctl_core::interface::keeping::Block;
 
 pub(super) const FILE: &str = "headers";
 const SUM_DIGITS: usize = 16;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use crate::history::damage::Damage;
 use crate::history::headers::{Extent, Line};
 use crate::history::written::Written;
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{ChainId, Hash, NodeId};
-use sensorctl_core::series::{self, Due, Header, Kind, Mark};
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_series::{Due, Header, Kind, Mark};
+use sensorctl_values::id::{ChainId, Hash, NodeId};
+use sensorctl_values::time::Wall;
 
 /// The number that the index has given to a block's chain, and the block's number in that chain.
 pub(crate) type BlockKey = (u32, u64);
@@ -310,7 +310,7 @@ impl Index {
                 is_input || entry.kind == rollup
             });
             let marks: Vec<_> = relevant.map(|entry| entry.mark()).collect();
-            series::all_due(&marks, Wall::from_millis(u64::MAX)).into_iter().filter(|due| due.kind == rollup)
+            sensorctl_series::all_due(&marks, Wall::from_millis(u64::MAX)).into_iter().filter(|due| due.kind == rollup)
         };
 
         let needed: Vec<Due> = due_in(&|number| number == file).collect();

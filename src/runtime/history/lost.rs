@@ -6,10 +6,10 @@ use std::{fs, io};
 
 use crate::file;
 use crate::history::History;
-use sensorctl_core::id::ChainId;
-use sensorctl_core::keeping::TailPosition;
-use sensorctl_core::roster::{Roster, Welcome};
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::roster::{Roster, Welcome};
+use sensorctl_core::interface::keeping::TailPosition;
+use sensorctl_values::id::ChainId;
+use sensorctl_values::time::Wall;
 
 const FILE: &str = "lost-history.json";
 

@@ -55,10 +55,10 @@ use std::sync::{Arc, OnceLock};
 use crate::clock::Clock;
 use crate::live_rules::LiveRules;
 use crate::storage::disk_bytes;
-use sensorctl_core::id::{ChainId, Channel, NodeId, RegionId};
-use sensorctl_core::keeping::{Block, Keep};
-use sensorctl_core::series::{Due, Kind};
-use sensorctl_core::time::Wall;
+use sensorctl_core::interface::keeping::{Block, Keep};
+use sensorctl_series::{Due, Kind};
+use sensorctl_values::id::{ChainId, Channel, NodeId, RegionId};
+use sensorctl_values::time::Wall;
 
 pub use damage::Damage;
 use folder::Folder;

@@ -15,8 +15,8 @@ use crate::history::index::{Entry, Index};
 use crate::history::tail::Tail;
 use crate::history::{FILLING, History, INVENTORY, Inner, Tails, WATERMARKS, append, deleted, headers, pruned};
 use crate::storage::Depth;
-use sensorctl_core::id::{ChainId, NodeId, StoreId};
-use sensorctl_core::keeping::{Block, RecoveredHistory};
+use sensorctl_core::interface::keeping::{Block, RecoveredHistory};
+use sensorctl_values::id::{ChainId, NodeId, StoreId};
 
 /// The folder of a history in the data directory.
 const FOLDER: &str = "history";

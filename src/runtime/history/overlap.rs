@@ -1,6 +1,6 @@
 //! Reconciles rollups of one channel and time, whose samples may be gone.
 
-use sensorctl_core::series::{Detail, Row, Tally};
+use sensorctl_series::{Detail, Row, Tally};
 
 /// Whether stored rows have the same samples as computed ones. Means are ignored, since they depend on the rules.
 pub(super) fn have_same_samples(stored: &[Row], computed: &[Row]) -> bool {

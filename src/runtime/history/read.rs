@@ -8,12 +8,11 @@ use crate::history::headers::{Extent, Line};
 use crate::history::index::Entry;
 use crate::history::unsealed::Unsealed;
 use crate::history::{History, SeriesFilter, headers, payloads};
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{ChainId, NodeId};
-use sensorctl_core::keeping::{Block, TailPosition};
-use sensorctl_core::series;
-use sensorctl_core::series::{Kind, Sample, Series, Source, Span};
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::interface::keeping::{Block, TailPosition};
+use sensorctl_series::{Kind, Sample, Series, Source, Span};
+use sensorctl_values::id::{ChainId, NodeId};
+use sensorctl_values::time::Wall;
 
 /// Maximum samples in a part that spans several blocks.
 const PART_SAMPLES: u64 = 200_000;
@@ -81,7 +80,7 @@ impl EarliestSamples {
         }
 
         for samples in all.values_mut() {
-            series::resolve(samples);
+            sensorctl_series::resolve(samples);
         }
         (all, self.to)
     }
@@ -188,7 +187,7 @@ impl History {
             let position = Position::Block(self.index().incarnation_of(&entry), header.number);
             let within = from..found.to;
             let add = |source, samples| found.add(&header.node, position, source, samples);
-            if let Err(error) = series::each_samples(&payload, wanted, within, add) {
+            if let Err(error) = sensorctl_series::each_samples(&payload, wanted, within, add) {
                 warn!(chain = %header.node, block = header.number, err = %error, "a block of the history cannot be read");
             }
         }

@@ -11,8 +11,8 @@ use tracing::{info, warn};
 
 use crate::history::index::{Class, Entry};
 use crate::history::{History, payloads, pruned};
-use sensorctl_core::keeping::Block;
-use sensorctl_core::series::{self, Kind, Source};
+use sensorctl_core::interface::keeping::Block;
+use sensorctl_series::{Kind, Source};
 
 /// The newest retained blocks, from which their growth is estimated.
 const SAMPLED_BLOCKS: usize = 200;
@@ -166,7 +166,7 @@ impl History {
         let rules = rules.get();
         let mut longest = None;
         // Only the names are read.
-        let _ = series::unpack(block.payload.as_deref()?, |node, channel| {
+        let _ = sensorctl_series::unpack(block.payload.as_deref()?, |node, channel| {
             longest = longest.max(rules.keep_ms(&region, node, channel));
             false
         });

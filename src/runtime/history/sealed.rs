@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 
 use crate::history::headers::Line;
 use crate::history::{History, headers, payloads};
-use sensorctl_core::id::ChainId;
-use sensorctl_core::series::Header;
+use sensorctl_series::Header;
+use sensorctl_values::id::ChainId;
 
 impl History {
     /// The headers of a chain with these numbers, in their order. Those that cannot be read are missing.

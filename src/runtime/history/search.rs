@@ -11,8 +11,8 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::history::index::{Entry, Index};
 use crate::history::{History, SeriesFilter, Unsealed};
-use sensorctl_core::series::{self, Kind};
-use sensorctl_core::time::Wall;
+use sensorctl_series::Kind;
+use sensorctl_values::time::Wall;
 
 /// The state of one query's search.
 pub struct ChannelSearch<'a> {
@@ -70,13 +70,16 @@ impl<'a> ChannelSearch<'a> {
         }
         let Some(payload) = self.history.load(entry).and_then(|block| block.payload) else { return true };
         let mut hasher = Xxh3::new();
-        if series::hash_names(&payload, &mut hasher).is_err() {
+        if sensorctl_series::hash_names(&payload, &mut hasher).is_err() {
             return true;
         }
 
         let names = hasher.finish();
         self.history.index().set_names(&entry, names);
-        *self.verdicts.entry(names).or_insert_with(|| series::has_channel(&payload, self.wanted).unwrap_or(true))
+        *self
+            .verdicts
+            .entry(names)
+            .or_insert_with(|| sensorctl_series::has_channel(&payload, self.wanted).unwrap_or(true))
     }
 }
 

@@ -7,9 +7,9 @@ use parking_lot::Mutex;
 use crate::history::folder::{Files, Folder};
 use crate::history::open::Contents;
 use crate::history::{History, headers, payloads};
-use sensorctl_core::id::ChainId;
-use sensorctl_core::keeping::{Block, RecoveredHistory, Segment};
-use sensorctl_core::time::Wall;
+use sensorctl_core::interface::keeping::{Block, RecoveredHistory, Segment};
+use sensorctl_values::id::ChainId;
+use sensorctl_values::time::Wall;
 
 /// The folder of a history on a simulated disk.
 #[derive(Default)]

@@ -9,13 +9,12 @@ use crate::history::overlap::{add_adopted, have_same_samples, supersede, without
 use crate::history::unsealed::Unsealed;
 use crate::history::{History, SeriesFilter};
 use crate::live_rules::LiveRules;
-use sensorctl_core::fusion::kind::Kind as Quantity;
-use sensorctl_core::id::{ChainId, RegionId};
-use sensorctl_core::keeping::Block;
-use sensorctl_core::series;
-use sensorctl_core::series::{Detail, Due, Kind, Profile, Row, Sample, Sealed, Series, Source, Span, Table};
-use sensorctl_core::time::Wall;
-use sensorctl_core::vec_map::VecSet;
+use sensorctl_core::interface::keeping::Block;
+use sensorctl_fusion::kind::Kind as Quantity;
+use sensorctl_series::{Detail, Due, Kind, Profile, Row, Sample, Sealed, Series, Source, Span, Table};
+use sensorctl_values::id::{ChainId, RegionId};
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecSet;
 
 const HOUR: u64 = 3_600_000;
 const DAY: u64 = 24 * HOUR;
@@ -90,7 +89,11 @@ impl History {
             ttl_ms: ttl_ms(interval_s),
             interval_ttl_min_ms: follows_interval.then(|| ttl_ms(None)),
             kind,
-            kind_origin: if by_rule.is_some() { series::KindOrigin::Rule } else { series::KindOrigin::Guessed },
+            kind_origin: if by_rule.is_some() {
+                sensorctl_series::KindOrigin::Rule
+            } else {
+                sensorctl_series::KindOrigin::Guessed
+            },
             may_be_switch,
         }
     }
@@ -104,7 +107,7 @@ impl History {
             *pending = vec![due];
         } else if pending.is_empty() {
             let marks = self.index().current_marks(me);
-            pending.extend(series::all_due(&marks, now).into_iter().rev());
+            pending.extend(sensorctl_series::all_due(&marks, now).into_iter().rev());
         }
         let due = pending.pop()?;
 
@@ -140,7 +143,7 @@ impl History {
             for kind in [Kind::Minute, Kind::Hour].into_iter().filter(|kind| *kind <= due.kind) {
                 let stretches = stretches(&self.index(), Due { kind, ..due }, Some(chain), &own);
                 for stretch in stretches {
-                    series::fuller(&mut outdated, self.stored_rows(&stretch, due.kind, own.wanted));
+                    sensorctl_series::fuller(&mut outdated, self.stored_rows(&stretch, due.kind, own.wanted));
                 }
             }
             for (source, outdated) in outdated {
@@ -200,7 +203,7 @@ impl History {
             } else if time.kind == Kind::Hour {
                 let mut rows = if stretch.is_pruned { stored(length) } else { Table::new() };
                 let minutes = Due { kind: Kind::Minute, ..stretch.time };
-                series::fuller(&mut rows, self.rows_of(minutes, length, chain, question));
+                sensorctl_series::fuller(&mut rows, self.rows_of(minutes, length, chain, question));
                 rows
             } else if stretch.is_pruned {
                 let mut rows = stored(Kind::Minute);
@@ -266,7 +269,7 @@ impl History {
 
     fn minutes_of(&self, source: &Source, samples: &[Sample]) -> Vec<Row> {
         let profile = self.profile(source, samples.iter().rev().find_map(|sample| sample.unit.as_deref()));
-        series::rows_by(samples, Span::Minute, profile)
+        sensorctl_series::rows_by(samples, Span::Minute, profile)
     }
 
     /// Computes rollups from the unsealed samples and from the samples of the blocks that `counts` accepts.
@@ -303,7 +306,7 @@ impl History {
             for (source, newer) in recent(question, part) {
                 let all = samples.entry(source).or_default();
                 all.extend(newer);
-                series::resolve(all);
+                sensorctl_series::resolve(all);
             }
             for (source, samples) in samples {
                 let rows = self.minutes_of(&source, part.part(&samples));
@@ -331,8 +334,8 @@ impl History {
             let owner = self.index().node_of(entry.key.0).clone();
             let all = self.rows_in(*entry, stretch.time, length, wanted).into_iter();
             let (own, of_others) = all.partition(|((node, _), _)| *node == owner);
-            series::fuller(&mut rows, own);
-            series::fuller(&mut adopted, of_others);
+            sensorctl_series::fuller(&mut rows, own);
+            sensorctl_series::fuller(&mut adopted, of_others);
         }
         for (source, adopted) in adopted {
             add_adopted(rows.entry(source).or_default(), adopted);
@@ -351,7 +354,7 @@ impl History {
             let rows = self.lengthened(&source, rows, entry.kind, length);
             table.insert(source, rows);
         };
-        if let Err(error) = series::each_rows(&payload, wanted, Some(time.from..time.to), take) {
+        if let Err(error) = sensorctl_series::each_rows(&payload, wanted, Some(time.from..time.to), take) {
             warn!(chain = %header.node, block = header.number, err = %error, "a block of the history cannot be read");
         }
         table
@@ -364,7 +367,7 @@ impl History {
     fn joined(&self, source: &Source, rows: &[Row], length: Kind) -> Vec<Row> {
         let unit = rows.iter().rev().find_map(|row| row.values.as_ref()?.unit.as_deref());
         let span = if length == Kind::Hour { Span::Hour } else { Span::Minute };
-        series::coarser_by(rows, span, self.profile(source, unit))
+        sensorctl_series::coarser_by(rows, span, self.profile(source, unit))
     }
 }
 

@@ -20,9 +20,9 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::history::folder::Folder;
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{ChainId, NodeId, StoreId};
-use sensorctl_core::keeping::{Segment, TailPosition};
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::interface::keeping::{Segment, TailPosition};
+use sensorctl_values::id::{ChainId, NodeId, StoreId};
 
 /// The smallest write of a flash card.
 pub(super) const PAGE_BYTES: usize = 4096;

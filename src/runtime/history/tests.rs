@@ -12,11 +12,10 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::storage::Depth;
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{Channel, Hash, NodeId, StoreId};
-use sensorctl_core::keeping::{MemoryHistory, RecoveredHistory, Segment, TailPosition};
-use sensorctl_core::series;
-use sensorctl_core::series::{Due, Header, Kind, Sample, Sealed, Series, Table};
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::interface::keeping::{MemoryHistory, RecoveredHistory, Segment, TailPosition};
+use sensorctl_series::{Due, Header, Kind, Sample, Sealed, Series, Table};
+use sensorctl_values::id::{Channel, Hash, NodeId, StoreId};
 
 const HOUR: u64 = 3_600_000;
 const LARGE: u64 = 1 << 30;
@@ -37,16 +36,16 @@ fn hour(node: &str, hour: u64, channels: usize, value: impl Fn(u64) -> f64) -> S
         value: Some(value(n)),
         sigma: None,
         unit: Some("°C".into()),
-        quality: sensorctl_core::reading::Quality::Good,
+        quality: sensorctl_values::reading::Quality::Good,
         note: None,
-        declared: series::Declared::default(),
+        declared: sensorctl_series::Declared::default(),
     };
     let source = |n: usize| (NodeId::new(node).unwrap(), Channel::new(&format!("room-{n}/temp")).unwrap());
     (0..channels).map(|n| (source(n), (0..360).map(sample).collect())).collect()
 }
 
 fn block(chain: &ChainId, number: u64, hour: u64, samples: &Series) -> Block {
-    let payload = series::pack(samples);
+    let payload = sensorctl_series::pack(samples);
     let header = Header {
         node: chain.node.clone(),
         store: chain.store,
@@ -326,7 +325,7 @@ fn rollups_outlast_their_samples() {
 }
 
 fn other() -> ChainId {
-    ChainId { node: "gw-9".parse().unwrap(), store: sensorctl_core::id::StoreId(9) }
+    ChainId { node: "gw-9".parse().unwrap(), store: sensorctl_values::id::StoreId(9) }
 }
 
 #[test]
@@ -348,8 +347,8 @@ fn copies_are_found_again_until_they_are_released() {
 
 #[test]
 fn every_kind_of_damage_is_found_and_ends_when_the_block_is_written_again() {
-    use sensorctl_core::id::Hash;
-    use sensorctl_core::series::Header;
+    use sensorctl_series::Header;
+    use sensorctl_values::id::Hash;
     let mut parent = Header::no_parent();
     let block = |number: u64| {
         let (ChainId { node, store }, payload, at) = (other(), vec![number as u8; 100], Wall::from_millis(number));
@@ -397,7 +396,7 @@ fn every_kind_of_damage_is_found_and_ends_when_the_block_is_written_again() {
 
 #[test]
 fn a_busy_sensor_does_not_push_out_retained_readings() {
-    use sensorctl_core::fusion::params::{FusionParams, Rules, SensorRule};
+    use sensorctl_fusion::params::{FusionParams, Rules, SensorRule};
     let dir = tempfile::tempdir().unwrap();
     let own = store("gw-1");
     let size_max = 300_000;

@@ -4,11 +4,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::history::SeriesFilter;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::keeping::Segment;
-use sensorctl_core::message::history::HistoryReturn;
-use sensorctl_core::series::{self, Picker, Sample, Source};
-use sensorctl_core::time::Wall;
+use sensorctl_core::interface::keeping::Segment;
+use sensorctl_core::interface::message::history::HistoryReturn;
+use sensorctl_series::{Picker, Sample, Source};
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Wall;
 
 /// Maximum samples cached unpacked. Further segments are unpacked on each use.
 const UNPACKED_MAX: usize = 10_000;
@@ -74,7 +74,7 @@ impl Unsealed {
 
         let Some(unpacked) = &part.unpacked else {
             // The segment was already decoded successfully.
-            let _ = series::each_samples(&part.segment.samples, wanted, from..to, |source, all| {
+            let _ = sensorctl_series::each_samples(&part.segment.samples, wanted, from..to, |source, all| {
                 take(&part.of, source, all)
             });
             return;

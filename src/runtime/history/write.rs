@@ -5,8 +5,8 @@ use std::io;
 use crate::history::headers::{Extent, Line};
 use crate::history::index::Class;
 use crate::history::{History, append, payloads};
-use sensorctl_core::keeping::Block;
-use sensorctl_core::series::{Kind, has_details, has_tallies};
+use sensorctl_core::interface::keeping::Block;
+use sensorctl_series::{Kind, has_details, has_tallies};
 
 /// Number of payload files in a full history. Pruning deletes one at a time.
 const FILES: u64 = 64;

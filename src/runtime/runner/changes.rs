@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::{Mutex, MutexGuard};
 
-use sensorctl_core::state::entry::{Entry, Key};
+use sensorctl_core::data::state::entry::{Entry, Key};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// How many changes a slow watcher may lag before it is notified of a gap.
@@ -147,8 +147,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::hlc::Hlc;
-    use sensorctl_core::state::entry::{Scope, Value};
+    use sensorctl_core::data::hlc::Hlc;
+    use sensorctl_core::data::state::entry::{Scope, Value};
 
     fn change(channel: &str, value: usize) -> Change {
         let key = Key::new("gw-1".parse().unwrap(), channel.parse().unwrap());

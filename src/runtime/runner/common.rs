@@ -10,8 +10,8 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use parking_lot::{Mutex, MutexGuard};
 use xxhash_rust::xxh3::xxh3_64;
 
-use sensorctl_core::state::entry::{KeyedEntry, Value};
-use sensorctl_core::work::{Done, Work};
+use sensorctl_core::data::state::entry::{KeyedEntry, Value};
+use sensorctl_core::interface::work::{Done, Work};
 
 /// Minimum nodes for sharing. With fewer, it costs more than it saves.
 const NODES_MIN: usize = 10;
@@ -85,8 +85,8 @@ impl SharedCache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::ledger::body::Body;
-    use sensorctl_core::work::Source;
+    use sensorctl_core::data::ledger::body::Body;
+    use sensorctl_core::interface::work::Source;
 
     #[test]
     fn equal_values_are_held_once_and_none_is_changed() {

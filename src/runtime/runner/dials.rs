@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use crate::transport::DialError;
-use sensorctl_core::system::Addr;
+use sensorctl_core::data::system::Addr;
 
 /// Maximum addresses with a recorded failure.
 const KEPT_MAX: usize = 64;

@@ -17,17 +17,16 @@ use tokio::time::Sleep;
 
 use crate::clock::{Clock, Correction, instant};
 use crate::guard;
-use crate::runner::LiveRules;
 use crate::runner::perform::Executor;
-use crate::runner::{AskError, Input, StopError};
-use sensorctl_core::effect::{Effect, StopReason};
-use sensorctl_core::event::{Command, Event};
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::lateness::Lateness;
-use sensorctl_core::message::{GossipMessage, Message, SessionMessage};
+use crate::runner::{AskError, Input, LiveRules, StopError};
+use sensorctl_core::data::lateness::Lateness;
+use sensorctl_core::data::system::Problem;
+use sensorctl_core::interface::effect::{Effect, StopReason};
+use sensorctl_core::interface::event::{Command, Event};
+use sensorctl_core::interface::message::{GossipMessage, Message, SessionMessage};
 use sensorctl_core::node::Node;
-use sensorctl_core::system::Problem;
-use sensorctl_core::time::{Mono, Now};
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::time::{Mono, Now};
 
 /// A node whose store has failed goes on sending for this long.
 const DRAIN_TIME: Duration = Duration::from_millis(300);

@@ -16,18 +16,18 @@ use crate::runner::queries::{self, Queries, QueryError};
 use crate::runner::{AskError, Changes, Dials, Driver, Input, LiveRules, NoticeSubscriber, Watchers, submit};
 use crate::storage::Storage;
 use crate::telemetry::Metrics;
-use sensorctl_core::event::{Command, Event, Reply};
-use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_core::message::query::{Ask, Outcome, Part, Query};
+use sensorctl_core::data::roster::Role;
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_core::data::system::OutputProgress;
+use sensorctl_core::interface::event::{Command, Event, Reply};
+use sensorctl_core::interface::message::query::{Ask, Outcome, Part, Query};
+use sensorctl_core::interface::notice::Notice;
+use sensorctl_core::interface::params::Params;
+use sensorctl_core::interface::view::View;
 use sensorctl_core::node::Node;
-use sensorctl_core::notice::Notice;
-use sensorctl_core::params::Params;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::roster::Role;
-use sensorctl_core::state::entry::Key;
-use sensorctl_core::system::OutputProgress;
-use sensorctl_core::time::{Now, Wall};
-use sensorctl_core::view::View;
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::{Now, Wall};
 
 /// A running node. Cheap to clone.
 #[derive(Clone)]
@@ -110,7 +110,7 @@ impl NodeHandle {
     }
 
     /// Publishes this gateway's problems.
-    pub async fn report_problems(&self, problems: Vec<sensorctl_core::system::Problem>) {
+    pub async fn report_problems(&self, problems: Vec<sensorctl_core::data::system::Problem>) {
         let _ = self.inputs.send(Input::Event(Event::Problems { problems })).await;
     }
 

@@ -11,10 +11,10 @@ use crate::history::History;
 use crate::runner::Input;
 use crate::storage::Storage;
 use crate::task;
-use sensorctl_core::event::Event;
-use sensorctl_core::id::ChainId;
-use sensorctl_core::keeping::Keep;
-use sensorctl_core::time::Wall;
+use sensorctl_core::interface::event::Event;
+use sensorctl_core::interface::keeping::Keep;
+use sensorctl_values::id::ChainId;
+use sensorctl_values::time::Wall;
 
 /// Maximum jobs per batch. All their items are persisted in one write.
 const JOBS_MAX: usize = 64;

@@ -11,11 +11,11 @@ use tracing::{Level, Span, trace};
 use crate::clock::machine_micros;
 use crate::telemetry::messages::{self, Description};
 use crate::transport::partition;
-use sensorctl_core::id::{GroupId, LinkId, NodeId};
-use sensorctl_core::message::query::Ask;
-use sensorctl_core::message::{Message, QueryMessage, SessionMessage};
-use sensorctl_core::notice::Notice;
-use sensorctl_core::state::entry::KeyedEntry;
+use sensorctl_core::data::state::entry::KeyedEntry;
+use sensorctl_core::interface::message::query::Ask;
+use sensorctl_core::interface::message::{Message, QueryMessage, SessionMessage};
+use sensorctl_core::interface::notice::Notice;
+use sensorctl_values::id::{GroupId, LinkId, NodeId};
 
 /// A monitor that falls this many records behind loses the oldest.
 const RECORDS_MAX: usize = 4096;
@@ -162,9 +162,9 @@ mod tests {
     use tokio::sync::broadcast::error::TryRecvError;
 
     use super::*;
-    use sensorctl_core::message::query::Query;
-    use sensorctl_core::message::session::Keepalive;
-    use sensorctl_core::roster::Role;
+    use sensorctl_core::data::roster::Role;
+    use sensorctl_core::interface::message::query::Query;
+    use sensorctl_core::interface::message::session::Keepalive;
 
     const LINK: LinkId = LinkId(1);
 

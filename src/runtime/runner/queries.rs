@@ -8,11 +8,11 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::runner::Input;
-use sensorctl_core::event::Event;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::message::QueryMessage;
-use sensorctl_core::message::query::{Outcome, Part, Query, QueryAnswer};
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_core::interface::event::Event;
+use sensorctl_core::interface::message::QueryMessage;
+use sensorctl_core::interface::message::query::{Outcome, Part, Query, QueryAnswer};
+use sensorctl_values::id::NodeId;
+use sensorctl_values::vec_map::VecMap;
 
 /// Maximum pending outgoing queries.
 const OPEN_MAX: usize = 1024;

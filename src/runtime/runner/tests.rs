@@ -5,12 +5,12 @@ use super::*;
 use crate::access::{Identity, Kind, Token};
 use crate::storage::Storage;
 use crate::task;
-use sensorctl_core::event::Ack;
-use sensorctl_core::id::{Channel, NodeId, RegionId};
-use sensorctl_core::reading::Reading;
-use sensorctl_core::roster::{Assignment, Grant, Line, Roster};
-use sensorctl_core::time::Wall;
-use sensorctl_core::view::{Liveness, View};
+use sensorctl_core::data::roster::{Assignment, Grant, Line, Roster};
+use sensorctl_core::interface::event::Ack;
+use sensorctl_core::interface::view::{Liveness, View};
+use sensorctl_values::id::{Channel, NodeId, RegionId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 /// Generous for slow machines; a passing test never waits this long.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -9,7 +9,7 @@ use redb::{Key, Table, WriteTransaction};
 use crate::storage::compression::compress;
 use crate::storage::tables;
 use crate::storage::tables::seal;
-use sensorctl_core::hard_state::Record;
+use sensorctl_core::interface::hard_state::Record;
 
 /// A table, by its number in the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -193,8 +193,8 @@ fn take_part<'a>(bytes: &mut &'a [u8]) -> Option<Option<Cow<'a, [u8]>>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::hard_state::Position;
-    use sensorctl_core::id::{GroupId, Hash, Index};
+    use sensorctl_core::interface::hard_state::Position;
+    use sensorctl_values::id::{GroupId, Hash, Index};
 
     #[test]
     fn changes_read_back_are_the_same() {

@@ -1,8 +1,8 @@
 //! Looks up checkpoints by a prefix of their hash, as printed in command output.
 
 use crate::storage::{ReadError, Storage};
-use sensorctl_core::hard_state::Position;
-use sensorctl_core::id::{GroupId, Index};
+use sensorctl_core::interface::hard_state::Position;
+use sensorctl_values::id::{GroupId, Index};
 
 /// Minimum length of a hash prefix.
 const DIGITS_MIN: usize = 4;
@@ -52,9 +52,9 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use sensorctl_core::hard_state::Record;
-    use sensorctl_core::id::{NodeId, PersistSeq, RegionId, StoreId, Voter};
-    use sensorctl_core::ledger::document::Document;
+    use sensorctl_core::data::ledger::document::Document;
+    use sensorctl_core::interface::hard_state::Record;
+    use sensorctl_values::id::{NodeId, PersistSeq, RegionId, StoreId, Voter};
 
     #[test]
     fn the_digits_that_tables_print_name_a_checkpoint() {

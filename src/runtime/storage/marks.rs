@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::storage::change::{Change, TableId};
 use crate::storage::tables;
 use crate::storage::tables::{Corrupt, seal, unseal};
-use sensorctl_core::hlc::Hlc;
+use sensorctl_core::data::hlc::Hlc;
 
 /// How far the far watermark is ahead of the exact one.
 const LEAD: Duration = Duration::from_secs(60);
@@ -168,7 +168,7 @@ fn lead(mark: Hlc) -> Hlc {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::time::Wall;
+    use sensorctl_values::time::Wall;
 
     fn at(seconds: u64) -> Hlc {
         Hlc::new(Wall::from_millis(seconds * 1000), 0)

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use sensorctl_core::hard_state::{Position, Record};
-use sensorctl_core::id::{GroupId, Hash, Index};
-use sensorctl_core::ledger::body::Body;
-use sensorctl_core::ledger::document::Document;
+use sensorctl_core::data::ledger::body::Body;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::interface::hard_state::{Position, Record};
+use sensorctl_values::id::{GroupId, Hash, Index};
 
 /// Documents and bodies share their bytes with those that the node holds.
 #[derive(Default)]

@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable};
 
 use crate::file::if_exists;
-use crate::guard;
 use crate::storage::error::{OpenError, OpenFailure, io_error, open_failure};
 use crate::storage::journal::Journal;
 use crate::storage::layout::LAYOUT_FILE;
@@ -17,13 +16,13 @@ use crate::storage::marks::Watermarks;
 use crate::storage::tables::{Corrupt, seal, unseal};
 use crate::storage::unsynced::Unsynced;
 use crate::storage::{Depth, Medium, STORE_FILE, Storage, loss, tables};
-use crate::{entropy, file};
-use sensorctl_core::hard_state::{HardState, HeldBody, Position, Recovered, StoreIdentity};
-use sensorctl_core::id::{ClusterId, GroupId, Hash, Index, NameError, StoreId};
-use sensorctl_core::ledger::body::Body;
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::roster::{Line, Roster};
-use sensorctl_core::vec_map::VecSet;
+use crate::{entropy, file, guard};
+use sensorctl_core::data::ledger::body::Body;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::data::roster::{Line, Roster};
+use sensorctl_core::interface::hard_state::{HardState, HeldBody, Position, Recovered, StoreIdentity};
+use sensorctl_values::id::{ClusterId, GroupId, Hash, Index, NameError, StoreId};
+use sensorctl_values::vec_map::VecSet;
 
 /// Bytes of pages that a store keeps in memory.
 const CACHE_BYTES: usize = 4 * 1024 * 1024;

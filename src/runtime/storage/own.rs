@@ -11,9 +11,9 @@ use crate::storage::Storage;
 use crate::storage::change::{Change, TableId};
 use crate::storage::compression::{compress, decompress};
 use crate::storage::tables::{self, Corrupt, seal, unseal};
-use sensorctl_core::hard_state::Record;
-use sensorctl_core::id::Channel;
-use sensorctl_core::state::entry::KeyedEntry;
+use sensorctl_core::data::state::entry::KeyedEntry;
+use sensorctl_core::interface::hard_state::Record;
+use sensorctl_values::id::Channel;
 
 const WHAT: &str = "own reading";
 /// A write replaces the snapshot if it has at least this many entries, and at least a quarter as many entries as the

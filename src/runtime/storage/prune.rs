@@ -13,9 +13,9 @@ use crate::storage::change::{Change, TableId, ledger_key};
 use crate::storage::read::{ReadError, store};
 use crate::storage::tables::{seal, unseal};
 use crate::storage::{Storage, tables};
-use sensorctl_core::hard_state::{HardState, Position};
-use sensorctl_core::id::{GroupId, Hash, Index};
-use sensorctl_core::ledger::document::Document;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::interface::hard_state::{HardState, Position};
+use sensorctl_values::id::{GroupId, Hash, Index};
 
 /// Maximum documents scanned per pass, since a leader's writes wait meanwhile.
 const SCANNED_MAX: u64 = 1000;
@@ -142,11 +142,11 @@ fn taken_ms(document: &Document) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::hard_state::Record;
-    use sensorctl_core::hlc::{Hlc, Stamp};
-    use sensorctl_core::id::{NodeId, PersistSeq, RegionId, StoreId, Voter};
-    use sensorctl_core::ledger::document::Header;
-    use sensorctl_core::time::Wall;
+    use sensorctl_core::data::hlc::{Hlc, Stamp};
+    use sensorctl_core::data::ledger::document::Header;
+    use sensorctl_core::interface::hard_state::Record;
+    use sensorctl_values::id::{NodeId, PersistSeq, RegionId, StoreId, Voter};
+    use sensorctl_values::time::Wall;
 
     const HOUR_MS: u64 = 3_600_000;
 

@@ -5,13 +5,13 @@ use redb::{ReadableDatabase, ReadableTable};
 use crate::storage::compression::decompress;
 use crate::storage::tables::{Corrupt, unseal};
 use crate::storage::{Storage, tables};
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::hard_state::Position;
-use sensorctl_core::id::{GroupId, Hash, Index};
-use sensorctl_core::ledger::body::Body;
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::state::entry::{Entry, Key};
-use sensorctl_core::vec_map::VecSet;
+use sensorctl_core::data::ledger::body::Body;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::data::state::entry::{Entry, Key};
+use sensorctl_core::interface::hard_state::Position;
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::id::{GroupId, Hash, Index};
+use sensorctl_values::vec_map::VecSet;
 
 /// Why stored data could not be read. The node continues; peers may have it.
 #[derive(Debug, thiserror::Error)]

@@ -11,13 +11,13 @@ use crate::storage::marks::Watermarks;
 use crate::storage::read::store;
 use crate::storage::tables::seal;
 use crate::storage::{ReadError, STORE_FILE, Storage, WriteError, loss, open, tables};
-use sensorctl_core::hard_state::{HardState, HeldBody, Record};
-use sensorctl_core::id::{ClusterId, GroupId, Index, NodeId, PersistSeq, RegionId, StoreId, Voter};
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::roster::{Restore, Roster};
-use sensorctl_core::state::entry::KeyedEntry;
-use sensorctl_core::time::Wall;
-use sensorctl_core::voters::VotersError;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::data::roster::{Restore, Roster};
+use sensorctl_core::data::state::entry::KeyedEntry;
+use sensorctl_core::data::voters::VotersError;
+use sensorctl_core::interface::hard_state::{HardState, HeldBody, Record};
+use sensorctl_values::id::{ClusterId, GroupId, Index, NodeId, PersistSeq, RegionId, StoreId, Voter};
+use sensorctl_values::time::Wall;
 
 /// What a new cluster is made from.
 pub struct Recovery<'a> {
@@ -150,7 +150,7 @@ impl Storage {
         Ok(Recovered { cluster, readings, set_aside })
     }
 
-    fn clock_mark(&self) -> Result<Option<sensorctl_core::hlc::Hlc>, ReadError> {
+    fn clock_mark(&self) -> Result<Option<sensorctl_core::data::hlc::Hlc>, ReadError> {
         use redb::{ReadableDatabase, ReadableTable};
         let read = self.db().begin_read().map_err(store)?;
         let meta = read.open_table(tables::META).map_err(store)?;

@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_64;
 
-use sensorctl_core::hard_state::LAYOUT;
+use sensorctl_core::interface::hard_state::LAYOUT;
 
 /// Single values by name: see the constants below.
 pub(crate) const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");

@@ -6,14 +6,14 @@ use std::time::Duration;
 use redb::{ReadableDatabase, ReadableTable};
 
 use super::*;
-use sensorctl_core::hard_state::{HardState, HeldBody, Position, Record};
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{Channel, GroupId, Index, NodeId, PersistSeq, RegionId, StoreId, Term, Voter};
-use sensorctl_core::ledger::body::Body;
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::ledger::body::Body;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::data::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
+use sensorctl_core::interface::hard_state::{HardState, HeldBody, Position, Record};
+use sensorctl_values::id::{Channel, GroupId, Index, NodeId, PersistSeq, RegionId, StoreId, Term, Voter};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 fn group() -> GroupId {
     GroupId::Region(RegionId::new("main").unwrap())
@@ -211,7 +211,7 @@ fn a_path_that_cannot_be_a_directory_is_an_error_with_a_reason() {
 fn ledgers_documents_and_bodies_are_read_alike_from_disk_and_memory() {
     let dir = tempfile::tempdir().unwrap();
     for Opened { storage, .. } in [Storage::open(dir.path()).unwrap(), Storage::in_memory()] {
-        let position = |i| Position { index: Index(i), hash: sensorctl_core::id::Hash::of(&[i as u8]) };
+        let position = |i| Position { index: Index(i), hash: sensorctl_values::id::Hash::of(&[i as u8]) };
         write(&storage, (0..5).map(|i| Record::Committed(group(), position(i))).collect());
         assert_eq!(storage.positions(&group(), Index(1), Index(3)).unwrap(), [1, 2, 3].map(position));
         assert_eq!(storage.positions(&group(), Index(3), Index(1)).unwrap(), []);
@@ -361,7 +361,7 @@ fn own_entries_survive_kills_between_snapshots_rows_and_tombstones() {
     let dir = tempfile::tempdir().unwrap();
     let storage = Storage::open(dir.path()).unwrap().storage;
     write(&storage, founding());
-    let mut rng = sensorctl_core::rng::Rng::new(1);
+    let mut rng = sensorctl_values::rng::Rng::new(1);
     let mut expected = BTreeMap::new();
     for (version, count) in (0..).zip([5, 300, 40, 40, 200, 200, 1, 63, 500, 30]) {
         let mut records = Vec::new();

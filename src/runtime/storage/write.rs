@@ -15,8 +15,8 @@ use crate::storage::layout::COMPRESSED;
 use crate::storage::tables::seal;
 use crate::storage::{Depth, Storage, Writing, tables};
 use crate::task;
-use sensorctl_core::hard_state::Record;
-use sensorctl_core::id::PersistSeq;
+use sensorctl_core::interface::hard_state::Record;
+use sensorctl_values::id::PersistSeq;
 
 /// Why a write failed. The node must stop: what it holds in memory may not be on disk.
 #[derive(Debug, thiserror::Error)]

@@ -7,9 +7,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use sensorctl_core::alarm::rule::Severity;
-use sensorctl_core::alarm::state::{Alarms, State};
-use sensorctl_core::ledger::rules_report::RulesReport;
+use sensorctl_core::data::alarm::rule::Severity;
+use sensorctl_core::data::alarm::state::{Alarms, State};
+use sensorctl_core::data::ledger::rules_report::RulesReport;
 
 type Number = Family<Vec<(&'static str, String)>, Gauge<u64, AtomicU64>>;
 
@@ -60,7 +60,7 @@ pub fn text(region: &str, alarms: &Alarms, own: &RulesReport) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::alarm::state::Alarm;
+    use sensorctl_core::data::alarm::state::Alarm;
 
     #[test]
     fn a_firing_alarm_is_counted_and_its_name_is_escaped() {

@@ -6,11 +6,11 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::sync::atomic::AtomicU64;
 
-use sensorctl_core::fusion::diagnosis::Verdict;
-use sensorctl_core::fusion::estimate::{Estimate, Status};
-use sensorctl_core::fusion::kind::Kind;
-use sensorctl_core::id::Channel;
-use sensorctl_core::spelling::written;
+use sensorctl_fusion::diagnosis::Verdict;
+use sensorctl_fusion::estimate::{Estimate, Status};
+use sensorctl_fusion::kind::Kind;
+use sensorctl_values::id::Channel;
+use sensorctl_values::spelling::written;
 
 /// A current fault of one of this gateway's sensors.
 #[derive(Clone, Debug)]

@@ -12,7 +12,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use sensorctl_core::alarm::rule::Severity;
+use sensorctl_core::data::alarm::rule::Severity;
 
 /// The most series of each list.
 pub const SERIES_MAX: usize = 500;

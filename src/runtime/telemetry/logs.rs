@@ -49,9 +49,10 @@ const MODULES: [(&str, &str); 6] = [
     ("transport", "transport"),
 ];
 
-/// Rewrites the library paths in a filter, such as `sensorctl::shell`, to the crates that log under those paths.
+/// Rewrites the paths in a filter to the crates that log under them. `sensorctl::shell` is the gateway and the runtime.
 fn with_crate_targets(filter: &str) -> String {
-    filter.split(',').map(rewrite_directive).collect::<Vec<_>>().join(",")
+    let directives: Vec<String> = filter.split(',').map(rewrite_directive).collect();
+    directives.join(",").replace("sensorctl_shell", "sensorctl_gateway")
 }
 
 fn rewrite_directive(directive: &str) -> String {
@@ -116,12 +117,14 @@ mod tests {
 
     #[test]
     fn a_filter_names_modules_by_their_library_paths() {
-        let crates = ["sensorctl_shell::outputs", module_path!(), "sensorctl_runtime::runner", "sensorctl_cli::node"];
+        let crates = ["sensorctl_gateway::outputs", module_path!(), "sensorctl_runtime::runner", "sensorctl_cli::node"];
         for (filter, expected) in [
             ("info,sensorctl::shell=debug", [true, true, true, false]),
             ("info,sensorctl::shell::outputs=debug", [true, false, false, false]),
             ("sensorctl::shell::telemetry=debug", [false, true, false, false]),
             ("sensorctl::shell::runtime=debug,sensorctl::cli", [false, false, true, true]),
+            ("sensorctl_gateway=debug", [true, false, false, false]),
+            ("sensorctl_shell=debug", [true, false, false, false]),
             ("warn,sensorctl=debug", [true; 4]),
         ] {
             let targets: Targets = with_crate_targets(filter).parse().unwrap();

@@ -2,16 +2,16 @@
 //!
 //! Invariant: a description has no key, token or body of a query, and no text that a peer has chosen freely.
 
-use sensorctl_core::id::{Channel, GroupId, Term};
-use sensorctl_core::message::agreement::Refusal;
-use sensorctl_core::message::content::Content;
-use sensorctl_core::message::query::{Ask, Outcome};
-use sensorctl_core::message::relay::Carried;
-use sensorctl_core::message::{
+use sensorctl_core::data::state::entry::{KeyedEntry, Value};
+use sensorctl_core::interface::message::agreement::Refusal;
+use sensorctl_core::interface::message::content::Content;
+use sensorctl_core::interface::message::query::{Ask, Outcome};
+use sensorctl_core::interface::message::relay::Carried;
+use sensorctl_core::interface::message::{
     AgreementMessage, ContentMessage, GossipMessage, Message, QueryMessage, RelayMessage, SessionMessage, UplinkMessage,
 };
-use sensorctl_core::notice::Notice;
-use sensorctl_core::state::entry::{KeyedEntry, Value};
+use sensorctl_core::interface::notice::Notice;
+use sensorctl_values::id::{Channel, GroupId, Term};
 
 /// A larger batch of an uplink is not searched for readings.
 const BATCH_BYTES_MAX: usize = 4 << 20;

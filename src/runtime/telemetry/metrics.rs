@@ -11,9 +11,9 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::telemetry::traffic::{Frames, Lags};
-use sensorctl_core::message::{GossipMessage, Message};
-use sensorctl_core::notice::Notice;
-use sensorctl_core::view::{Liveness, Role, View};
+use sensorctl_core::interface::message::{GossipMessage, Message};
+use sensorctl_core::interface::notice::Notice;
+use sensorctl_core::interface::view::{Liveness, Role, View};
 
 type Labels = [(&'static str, &'static str); 2];
 type Label = [(&'static str, &'static str); 1];

@@ -15,8 +15,8 @@ pub use metrics::Metrics;
 
 use tracing::{debug, error, info, trace, warn};
 
-use sensorctl_core::notice::{Notice, StepDown};
-use sensorctl_core::state::entry::EntryRefusal;
+use sensorctl_core::data::state::entry::EntryRefusal;
+use sensorctl_core::interface::notice::{Notice, StepDown};
 
 /// Writes a notice to the log at its level (see the table in `docs/developers/architecture.md`) and counts it.
 pub(crate) fn log_notice(notice: &Notice, metrics: &Metrics) {
@@ -89,7 +89,7 @@ pub(crate) fn log_notice(notice: &Notice, metrics: &Metrics) {
             error!(%group, index, %hash, %other, "the group has lost a committed checkpoint: this node no longer participates");
         }
         Notice::VotersChanging { group, added, removed } => {
-            let name = |voter: &Option<sensorctl_core::id::Voter>| voter.as_ref().map(|v| v.node.to_string());
+            let name = |voter: &Option<sensorctl_values::id::Voter>| voter.as_ref().map(|v| v.node.to_string());
             info!(%group, added = ?name(added), removed = ?name(removed), "voters change with the next checkpoint");
         }
         Notice::FetchFailed { hash, peer } => warn!(hash = %hash.short(), %peer, "could not fetch"),
@@ -99,7 +99,11 @@ pub(crate) fn log_notice(notice: &Notice, metrics: &Metrics) {
     }
 }
 
-fn refused_entry(from: &sensorctl_core::id::NodeId, key: &sensorctl_core::state::entry::Key, why: &EntryRefusal) {
+fn refused_entry(
+    from: &sensorctl_values::id::NodeId,
+    key: &sensorctl_core::data::state::entry::Key,
+    why: &EntryRefusal,
+) {
     match why {
         EntryRefusal::Future { ahead_ms } => {
             warn!(%from, origin = %key.origin, ahead_ms, "refused a reading from the future: its gateway's clock is fast");

@@ -7,8 +7,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use sensorctl_core::reading::Reading;
-use sensorctl_core::state::entry::Key;
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_values::reading::Reading;
 
 type Labels = Vec<(&'static str, String)>;
 type Number = Family<Labels, Gauge<f64, AtomicU64>>;
@@ -37,9 +37,9 @@ pub fn text(readings: &[(Key, Reading)]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::{Channel, NodeId};
-    use sensorctl_core::reading::Quality;
-    use sensorctl_core::time::Wall;
+    use sensorctl_values::id::{Channel, NodeId};
+    use sensorctl_values::reading::Quality;
+    use sensorctl_values::time::Wall;
 
     #[test]
     fn each_reading_is_a_gauge_and_its_unit_is_escaped() {

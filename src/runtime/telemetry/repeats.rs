@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sensorctl_core::time::Mono;
+use sensorctl_values::time::Mono;
 
 /// How often a line is written within [`WINDOW`].
 const WRITTEN: u64 = 3;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
-use sensorctl_core::message::Message;
+use sensorctl_core::interface::message::Message;
 
 /// Number of recent arrivals used for the median lag.
 const LAGS_RETAINED: usize = 512;

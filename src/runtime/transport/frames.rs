@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-use sensorctl_core::congestion::REPORT_INTERVAL;
+use sensorctl_core::data::congestion::REPORT_INTERVAL;
 
 /// Bytes before a frame, which give its length.
 const HEAD: usize = 4;

@@ -11,7 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_values::vec_map::VecMap;
 
 /// Addresses whose wrong tokens are remembered.
 const WRONG_ADDRS_MAX: usize = 1024;

@@ -17,9 +17,9 @@ use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 use crate::access::{ClusterIdentity, Identity, Secret, Token};
 use crate::transport::{DIAL_TIMEOUT, HELLO_TIMEOUT, Sink, reach, tls};
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::roster::{Grant, Newcomer, NotAdmitted, Welcome};
-use sensorctl_core::system::Addr;
+use sensorctl_core::data::roster::{Grant, Newcomer, NotAdmitted, Welcome};
+use sensorctl_core::data::system::Addr;
+use sensorctl_values::id::{NodeId, RegionId};
 
 /// Maximum request size.
 const REQUEST_BYTES_MAX: usize = 4 * 1024;

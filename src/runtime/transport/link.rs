@@ -23,11 +23,11 @@ use crate::transport::{
     frame, partition, tls,
 };
 use crate::waiting::IdleTimer;
-use sensorctl_core::event::Event;
-use sensorctl_core::id::{Hash, LinkId, NodeId};
-use sensorctl_core::message::session::{ErrorCode, ErrorMessage};
-use sensorctl_core::message::{DecodeError, Message, SessionMessage};
-use sensorctl_core::system::Addr;
+use sensorctl_core::data::system::Addr;
+use sensorctl_core::interface::event::Event;
+use sensorctl_core::interface::message::session::{ErrorCode, ErrorMessage};
+use sensorctl_core::interface::message::{DecodeError, Message, SessionMessage};
+use sensorctl_values::id::{Hash, LinkId, NodeId};
 
 /// Dial error when the remote end responds but is not a gateway.
 const NO_GATEWAY: &str = "what answers there is no gateway; `bootstrap` needs the port of `listen`, not that of `api`";

@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc;
 
-use sensorctl_core::id::Hash;
-use sensorctl_core::system::Addr;
+use sensorctl_core::data::system::Addr;
+use sensorctl_values::id::Hash;
 
 /// Bytes that one direction of a connection holds before its writer waits.
 const PIPE_BYTES: usize = 64 * 1024;

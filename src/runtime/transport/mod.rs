@@ -27,11 +27,11 @@ use tokio::net::TcpStream;
 
 use crate::access::Keyring;
 use crate::task;
-use sensorctl_core::event::Event;
-use sensorctl_core::id::{Hash, LinkId};
-use sensorctl_core::message::Message;
-use sensorctl_core::roster::{Newcomer, NotAdmitted, Welcome};
-use sensorctl_core::system::Addr;
+use sensorctl_core::data::roster::{Newcomer, NotAdmitted, Welcome};
+use sensorctl_core::data::system::Addr;
+use sensorctl_core::interface::event::Event;
+use sensorctl_core::interface::message::Message;
+use sensorctl_values::id::{Hash, LinkId};
 
 pub use join::{JoinError, identify, join};
 pub use link::LinkHandle;

@@ -21,8 +21,8 @@ use crate::access::Keyring;
 use crate::transport::handshake_slots::{HandshakeSlot, HandshakeSlots, Origin, WrongTokens};
 use crate::transport::join::Request;
 use crate::transport::{HANGUP_TIMEOUT, HELLO_TIMEOUT, Sink, join, link, tls};
-use sensorctl_core::id::LinkId;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_values::id::LinkId;
+use sensorctl_values::vec_map::VecMap;
 
 /// Maximum concurrent inbound connections.
 const ACCEPTED_MAX: usize = 1024;

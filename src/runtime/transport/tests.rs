@@ -12,11 +12,11 @@ use tokio_util::task::AbortOnDropHandle;
 use super::*;
 use crate::access::{Identity, Kind, Token};
 use crate::task;
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::message::SessionMessage;
-use sensorctl_core::message::session::{ErrorCode, ErrorMessage};
-use sensorctl_core::roster::{Assignment, Change, Closed, Grant, Line, Roster};
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::roster::{Assignment, Change, Closed, Grant, Line, Roster};
+use sensorctl_core::interface::message::SessionMessage;
+use sensorctl_core::interface::message::session::{ErrorCode, ErrorMessage};
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::time::Wall;
 
 /// Generous for slow machines; a passing test never waits this long.
 const TIMEOUT: Duration = Duration::from_secs(60);

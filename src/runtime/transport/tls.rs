@@ -26,8 +26,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client};
 
 use crate::access::{Identity, Keyring};
-use sensorctl_core::id::Hash;
-use sensorctl_core::message::session::ErrorCode;
+use sensorctl_core::interface::message::session::ErrorCode;
+use sensorctl_values::id::Hash;
 
 /// The first byte of every handshake. A plain frame starts with the high byte of its length, which is smaller.
 pub(super) const HANDSHAKE: u8 = 0x16;

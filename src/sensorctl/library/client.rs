@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::{Error, ErrorKind, Measurement, Reading, Watch};
+use sensorctl_api::endpoints;
 use sensorctl_cli::client::{self, Target};
 use sensorctl_cli::verbs::watch::Events;
-use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::config::address;
 
 /// How long a request may take. A gateway gives up a write after 10 s, and says what is missing.

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use crate::{Error, Measurement};
-use sensorctl_core::fusion::estimate;
-use sensorctl_core::fusion::groups::Groups;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::time::Wall;
+use sensorctl_fusion::estimate;
+use sensorctl_fusion::groups::Groups;
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::time::Wall;
 
 /// One value from the sensors of one channel.
 #[derive(Clone, Debug, PartialEq)]

@@ -5,15 +5,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::{Error, ErrorKind, Measurement, Reading};
+use sensorctl_api::text::chain;
 use sensorctl_cli::verbs::membership::first;
-use sensorctl_core::event::{Ack, Reply};
-use sensorctl_core::pattern::Pattern;
+use sensorctl_core::interface::event::{Ack, Reply};
 use sensorctl_gateway::config::{ConfigError, NodeConfig, Overrides};
 use sensorctl_gateway::gateway::{self, Host};
 use sensorctl_gateway::intake::Submitted;
 use sensorctl_gateway::status::readings::Candidates;
-use sensorctl_gateway::text::chain;
 use sensorctl_runtime::runner::{AskError, answer};
+use sensorctl_values::pattern::Pattern;
 
 /// How long a write waits for the disk.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,9 +1,9 @@
 //! What a program has measured.
 
 use crate::Error;
-use sensorctl_core::id::Channel;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::time::Wall;
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 /// A value that one sensor has measured just now.
 #[derive(Clone, Debug, PartialEq)]
@@ -40,13 +40,13 @@ impl Measurement {
 
     /// The measurement in the JSON format of the HTTP API.
     #[cfg(feature = "gateway")]
-    pub(crate) fn to_json(&self) -> Result<sensorctl_gateway::formats::json::PushReading, Error> {
+    pub(crate) fn to_json(&self) -> Result<sensorctl_formats::json::PushReading, Error> {
         // JSON would turn a value that is not finite into `null`.
         if !self.value.is_finite() || self.sigma.is_some_and(|sigma| !sigma.is_finite()) {
             return Err(Error::invalid(format!("{}: value and sigma must be finite numbers", self.channel)));
         }
         let Self { channel, value, unit, sigma } = self.clone();
-        Ok(sensorctl_gateway::formats::json::PushReading {
+        Ok(sensorctl_formats::json::PushReading {
             channel,
             value: Some(value.into()),
             unit,

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use sensorctl_gateway::api::kinds::ReadingQuality;
-use sensorctl_gateway::api::model::ReadingRow;
+use sensorctl_api::kinds::ReadingQuality;
+use sensorctl_api::model::ReadingRow;
 
 /// The latest reading of one channel of one gateway.
 #[derive(Clone, Debug, PartialEq)]

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use crate::cluster::layout::OUTPOST_SUFFIX;
 use crate::cluster::state::{Cluster, Entry, Phase, key_of};
 use crate::queue::SimEvent;
-use sensorctl_core::event::{Command, Event, RefusedCommand, Reply};
-use sensorctl_core::id::{Hash, LinkId, NodeId, RequestId};
-use sensorctl_core::message::access::Roster as RosterMessage;
-use sensorctl_core::message::session::Hello;
-use sensorctl_core::message::{AccessMessage, SessionMessage};
-use sensorctl_core::rng::Rng;
-use sensorctl_core::roster::{Assignment, Change, Closed, Grant, Line, Newcomer, Roster, Welcome};
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::roster::{Assignment, Change, Closed, Grant, Line, Newcomer, Roster, Welcome};
+use sensorctl_core::interface::event::{Command, Event, RefusedCommand, Reply};
+use sensorctl_core::interface::message::access::Roster as RosterMessage;
+use sensorctl_core::interface::message::session::Hello;
+use sensorctl_core::interface::message::{AccessMessage, SessionMessage};
+use sensorctl_values::id::{Hash, LinkId, NodeId, RequestId};
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::Wall;
 
 /// An operator tries again with another gateway after this time.
 const TRY_AGAIN_US: u64 = 1_500_000;
@@ -278,7 +278,7 @@ impl Cluster {
             node: claimed.id.clone(),
             store: claimed.voter.store,
             region: claimed.params.region.clone(),
-            start: sensorctl_core::hlc::Hlc::new(now.wall, 0),
+            start: sensorctl_core::data::hlc::Hlc::new(now.wall, 0),
             incarnation: 7,
             addr: claimed.addr.clone(),
             software: "stranger".to_owned(),

@@ -8,15 +8,15 @@ use crate::cluster::state::{Cluster, Phase, exponential};
 use crate::fault::Fault;
 use crate::oracles::alarm_truth::{Absence, Measurement};
 use crate::queue::SimEvent;
-use sensorctl_core::alarm::notification::Notification;
-use sensorctl_core::alarm::rule::{Rule, When};
-use sensorctl_core::alarm::state::State;
-use sensorctl_core::event::{Command, Event};
-use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_core::ledger::rules::{SENSOR, Table};
+use sensorctl_core::data::alarm::notification::Notification;
+use sensorctl_core::data::alarm::rule::{Rule, When};
+use sensorctl_core::data::alarm::state::State;
+use sensorctl_core::data::ledger::rules::{SENSOR, Table};
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_core::interface::event::{Command, Event};
+use sensorctl_core::interface::params::AlarmParams;
 use sensorctl_core::node::Node;
-use sensorctl_core::params::AlarmParams;
-use sensorctl_core::state::entry::Key;
+use sensorctl_values::id::{Channel, NodeId};
 
 /// The channel that is watched.
 const WATCHED: &str = "c0";

@@ -4,17 +4,17 @@
 use crate::cluster::load::CLIENT_CHANNELS;
 use crate::cluster::state::{Cluster, Phase};
 use crate::oracles::memory;
-use sensorctl_core::consensus::Group;
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{GroupId, Index, RegionId};
+use sensorctl_core::cluster::consensus::Group;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::replica::{Replica, Share};
+use sensorctl_core::data::signature::SIGNED;
+use sensorctl_core::data::state::entry::{Entry, Key, Scope};
+use sensorctl_core::data::system;
+use sensorctl_core::data::system::SystemValue;
+use sensorctl_core::interface::view::Liveness;
 use sensorctl_core::node::Node;
-use sensorctl_core::replica::{Replica, Share};
-use sensorctl_core::signature::SIGNED;
-use sensorctl_core::state::entry::{Entry, Key, Scope};
-use sensorctl_core::system;
-use sensorctl_core::system::SystemValue;
-use sensorctl_core::vec_map::VecMap;
-use sensorctl_core::view::Liveness;
+use sensorctl_values::id::{GroupId, Index, RegionId};
+use sensorctl_values::vec_map::VecMap;
 
 /// Each group must commit this many checkpoints after everything works again.
 const COMMITS_AFTER: u64 = 2;

@@ -7,12 +7,12 @@ use crate::oracles::Actor;
 use crate::oracles::arrivals::Origin;
 use crate::oracles::traffic::Party;
 use crate::scenario::Expect;
-use sensorctl_core::consensus::Group;
-use sensorctl_core::id::NodeId;
+use sensorctl_core::cluster::consensus::Group;
+use sensorctl_core::data::state::entry::{Entry, Key};
+use sensorctl_core::interface::notice::Notice;
+use sensorctl_core::interface::view::Liveness;
 use sensorctl_core::node::Node;
-use sensorctl_core::notice::Notice;
-use sensorctl_core::state::entry::{Entry, Key};
-use sensorctl_core::view::Liveness;
+use sensorctl_values::id::NodeId;
 
 /// For this long after a restart, others may still report the previous incarnation as dead.
 const DISSEMINATION_US: u64 = 1_000_000;

@@ -1,14 +1,14 @@
 //! A stolen outpost that writes in the name of other gateways (G3).
 
 use crate::cluster::state::Cluster;
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::Channel;
-use sensorctl_core::message::GossipMessage;
-use sensorctl_core::message::gossip::{SensorUpdate, StateUpdate};
-use sensorctl_core::reading::Reading;
-use sensorctl_core::rng::Rng;
-use sensorctl_core::signature::{Batch, SimulatedSigner, digest};
-use sensorctl_core::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::signature::{Batch, SimulatedSigner, digest};
+use sensorctl_core::data::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
+use sensorctl_core::interface::message::GossipMessage;
+use sensorctl_core::interface::message::gossip::{SensorUpdate, StateUpdate};
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::rng::Rng;
 
 /// No gateway writes these two channels.
 const READING: &str = "forged";

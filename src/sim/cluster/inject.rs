@@ -7,12 +7,12 @@ use crate::history_store::HistoryStore;
 use crate::network::Mangling;
 use crate::oracles::is_quorum;
 use crate::queue::SimEvent;
-use sensorctl_core::consensus::Group;
-use sensorctl_core::event::{Command, Event};
-use sensorctl_core::id::{GroupId, Voter};
+use sensorctl_core::cluster::consensus::Group;
+use sensorctl_core::data::system::Addr;
+use sensorctl_core::interface::event::{Command, Event};
 use sensorctl_core::node::Node;
-use sensorctl_core::rng::Rng;
-use sensorctl_core::system::Addr;
+use sensorctl_values::id::{GroupId, Voter};
+use sensorctl_values::rng::Rng;
 
 /// At most this many new gateways join during a run.
 const JOINERS_MAX: usize = 3;

@@ -2,9 +2,9 @@
 
 use crate::scenario::Scenario;
 use crate::swarm::Plan;
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::params::UplinkKind;
-use sensorctl_core::rng::Rng;
+use sensorctl_core::interface::params::UplinkKind;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::rng::Rng;
 
 /// These seeds of `week` have the scenario's own layout, in which they kill the mutants that name them.
 const UNDRAWN_SEEDS: [u64; 5] = [1, 3, 4, 5, 6];

@@ -4,10 +4,10 @@ use crate::cluster::state::Cluster;
 use crate::network::Arrival;
 use crate::oracles::Actor;
 use crate::queue::SimEvent;
-use sensorctl_core::event::Event;
-use sensorctl_core::id::LinkId;
-use sensorctl_core::message::Message;
-use sensorctl_core::system::Addr;
+use sensorctl_core::data::system::Addr;
+use sensorctl_core::interface::event::Event;
+use sensorctl_core::interface::message::Message;
+use sensorctl_values::id::LinkId;
 
 impl Cluster {
     pub(super) fn dial(&mut self, m: usize, addr: Addr) {

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use crate::cluster::state::{Checkpointed, Cluster, Phase, exponential};
 use crate::oracles::acks::Write;
 use crate::queue::SimEvent;
-use sensorctl_core::event::{Ack, Command, Event, Reply};
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{Channel, GroupId, RequestId};
-use sensorctl_core::reading::Reading;
-use sensorctl_core::state::entry::Key;
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_core::interface::event::{Ack, Command, Event, Reply};
+use sensorctl_values::id::{Channel, GroupId, RequestId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 /// Number of channels that clients write on each gateway.
 pub(super) const CLIENT_CHANNELS: usize = 4;

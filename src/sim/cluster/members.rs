@@ -11,21 +11,19 @@ use crate::history_store::HistoryStore;
 use crate::oracles::{Actor, OracleResult};
 use crate::queue::SimEvent;
 use crate::scenario::Scenario;
-use sensorctl_core::effect::StopReason;
-use sensorctl_core::event::Event;
-use sensorctl_core::hard_state::{HardState, Record};
-use sensorctl_core::id::{Channel, NodeId, RegionId, StoreId, Voter};
-use sensorctl_core::id::{GroupId, PersistSeq};
-use sensorctl_core::lateness::Lateness;
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::ledger::document::PROTOCOL_VERSION;
+use sensorctl_core::data::lateness::Lateness;
+use sensorctl_core::data::ledger::document::{Document, PROTOCOL_VERSION};
+use sensorctl_core::data::signature::SimulatedSigner;
+use sensorctl_core::data::state::entry::{KeyedEntry, Scope};
+use sensorctl_core::data::system::Addr;
+use sensorctl_core::interface::effect::StopReason;
+use sensorctl_core::interface::event::Event;
+use sensorctl_core::interface::hard_state::{HardState, Record};
+use sensorctl_core::interface::params::{Params, UplinkKind};
 use sensorctl_core::node::Node;
-use sensorctl_core::params::{Params, UplinkKind};
-use sensorctl_core::signature::SimulatedSigner;
-use sensorctl_core::state::entry::{KeyedEntry, Scope};
-use sensorctl_core::system::Addr;
 use sensorctl_runtime::history::SIZE_MAX;
 use sensorctl_runtime::runner::LiveRules;
+use sensorctl_values::id::{Channel, GroupId, NodeId, PersistSeq, RegionId, StoreId, Voter};
 use std::sync::Arc;
 
 /// In a cluster with more gateways than this, the merge oracle watches only some of them: all would take too long.
@@ -330,7 +328,7 @@ impl Cluster {
     }
 
     /// Tells the merge oracle which entries of other gateways the new process has taken from the checkpoints on its
-    /// disk. The process emits no [`Effect::Changed`](sensorctl_core::effect::Effect::Changed) for them.
+    /// disk. The process emits no [`Effect::Changed`](sensorctl_core::interface::effect::Effect::Changed) for them.
     fn restored(&mut self, m: usize, agreed: Vec<KeyedEntry>) -> OracleResult {
         let Gateway { node: Some(node), id, .. } = &self.members[m] else { return Ok(()) };
         for (key, entry) in agreed.into_iter().map(KeyedEntry::into_parts).filter(|(key, _)| key.origin != *id) {

@@ -52,11 +52,11 @@ use crate::oracles::{Actor, Violation};
 use crate::queue::SimEvent;
 use crate::swarm::Plan;
 use crate::trace::Trace;
-use sensorctl_core::effect::Effect;
-use sensorctl_core::event::Event;
-use sensorctl_core::id::GroupId;
-use sensorctl_core::state::entry::{Entry, Key};
-use sensorctl_core::work::Work;
+use sensorctl_core::data::state::entry::{Entry, Key};
+use sensorctl_core::interface::effect::Effect;
+use sensorctl_core::interface::event::Event;
+use sensorctl_core::interface::work::Work;
+use sensorctl_values::id::GroupId;
 
 /// Result of a run.
 #[derive(Clone, Debug, PartialEq)]

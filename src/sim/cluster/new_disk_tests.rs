@@ -7,12 +7,11 @@ use crate::cluster::inject::pairs;
 use crate::cluster::state::Gateway;
 use crate::cluster::test_site::{SECOND, Site};
 use crate::oracles::history::Times;
-use sensorctl_core::event::{Ack, Command};
-use sensorctl_core::id::ChainId;
-use sensorctl_core::rng::Rng;
-use sensorctl_core::series;
-use sensorctl_core::view::Liveness;
+use sensorctl_core::interface::event::{Ack, Command};
+use sensorctl_core::interface::view::Liveness;
 use sensorctl_runtime::history::BlockPart;
+use sensorctl_values::id::ChainId;
+use sensorctl_values::rng::Rng;
 
 /// Longer than the ten minutes after which a replica is replaced.
 const OUTAGE: u64 = 660 * SECOND;
@@ -185,7 +184,10 @@ fn a_new_disk_waits_for_an_outpost_that_has_the_only_copy_and_takes_it_from_the_
     site.await_filled(1);
     assert_eq!(site.readings_of(1, 1), measured);
     let own_tail = site.node(1).history().unwrap().segments_after(&site.0.members[1].voter.chain(), Default::default());
-    assert!(own_tail.iter().all(|segment| series::count(&segment.samples) == 0), "an outpost has written for another");
+    assert!(
+        own_tail.iter().all(|segment| sensorctl_series::count(&segment.samples) == 0),
+        "an outpost has written for another"
+    );
 }
 
 #[test]

@@ -3,12 +3,12 @@
 use crate::cluster::state::Cluster;
 use crate::oracles::filling::Stored;
 use crate::oracles::history::times;
-use sensorctl_core::effect::Effect;
-use sensorctl_core::event::Event;
 use sensorctl_core::history::replicas_among;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::keeping::Keep;
-use sensorctl_core::series::Kind;
+use sensorctl_core::interface::effect::Effect;
+use sensorctl_core::interface::event::Event;
+use sensorctl_core::interface::keeping::Keep;
+use sensorctl_series::Kind;
+use sensorctl_values::id::NodeId;
 
 /// The rounds of a long scenario that a filling may take.
 const FILLING_ROUNDS: u64 = 10;

@@ -7,12 +7,12 @@ use crate::cluster::state::Cluster;
 use crate::history_store::HistoryStore;
 use crate::oracles::history::Times;
 use crate::queue::SimEvent;
-use sensorctl_core::delivery::{ChainQueue, ChainTask, Delivery, Lane, PLAN_INTERVAL, Selection, channel};
-use sensorctl_core::event::Event;
-use sensorctl_core::id::Index;
-use sensorctl_core::series::{Dated, Series, Source};
-use sensorctl_core::system::{ChainProgress, OutputSettings};
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::system::{ChainProgress, OutputSettings};
+use sensorctl_core::interface::event::Event;
+use sensorctl_core::services::delivery::{ChainQueue, ChainTask, Delivery, Lane, PLAN_INTERVAL, Selection, channel};
+use sensorctl_series::{Dated, Series, Source};
+use sensorctl_values::id::Index;
+use sensorctl_values::time::Wall;
 
 /// Readings per request; `REQUESTS` is the number of requests per lane in each plan. Both are small, so that a backlog
 /// persists while blocks are sealed and faults occur.

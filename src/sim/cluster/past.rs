@@ -6,14 +6,14 @@ use std::time::Duration;
 use crate::cluster::layout::RegionLayout;
 use crate::cluster::state::{Cluster, Gateway};
 use crate::oracles::history::{Times, adds_up, times};
-use sensorctl_core::effect::Effect;
-use sensorctl_core::event::{Ack, Event};
-use sensorctl_core::id::ChainId;
-use sensorctl_core::message::{HistoryMessage, Message};
-use sensorctl_core::params::{HistoryParams, UplinkKind};
-use sensorctl_core::series::Source;
-use sensorctl_core::time::Wall;
-use sensorctl_core::vec_map::VecSet;
+use sensorctl_core::interface::effect::Effect;
+use sensorctl_core::interface::event::{Ack, Event};
+use sensorctl_core::interface::message::{HistoryMessage, Message};
+use sensorctl_core::interface::params::{HistoryParams, UplinkKind};
+use sensorctl_series::Source;
+use sensorctl_values::id::ChainId;
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecSet;
 
 /// Every reading must be held by this many gateways in the end: by its own and by two others.
 const HOLDERS: usize = 3;

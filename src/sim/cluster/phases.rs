@@ -7,8 +7,8 @@ use crate::cluster::state::{Cluster, Goal, Phase};
 use crate::oracles::is_quorum;
 use crate::oracles::written::Written;
 use crate::queue::SimEvent;
-use sensorctl_core::id::{GroupId, Index, Voter};
-use sensorctl_core::ledger::document::Document;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_values::id::{GroupId, Index, Voter};
 
 /// A quorum that works again must commit within this many election timeouts. That leaves time for elections, for new
 /// links, for clocks to be trusted again, and for fetching what a replaced leader left unfinished.

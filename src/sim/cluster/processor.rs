@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::cluster::state::Cluster;
 use crate::queue::SimEvent;
-use sensorctl_core::event::Event;
+use sensorctl_core::interface::event::Event;
 
 impl Cluster {
     /// Returns the event if it may happen now. Otherwise requeues it for when the processor reaches it.

@@ -3,13 +3,13 @@
 use crate::cluster::state::Cluster;
 use crate::oracles::OracleResult;
 use crate::queue::SimEvent;
-use sensorctl_core::event::Event;
-use sensorctl_core::message::QueryMessage;
-use sensorctl_core::message::query::{Ask, Outcome, Part, Query, QueryAnswer};
-use sensorctl_core::queries::PART_BYTES_MAX;
-use sensorctl_core::roster::Role;
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_core::view::Liveness;
+use sensorctl_core::cluster::queries::PART_BYTES_MAX;
+use sensorctl_core::data::roster::Role;
+use sensorctl_core::interface::event::Event;
+use sensorctl_core::interface::message::QueryMessage;
+use sensorctl_core::interface::message::query::{Ask, Outcome, Part, Query, QueryAnswer};
+use sensorctl_core::interface::view::Liveness;
+use sensorctl_values::vec_map::VecSet;
 
 /// Fraction of readings that trigger a query.
 const SHARE: f64 = 0.3;

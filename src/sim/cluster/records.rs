@@ -8,14 +8,14 @@ use crate::oracles::answers::Measurements;
 use crate::oracles::history::Times;
 use crate::oracles::inbox::{Inbox, Measured};
 use crate::oracles::progress::{Limits, Progress};
-use sensorctl_core::alarm::about::About;
-use sensorctl_core::alarm::silence::Silence;
-use sensorctl_core::delivery::Delivery;
-use sensorctl_core::id::{Index, RegionId};
-use sensorctl_core::roster::Role;
-use sensorctl_core::series::Source;
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::alarm::about::About;
+use sensorctl_core::data::alarm::silence::Silence;
+use sensorctl_core::data::roster::Role;
+use sensorctl_core::services::delivery::Delivery;
 use sensorctl_runtime::history::SimulatedFolder;
+use sensorctl_series::Source;
+use sensorctl_values::id::{Index, RegionId};
+use sensorctl_values::time::Wall;
 
 /// The output database, and the gateways' deliveries to it.
 #[derive(Debug, Default)]

@@ -2,10 +2,10 @@
 
 use crate::cluster::state::Cluster;
 use crate::oracles::is_quorum;
-use sensorctl_core::consensus::Group;
-use sensorctl_core::event::Command;
-use sensorctl_core::id::{GroupId, NodeId};
-use sensorctl_core::rng::Rng;
+use sensorctl_core::cluster::consensus::Group;
+use sensorctl_core::interface::event::Command;
+use sensorctl_values::id::{GroupId, NodeId};
+use sensorctl_values::rng::Rng;
 
 impl Cluster {
     /// Most or all gateways of the last region lose their disks at once.

@@ -1,7 +1,7 @@
 //! Voters on slow disks, and on disks that hang (C8, C14), with default timers.
 
 use crate::cluster::test_site::{SECOND, Site};
-use sensorctl_core::event::Command;
+use sensorctl_core::interface::event::Command;
 
 const FLUSH_US: u64 = 2 * SECOND;
 const COMMIT_LIMIT_US: u64 = 15 * SECOND + 20 * FLUSH_US;

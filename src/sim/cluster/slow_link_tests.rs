@@ -1,7 +1,7 @@
 //! A voter or a leader behind a slow link (L11, C15), with default timers.
 
 use crate::cluster::test_site::{CHECKPOINT_MS, SECOND, Site};
-use sensorctl_core::event::Ack;
+use sensorctl_core::interface::event::Ack;
 
 /// The gateway behind the link, unless a test names another.
 const SLOW: usize = 2;
@@ -120,7 +120,7 @@ fn a_peer_that_hangs_in_the_middle_of_a_transfer_is_given_up_in_time_and_another
 
     let leader = site.0.members[0].id.clone();
     let is_suspected =
-        |site: &Site| site.node(SLOW).liveness_of(&leader) != Some(sensorctl_core::view::Liveness::Alive);
+        |site: &Site| site.node(SLOW).liveness_of(&leader) != Some(sensorctl_core::interface::view::Liveness::Alive);
     site.until(2 * SECOND + SECOND / 10, is_suspected).expect("the link is silent");
     let has_all = |site: &Site| site.committed(SLOW) >= wanted && site.node(SLOW).replica().len() >= SENSORS;
     site.until(60 * SECOND, has_all).expect("the other voter has it too");

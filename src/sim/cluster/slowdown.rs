@@ -5,12 +5,12 @@ use crate::cluster::state::{Cluster, Phase};
 use crate::oracles::progress::Limits;
 use crate::queue::SimEvent;
 use crate::scenario::Slowdown;
-use sensorctl_core::consensus::Group;
-use sensorctl_core::event::Ack;
-use sensorctl_core::id::{Channel, GroupId, RegionId};
+use sensorctl_core::cluster::consensus::Group;
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_core::interface::event::Ack;
 use sensorctl_core::node::Node;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::state::entry::Key;
+use sensorctl_values::id::{Channel, GroupId, RegionId};
+use sensorctl_values::reading::Reading;
 
 const SECOND: u64 = 1_000_000;
 /// Time between two checks of the oracle.

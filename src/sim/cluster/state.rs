@@ -17,16 +17,16 @@ use crate::oracles::{OracleResult, Oracles, Violation, by_oracle};
 use crate::queue::Queue;
 use crate::swarm::Plan;
 use crate::trace::Trace;
-use sensorctl_core::effect::Effect;
-use sensorctl_core::event::Command;
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{Channel, GroupId, Hash, Index, LinkId, NodeId, RegionId, StoreId, Voter};
-use sensorctl_core::lateness::Lateness;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::lateness::Lateness;
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_core::data::system::Addr;
+use sensorctl_core::interface::effect::Effect;
+use sensorctl_core::interface::event::Command;
+use sensorctl_core::interface::params::Params;
 use sensorctl_core::node::Node;
-use sensorctl_core::params::Params;
-use sensorctl_core::rng::Rng;
-use sensorctl_core::state::entry::Key;
-use sensorctl_core::system::Addr;
+use sensorctl_values::id::{Channel, GroupId, Hash, Index, LinkId, NodeId, RegionId, StoreId, Voter};
+use sensorctl_values::rng::Rng;
 
 /// Part of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

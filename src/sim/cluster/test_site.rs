@@ -4,9 +4,9 @@ use super::*;
 use crate::cluster::layout::{OUTPOST_SUFFIX, node_id};
 use crate::scenario::{Load, Scenario, Timing};
 use crate::swarm::Cut;
-use sensorctl_core::event::{Ack, Command};
-use sensorctl_core::id::Index;
+use sensorctl_core::interface::event::{Ack, Command};
 use sensorctl_core::node::Node;
+use sensorctl_values::id::Index;
 
 pub(super) const SECOND: u64 = 1_000_000;
 /// The product's default time between checkpoints.

@@ -2,7 +2,7 @@
 
 use crate::cluster::state::{Cluster, exponential};
 use crate::queue::SimEvent;
-use sensorctl_core::event::{Command, Event};
+use sensorctl_core::interface::event::{Command, Event};
 use sensorctl_core::node::TURN_MAX;
 
 /// Mean time from getting the lease to leaving, in microseconds.

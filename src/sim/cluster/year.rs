@@ -14,18 +14,18 @@ use crate::oracles::OracleResult;
 use crate::oracles::answers::check_claim;
 use crate::queue::SimEvent;
 use crate::scenario::YEAR_ROUND_US as ROUND;
-use sensorctl_core::coverage::sources;
-use sensorctl_core::event::Command;
-use sensorctl_core::fusion::params::{FusionParams, Rules, SensorRule};
-use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_core::keeping::Keep;
-use sensorctl_core::params::{HistoryParams, Params};
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::rng::Rng;
-use sensorctl_core::series::{self, Due, Kind, Sample, Series, Span, Table};
-use sensorctl_core::time::Wall;
+use sensorctl_core::interface::event::Command;
+use sensorctl_core::interface::keeping::Keep;
+use sensorctl_core::interface::params::{HistoryParams, Params};
+use sensorctl_core::services::coverage::sources;
+use sensorctl_fusion::params::{FusionParams, Rules, SensorRule};
 use sensorctl_runtime::history::{SummaryQuery, Unsealed};
+use sensorctl_series::{Due, Kind, Sample, Series, Span, Table};
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::Wall;
 
 const SECOND: u64 = 1_000_000;
 const DAY: u64 = 4 * ROUND;
@@ -219,8 +219,8 @@ impl Cluster {
         let ago = |days: u64| Span::Hour.start(now - Duration::from_micros(days * DAY));
         for m in answering {
             let (own_readings, own_hours) = self.read_past(m, name, ago(KEPT_DAYS)..now);
-            series::merge(&mut readings, own_readings);
-            series::fuller(&mut hours, own_hours);
+            sensorctl_series::merge(&mut readings, own_readings);
+            sensorctl_series::fuller(&mut hours, own_hours);
         }
 
         let measured = &self.year.measured;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::{ScaleSim, index_of};
-use sensorctl_core::id::NodeId;
+use sensorctl_core::interface::notice::Notice;
 use sensorctl_core::node::Node;
-use sensorctl_core::notice::Notice;
+use sensorctl_values::id::NodeId;
 
 /// For how long the living gateways write on after a fault, in µs.
 pub const WRITING_AFTER_FAULT_US: u64 = 20_000_000;

@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use super::tests::{plan, warmed_up};
 use super::*;
-use sensorctl_core::message::GossipMessage;
-use sensorctl_core::view::Liveness;
+use sensorctl_core::interface::message::GossipMessage;
+use sensorctl_core::interface::view::Liveness;
 
 const SECOND: u64 = 1_000_000;
 const NODES: usize = 20;

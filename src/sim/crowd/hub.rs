@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use super::{HUB, Places, Plan, ScaleSim, name};
-use sensorctl_core::event::{Command, Reply};
-use sensorctl_core::id::{Hash, RequestId};
-use sensorctl_core::roster::{Assignment, Grant, Line, Roster, Setting};
+use sensorctl_core::data::roster::{Assignment, Grant, Line, Roster, Setting};
+use sensorctl_core::interface::event::{Command, Reply};
+use sensorctl_values::id::{Hash, RequestId};
 
 /// Time between two attempts at a command, in µs.
 const RETRY_US: u64 = 250_000;

@@ -1,6 +1,6 @@
 //! The delay of a message on a simulated link, and what its loss costs in Linux's TCP.
 
-use sensorctl_core::rng::Rng;
+use sensorctl_values::rng::Rng;
 
 /// Linux's minimum retransmission timeout, which it adds to the round trip, in µs.
 const RETRANSMIT_MIN_US: u64 = 200_000;

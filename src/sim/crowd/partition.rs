@@ -2,7 +2,7 @@
 //! arrives after the healing, unless an end has closed it meanwhile.
 
 use super::{DIAL_TIMEOUT_US, ScaleEvent, ScaleSim};
-use sensorctl_core::replica::Share;
+use sensorctl_core::data::replica::Share;
 
 /// The two sides, and what waits to cross between them.
 pub(super) struct Partition {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{Links, Plan};
-use sensorctl_core::message::{GossipMessage, Message};
-use sensorctl_core::rng::Rng;
+use sensorctl_core::interface::message::{GossipMessage, Message};
+use sensorctl_values::rng::Rng;
 
 /// The number of the hub's region, of its place, and of its first gateway.
 pub const HUB: usize = 0;

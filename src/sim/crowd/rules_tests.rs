@@ -2,7 +2,7 @@
 
 use super::tests::{plan, warmed_up};
 use super::*;
-use sensorctl_core::ledger::rules::{SENSOR, Table};
+use sensorctl_core::data::ledger::rules::{SENSOR, Table};
 
 /// A few round trips between regions. One request that is lost costs a timeout of 5 s.
 const SPREAD_US: u64 = 1_500_000;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::tests::{plan, warmed_up};
 use super::*;
-use sensorctl_core::message::test_entry::Arrival;
-use sensorctl_core::system;
+use sensorctl_core::data::system;
+use sensorctl_core::interface::message::test_entry::Arrival;
 
 const NODES: usize = 24;
 const WRITER: usize = 17;

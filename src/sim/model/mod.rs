@@ -1,8 +1,8 @@
 //! The model: tries every order of events in a small group of voters. They receive messages, crash, campaign, commit
 //! and change their voters, and after every step the rules of agreement must hold.
 //!
-//! The model runs the [`Group`](sensorctl_core::consensus::Group) of the program itself, and at the top also its
-//! [`Hierarchy`](sensorctl_core::hierarchy::Hierarchy) with the relays between regions.
+//! The model runs the [`Group`](sensorctl_core::cluster::consensus::Group) of the program itself, and at the top also its
+//! [`Hierarchy`](sensorctl_core::cluster::hierarchy::Hierarchy) with the relays between regions.
 //!
 //! **Messages** are never removed. Each one may arrive at once, later, never, or again, in any order. So loss,
 //! repetition and reordering need no limit.

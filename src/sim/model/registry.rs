@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use sensorctl_core::consensus::{Encoder, Names, Token};
-use sensorctl_core::id::{GroupId, Hash, Index, NodeId, RegionId, StoreId, Term, Voter};
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::message::AgreementMessage;
+use sensorctl_core::cluster::consensus::{Encoder, Names, Token};
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::interface::message::AgreementMessage;
+use sensorctl_values::id::{GroupId, Hash, Index, NodeId, RegionId, StoreId, Term, Voter};
 
 /// Fingerprints of one thing, one for each renaming of the gateways.
 pub(super) type Fingerprints = Box<[u128]>;

@@ -49,7 +49,7 @@ impl FingerprintSet {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::rng::Rng;
+    use sensorctl_values::rng::Rng;
 
     #[test]
     fn insert_reports_whether_a_fingerprint_is_new() {

@@ -9,10 +9,10 @@ use crate::model::registry::{Fingerprints, Payload, Registry};
 use crate::model::seen::FingerprintSet;
 use crate::model::{Bounds, ModelReport};
 use crate::oracles::is_quorum;
-use sensorctl_core::hard_state::{HardState, Position};
-use sensorctl_core::id::{Hash, Index, Term, Voter};
-use sensorctl_core::message::AgreementMessage;
-use sensorctl_core::message::agreement::{CheckpointAck, ElectionVote};
+use sensorctl_core::interface::hard_state::{HardState, Position};
+use sensorctl_core::interface::message::AgreementMessage;
+use sensorctl_core::interface::message::agreement::{CheckpointAck, ElectionVote};
+use sensorctl_values::id::{Hash, Index, Term, Voter};
 
 /// Number of states between two reports of progress.
 const REPORT_EVERY: u64 = 1 << 16;

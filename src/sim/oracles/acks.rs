@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use crate::disk::Store;
 use crate::oracles::OracleResult;
 use crate::oracles::merges::Merges;
-use sensorctl_core::event::Ack;
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_core::state::entry::Key;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_core::interface::event::Ack;
+use sensorctl_values::id::{Channel, NodeId};
 
 /// A write without an answer yet.
 #[derive(Clone, Debug)]
@@ -147,7 +147,7 @@ impl Acks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::state::entry::{Entry, KeyedEntry, Scope, Value};
+    use sensorctl_core::data::state::entry::{Entry, KeyedEntry, Scope, Value};
 
     fn key() -> Key {
         Key::new(NodeId::new("a").unwrap(), Channel::new("t").unwrap())

@@ -5,11 +5,11 @@
 use std::time::Duration;
 
 use crate::oracles::OracleResult;
-use sensorctl_core::alarm::about::Cause;
-use sensorctl_core::alarm::notification::Notification;
-use sensorctl_core::alarm::state::{Alarm, Ending, State};
-use sensorctl_core::time::Wall;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_core::data::alarm::about::Cause;
+use sensorctl_core::data::alarm::notification::Notification;
+use sensorctl_core::data::alarm::state::{Alarm, Ending, State};
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecMap;
 
 /// An excursion must be notified if the process that measured it ran for this long after its end, or still runs.
 const UPTIME_AFTER_EXCURSION: Duration = Duration::from_secs(30);
@@ -185,7 +185,7 @@ impl AlarmTruth {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::alarm::about::{About, Observation};
+    use sensorctl_core::data::alarm::about::{About, Observation};
 
     fn minute(minutes: u64) -> Wall {
         Wall::from_millis(minutes * 60_000)

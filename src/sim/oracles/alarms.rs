@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::oracles::OracleResult;
 use crate::oracles::alarm_truth::AlarmTruth;
 use crate::oracles::rules::AgreedRules;
-use sensorctl_core::alarm::about::About;
-use sensorctl_core::alarm::notification::Notification;
-use sensorctl_core::alarm::state::{Alarm, Ending, State};
-use sensorctl_core::id::{GroupId, Index, RegionId};
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::alarm::about::About;
+use sensorctl_core::data::alarm::notification::Notification;
+use sensorctl_core::data::alarm::state::{Alarm, Ending, State};
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_values::id::{GroupId, Index, RegionId};
+use sensorctl_values::time::Wall;
 
 /// A process: its gateway's index and its incarnation.
 pub(crate) type Process = (usize, u32);
@@ -209,11 +209,11 @@ fn held_behind(alarms: &[Alarm], alarm: &Alarm, to: &str) -> Option<u64> {
 mod tests {
     use super::*;
     use crate::oracles::samples::document;
-    use sensorctl_core::alarm::about::Observation;
-    use sensorctl_core::alarm::state;
-    use sensorctl_core::alarm::state::Delivery;
-    use sensorctl_core::id::NodeId;
-    use sensorctl_core::ledger::document::Header;
+    use sensorctl_core::data::alarm::about::Observation;
+    use sensorctl_core::data::alarm::state;
+    use sensorctl_core::data::alarm::state::Delivery;
+    use sensorctl_core::data::ledger::document::Header;
+    use sensorctl_values::id::NodeId;
 
     fn alarm(rule: &str, notified: u64) -> Alarm {
         Alarm {

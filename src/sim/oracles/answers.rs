@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::oracles::OracleResult;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::series::{Row, Series, Source, Span, Table};
-use sensorctl_core::time::Wall;
+use sensorctl_series::{Row, Series, Source, Span, Table};
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Wall;
 
 /// The readings that sensors have measured, without those that were struck out.
 #[derive(Debug, Default)]
@@ -98,9 +98,9 @@ pub(crate) fn check_claim(node: &NodeId, complete_until: Wall, available_until: 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::Channel;
-    use sensorctl_core::reading::Reading;
-    use sensorctl_core::series::{self, Sample};
+    use sensorctl_series::Sample;
+    use sensorctl_values::id::Channel;
+    use sensorctl_values::reading::Reading;
 
     fn source() -> Source {
         (NodeId::new("a").unwrap(), Channel::new("t").unwrap())
@@ -118,7 +118,7 @@ mod tests {
         let all = Wall::default()..Wall::from_millis(u64::MAX);
         for (seconds, is_right) in [(&[1, 2][..], true), (&[1], false), (&[1, 2, 3], false), (&[1, 2, 2], false)] {
             let readings = Series::from([(source(), samples(seconds))]);
-            let hours = Table::from([(source(), series::rows(&samples(seconds), Span::Hour))]);
+            let hours = Table::from([(source(), sensorctl_series::rows(&samples(seconds), Span::Hour))]);
             assert_eq!(measured.check_readings(&source(), all.clone(), &readings).is_ok(), is_right);
             assert_eq!(measured.check_summaries(&source().0, all.clone(), &hours).is_ok(), is_right);
             let is_right_if_deleted = measured.check_summaries(&source().0, all.end..all.end, &hours).is_ok();

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::state::entry::{Entry, Key, Scope};
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::state::entry::{Entry, Key, Scope};
 
 /// Maximum updates tracked at the same time, per scope.
 const FOLLOWED_MAX: usize = 64;
@@ -116,10 +116,10 @@ impl Arrivals {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::{Channel, NodeId};
-    use sensorctl_core::reading::Reading;
-    use sensorctl_core::state::entry::Value;
-    use sensorctl_core::time::Wall;
+    use sensorctl_core::data::state::entry::Value;
+    use sensorctl_values::id::{Channel, NodeId};
+    use sensorctl_values::reading::Reading;
+    use sensorctl_values::time::Wall;
 
     #[test]
     fn only_gateways_count_that_ran_all_the_time_and_that_the_update_is_for() {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::oracles::OracleResult;
 use crate::oracles::history::Times;
-use sensorctl_core::id::{NodeId, Voter};
+use sensorctl_values::id::{NodeId, Voter};
 
 /// Readings on disks, by the gateway in whose chain or tail they are.
 pub(crate) type Stored = BTreeMap<NodeId, Times>;

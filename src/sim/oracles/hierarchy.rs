@@ -8,10 +8,10 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::oracles::ledger::Ledger;
 use crate::oracles::votes::Votes;
 use crate::oracles::{Actor, OracleResult, is_quorum};
-use sensorctl_core::id::{GroupId, Hash, RegionId, Term, Voter};
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::message::relay::Carried;
-use sensorctl_core::notice::Notice;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::interface::message::relay::Carried;
+use sensorctl_core::interface::notice::Notice;
+use sensorctl_values::id::{GroupId, Hash, RegionId, Term, Voter};
 
 /// Number of voters' answers that are remembered. A relay passes an answer on within seconds.
 const ANNOUNCED_MAX: usize = 200_000;
@@ -152,13 +152,13 @@ mod tests {
     use super::*;
     use crate::disk::Store;
     use crate::oracles::samples::{document, main_group, voter, voters};
-    use sensorctl_core::hard_state::{HardState, Position};
-    use sensorctl_core::hlc::{Hlc, Stamp};
-    use sensorctl_core::id::{Index, NodeId, Round};
-    use sensorctl_core::ledger::document::{Counts, Header, RegionCheckpoint};
-    use sensorctl_core::message::AgreementMessage;
-    use sensorctl_core::message::agreement::HeartbeatAck;
-    use sensorctl_core::notice::StepDown;
+    use sensorctl_core::data::hlc::{Hlc, Stamp};
+    use sensorctl_core::data::ledger::document::{Counts, Header, RegionCheckpoint};
+    use sensorctl_core::interface::hard_state::{HardState, Position};
+    use sensorctl_core::interface::message::AgreementMessage;
+    use sensorctl_core::interface::message::agreement::HeartbeatAck;
+    use sensorctl_core::interface::notice::StepDown;
+    use sensorctl_values::id::{Index, NodeId, Round};
 
     #[test]
     fn a_top_campaign_by_a_non_leader_is_detected() {

@@ -13,15 +13,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::oracles::OracleResult;
-use sensorctl_core::event::{Ack, Command, Event};
-use sensorctl_core::id::{ChainId, Hash, NodeId};
-use sensorctl_core::keeping::{Block, Keep, Segment, TailPosition};
-use sensorctl_core::ledger::document::{Chain, Document};
-use sensorctl_core::message::history::{HistoryConfirm, Medium};
-use sensorctl_core::series;
-use sensorctl_core::series::{Header, Kind, Sealed, Series, Source, Span, Table};
-use sensorctl_core::time::Wall;
-use sensorctl_core::vec_map::VecSet;
+use sensorctl_core::data::ledger::document::{Chain, Document};
+use sensorctl_core::interface::event::{Ack, Command, Event};
+use sensorctl_core::interface::keeping::{Block, Keep, Segment, TailPosition};
+use sensorctl_core::interface::message::history::{HistoryConfirm, Medium};
+use sensorctl_series::{Header, Kind, Sealed, Series, Source, Span, Table};
+use sensorctl_values::id::{ChainId, Hash, NodeId};
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecSet;
 
 /// Readings by channel and time.
 pub type Times = BTreeSet<(Source, Wall)>;
@@ -415,15 +414,15 @@ pub(crate) fn adds_up(me: &ChainId, blocks: &[Block], rollup: &Sealed) -> Oracle
     let span = if rollup.kind == Kind::Hour { Span::Hour } else { Span::Minute };
     let mut right = Table::new();
     for (source, mut all) in samples {
-        series::resolve(&mut all);
-        let mut rows = series::rows(&all, span);
+        sensorctl_series::resolve(&mut all);
+        let mut rows = sensorctl_series::rows(&all, span);
         rows.retain(|row| (rollup.from..=rollup.to).contains(&row.from));
         if !rows.is_empty() {
             right.insert(source, rows);
         }
     }
 
-    match series::unpack_rows(&rollup.payload, |_, _| true) {
+    match sensorctl_series::unpack_rows(&rollup.payload, |_, _| true) {
         Ok(found) if found == right => Ok(()),
         found => Err(format!("a rollup of {} should sum up {right:?}, but has {found:?}", me.node)),
     }
@@ -437,15 +436,15 @@ pub fn times(samples: &[u8]) -> impl Iterator<Item = (Source, Wall)> {
 }
 
 fn unpacked(samples: &[u8]) -> Series {
-    series::unpack(samples, |_, _| true).expect("stored payloads can be decoded")
+    sensorctl_series::unpack(samples, |_, _| true).expect("stored payloads can be decoded")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::{Channel, RequestId, StoreId};
-    use sensorctl_core::reading::Reading;
-    use sensorctl_core::series::{Sample, pack};
+    use sensorctl_series::{Sample, pack};
+    use sensorctl_values::id::{Channel, RequestId, StoreId};
+    use sensorctl_values::reading::Reading;
 
     const SECOND: u64 = 1_000_000;
 
@@ -482,7 +481,10 @@ mod tests {
         let mut history = sensed_at(0);
         assert!(history.persisted(nothing, &[block(1, Header::no_parent(), 2.0)]).unwrap_err().contains("no sensor"));
         let mut history = sensed_at(0);
-        let put = Command::Put { readings: vec![(source().1, reading(2.0))], ack: sensorctl_core::event::Ack::Memory };
+        let put = Command::Put {
+            readings: vec![(source().1, reading(2.0))],
+            ack: sensorctl_core::interface::event::Ack::Memory,
+        };
         history.on_event(0, &source().0, &Event::Asked { request: RequestId(1), command: put });
         let first = block(1, Header::no_parent(), 1.0);
         assert_eq!(history.persisted(nothing, std::slice::from_ref(&first)), Ok(()));
@@ -509,8 +511,10 @@ mod tests {
     #[test]
     fn a_rollup_that_is_wrong_or_repeated_without_new_readings_is_detected() {
         let Keep::Block(raw) = block(1, Header::no_parent(), 1.0) else { unreachable!("it is a block") };
-        let minute = series::Due { kind: Kind::Minute, from: Wall::default(), to: Wall::from_millis(3_600_000) };
-        let rows = |value| Table::from([(source(), series::rows(&[Sample::from(&reading(value))], Span::Minute))]);
+        let minute =
+            sensorctl_series::Due { kind: Kind::Minute, from: Wall::default(), to: Wall::from_millis(3_600_000) };
+        let rows =
+            |value| Table::from([(source(), sensorctl_series::rows(&[Sample::from(&reading(value))], Span::Minute))]);
         let blocks = [Block::clone(&raw)];
         assert_eq!(adds_up(&raw.chain(), &blocks, &minute.seal(&rows(1.0))), Ok(()));
         assert!(adds_up(&raw.chain(), &blocks, &minute.seal(&rows(2.0))).is_err());
@@ -530,7 +534,10 @@ mod tests {
         let referenced = |number, id| {
             let chain = Chain { node: node.clone(), store, number, id };
             let sample = crate::oracles::samples::document(1, None, "a");
-            Document::seal(sensorctl_core::ledger::document::Header { history: vec![chain], ..sample.header().clone() })
+            Document::seal(sensorctl_core::data::ledger::document::Header {
+                history: vec![chain],
+                ..sample.header().clone()
+            })
         };
         assert_eq!(history.named(&referenced(1, id)), Ok(()));
         assert!(history.named(&referenced(1, Hash::of(b"x"))).is_err() && history.named(&referenced(2, id)).is_err());

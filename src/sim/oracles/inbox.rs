@@ -4,10 +4,10 @@
 
 use crate::clock::truth;
 use crate::oracles::OracleResult;
-use sensorctl_core::alarm::about::About;
-use sensorctl_core::alarm::state::{Alarm, Ending, State};
-use sensorctl_core::id::RegionId;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_core::data::alarm::about::About;
+use sensorctl_core::data::alarm::state::{Alarm, Ending, State};
+use sensorctl_values::id::RegionId;
+use sensorctl_values::vec_map::VecMap;
 
 const COLD: f64 = 20.0;
 const WARM: f64 = 30.0;
@@ -178,7 +178,7 @@ impl Inbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::alarm::about::Observation;
+    use sensorctl_core::data::alarm::about::Observation;
 
     const SECOND: u64 = 1_000_000;
 

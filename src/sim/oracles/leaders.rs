@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use crate::oracles::OracleResult;
-use sensorctl_core::hard_state::Position;
-use sensorctl_core::id::{GroupId, Hash, Index, Term, Voter};
+use sensorctl_core::interface::hard_state::Position;
+use sensorctl_values::id::{GroupId, Hash, Index, Term, Voter};
 
 /// All leaders so far, and what they have proposed.
 #[derive(Debug, Default)]

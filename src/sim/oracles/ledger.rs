@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use crate::oracles::OracleResult;
-use sensorctl_core::hard_state::Position;
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{GroupId, Hash, Index, StoreId};
-use sensorctl_core::ledger::document::Document;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::interface::hard_state::Position;
+use sensorctl_values::id::{GroupId, Hash, Index, StoreId};
 use std::time::Duration;
 
 /// The committed documents of every group.

@@ -4,7 +4,7 @@
 //! The bounds follow from the number of gateways, channels and regions alone. All queues must be empty.
 
 use crate::oracles::OracleResult;
-use sensorctl_core::view::Footprint;
+use sensorctl_core::interface::view::Footprint;
 
 /// Size of a cluster, from which the bounds follow.
 #[derive(Clone, Copy, Debug)]

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::oracles::OracleResult;
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::state::entry::{Entry, Key};
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::state::entry::{Entry, Key};
+use sensorctl_values::id::NodeId;
 
 /// What each gateway holds, and has held.
 #[derive(Debug, Default)]
@@ -90,8 +90,8 @@ impl Merges {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::Channel;
-    use sensorctl_core::state::entry::{Scope, Value};
+    use sensorctl_core::data::state::entry::{Scope, Value};
+    use sensorctl_values::id::Channel;
 
     #[test]
     fn a_merge_that_goes_back_is_detected() {

@@ -33,12 +33,12 @@ pub(crate) mod turns;
 pub(crate) mod progress;
 
 use crate::disk::Store;
-use sensorctl_core::hard_state::{Position, Record};
-use sensorctl_core::id::{GroupId, Voter};
-use sensorctl_core::message::relay::Carried;
-use sensorctl_core::message::{AgreementMessage, Message, RelayMessage};
-use sensorctl_core::notice::Notice;
-use sensorctl_core::voters::Voters;
+use sensorctl_core::data::voters::Voters;
+use sensorctl_core::interface::hard_state::{Position, Record};
+use sensorctl_core::interface::message::relay::Carried;
+use sensorctl_core::interface::message::{AgreementMessage, Message, RelayMessage};
+use sensorctl_core::interface::notice::Notice;
+use sensorctl_values::id::{GroupId, Voter};
 
 /// The answer of an oracle: `Ok`, or what is wrong.
 pub type OracleResult = Result<(), String>;
@@ -274,10 +274,10 @@ pub(crate) fn by_oracle<T>(oracle: &'static str, verdict: Result<T, String>) -> 
 pub(crate) mod samples {
     use std::collections::BTreeSet;
 
-    use sensorctl_core::hlc::{Hlc, Stamp};
-    use sensorctl_core::id::{GroupId, Hash, Index, NodeId, RegionId, StoreId, Voter};
-    use sensorctl_core::ledger::document::{Counts, Document, Header};
-    use sensorctl_core::voters::Voters;
+    use sensorctl_core::data::hlc::{Hlc, Stamp};
+    use sensorctl_core::data::ledger::document::{Counts, Document, Header};
+    use sensorctl_core::data::voters::Voters;
+    use sensorctl_values::id::{GroupId, Hash, Index, NodeId, RegionId, StoreId, Voter};
 
     pub(crate) fn main_group() -> GroupId {
         GroupId::Region(RegionId::new("main").unwrap())

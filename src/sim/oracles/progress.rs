@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use crate::oracles::OracleResult;
-use sensorctl_core::id::{Index, NodeId, RegionId};
-use sensorctl_core::state::entry::Key;
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_values::id::{Index, NodeId, RegionId};
 
 /// The time within which a write must be confirmed, in microseconds.
 const CONFIRMATION_LIMIT_US: u64 = 60_000_000;
@@ -97,7 +97,7 @@ impl Progress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::Channel;
+    use sensorctl_values::id::Channel;
 
     const SECOND: u64 = 1_000_000;
     const LIMITS: Limits = Limits { region_us: 15 * SECOND, top_us: Some(30 * SECOND) };

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::disk::Store;
 use crate::oracles::{Actor, OracleResult, is_quorum};
-use sensorctl_core::hard_state::{Accepted, HardState, Position};
-use sensorctl_core::id::{GroupId, Hash, Index, Term, Voter};
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::message::agreement::CheckpointAck;
-use sensorctl_core::vec_map::VecSet;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::interface::hard_state::{Accepted, HardState, Position};
+use sensorctl_core::interface::message::agreement::CheckpointAck;
+use sensorctl_values::id::{GroupId, Hash, Index, Term, Voter};
+use sensorctl_values::vec_map::VecSet;
 
 /// All documents, and which voters have accepted and acknowledged them in which ballot.
 #[derive(Debug, Default)]

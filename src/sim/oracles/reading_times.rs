@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use sensorctl_core::event::{Command, Event};
-use sensorctl_core::id::Channel;
+use sensorctl_core::interface::event::{Command, Event};
+use sensorctl_core::interface::params::Params;
 use sensorctl_core::node::Node;
-use sensorctl_core::params::Params;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::time::{FAST_MAX, Now, Wall};
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::{FAST_MAX, Now, Wall};
 
 /// The two clocks of a gateway that takes its time from elsewhere.
 pub(crate) struct TimeCorrection {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::oracles::OracleResult;
-use sensorctl_core::hard_state::Position;
-use sensorctl_core::id::{GroupId, Index};
+use sensorctl_core::interface::hard_state::Position;
+use sensorctl_values::id::{GroupId, Index};
 
 /// Reads without an answer yet, each with the index that it must reach.
 #[derive(Debug, Default)]
@@ -47,7 +47,7 @@ impl Reads {
 mod tests {
     use super::*;
     use crate::oracles::samples::main_group;
-    use sensorctl_core::id::Hash;
+    use sensorctl_values::id::Hash;
 
     #[test]
     fn a_stale_read_is_detected() {

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use crate::oracles::OracleResult;
-use sensorctl_core::alarm::silence::Silence;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::id::{GroupId, Index, Voter};
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::ledger::rules::RuleSet;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_core::data::alarm::silence::Silence;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::data::ledger::rules::RuleSet;
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::id::{GroupId, Index, Voter};
+use sensorctl_values::vec_map::VecMap;
 
 /// What committed documents say of rules, and what gateways have used.
 #[derive(Debug, Default)]
@@ -83,9 +83,9 @@ impl AgreedRules {
 mod tests {
     use super::*;
     use crate::oracles::samples::document;
-    use sensorctl_core::id::{NodeId, StoreId};
-    use sensorctl_core::ledger::document::Header;
-    use sensorctl_core::time::Wall;
+    use sensorctl_core::data::ledger::document::Header;
+    use sensorctl_values::id::{NodeId, StoreId};
+    use sensorctl_values::time::Wall;
 
     #[test]
     fn conflicting_rule_sets_and_rollbacks_are_detected() {

@@ -8,10 +8,10 @@ use crate::oracles::OracleResult;
 use crate::oracles::arrivals::Times;
 use crate::oracles::traffic::Traffic;
 use crate::scenario::Expect;
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{Channel, GroupId, NodeId};
-use sensorctl_core::message::{GossipMessage, Message};
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::interface::message::{GossipMessage, Message};
+use sensorctl_values::id::{Channel, GroupId, NodeId};
+use sensorctl_values::time::Wall;
 
 /// With fewer copies than this, updates were lost or replaced by newer ones on the way, and the measurement is invalid.
 const COPIES_MIN: f64 = 0.95;
@@ -257,8 +257,8 @@ fn over(what: &str, measured: Option<f64>, most: Option<f64>) -> OracleResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::message::SessionMessage;
-    use sensorctl_core::message::session::Keepalive;
+    use sensorctl_core::interface::message::SessionMessage;
+    use sensorctl_core::interface::message::session::Keepalive;
 
     #[test]
     fn each_limit_is_checked() {
@@ -281,7 +281,7 @@ mod tests {
         assert!(unseen.check(&good).is_err(), "nothing measured is no pass");
         assert_eq!(Spread { deaths_expected: 0, ..unseen }.check(&good), Ok(()), "nobody died");
         let gap = Expect { commit_gap_max_ms: Some(3.0), ..good.clone() };
-        let group = GroupId::Region(sensorctl_core::id::RegionId::new("main").unwrap());
+        let group = GroupId::Region(sensorctl_values::id::RegionId::new("main").unwrap());
         let mut commits = spread.clone();
         [5_000, 8_000].into_iter().for_each(|at| commits.committed(at, 0, &group));
         assert_eq!(commits.check(&gap), Ok(()));
@@ -308,20 +308,20 @@ mod tests {
 
     #[test]
     fn flooded_updates_are_counted_separately_until_the_tree_is_learned() {
-        use sensorctl_core::message::gossip::SensorUpdate;
-        use sensorctl_core::state::entry::{KeyedEntry, Scope};
+        use sensorctl_core::data::state::entry::{KeyedEntry, Scope};
+        use sensorctl_core::interface::message::gossip::SensorUpdate;
 
         let (origin, channel) = (NodeId::new("gw-1").unwrap(), Channel::new("temp").unwrap());
         let node = Channel::new("@node").unwrap();
         let entry = |channel: &Channel| {
             let (origin, channel) = (origin.clone(), channel.clone());
-            let (stamp, scope, confirm) = (sensorctl_core::hlc::Hlc::ZERO, Scope::Global, false);
+            let (stamp, scope, confirm) = (sensorctl_core::data::hlc::Hlc::ZERO, Scope::Global, false);
             KeyedEntry {
                 origin,
                 channel,
                 stamp,
                 scope,
-                value: sensorctl_core::state::entry::Value::of(&1),
+                value: sensorctl_core::data::state::entry::Value::of(&1),
                 confirm,
                 repaired: false,
             }

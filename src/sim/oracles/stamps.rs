@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::oracles::OracleResult;
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_core::reading::Reading;
-use sensorctl_core::replica::Replica;
-use sensorctl_core::state::entry::{Key, KeyedEntry};
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::replica::Replica;
+use sensorctl_core::data::state::entry::{Key, KeyedEntry};
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::reading::Reading;
 
 /// For each origin, what each stamp was used for, and what was acknowledged to clients.
 #[derive(Debug, Default)]
@@ -105,7 +105,7 @@ impl Stamps {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::state::entry::{Scope, Value};
+    use sensorctl_core::data::state::entry::{Scope, Value};
 
     fn entry(channel: &str, stamp: u64, value: &str) -> KeyedEntry {
         KeyedEntry {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::disk::Store;
 use crate::oracles::OracleResult;
-use sensorctl_core::id::{GroupId, StoreId, Term};
+use sensorctl_values::id::{GroupId, StoreId, Term};
 
 /// The highest durable term of every store.
 #[derive(Debug, Default)]
@@ -42,8 +42,8 @@ pub(crate) fn still_in(store: &Store, group: &GroupId, term: Term) -> OracleResu
 mod tests {
     use super::*;
     use crate::oracles::samples::main_group;
-    use sensorctl_core::hard_state::HardState;
-    use sensorctl_core::id::Hash;
+    use sensorctl_core::interface::hard_state::HardState;
+    use sensorctl_values::id::Hash;
 
     #[test]
     fn a_falling_term_is_detected() {

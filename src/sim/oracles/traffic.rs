@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sensorctl_core::id::RegionId;
-use sensorctl_core::message::bytes_on_the_line;
+use sensorctl_core::interface::message::bytes_on_the_line;
+use sensorctl_values::id::RegionId;
 
 const DAY: Duration = Duration::from_secs(86_400);
 

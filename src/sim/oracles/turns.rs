@@ -1,8 +1,8 @@
 //! Restart leases: in a rolling restart, only one gateway of a region is down at a time (U1).
 
 use crate::oracles::OracleResult;
-use sensorctl_core::id::RegionId;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::vec_map::VecMap;
 
 /// The gateways that have taken a restart lease and are not back yet.
 #[derive(Debug, Default)]

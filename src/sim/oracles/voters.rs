@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::oracles::{OracleResult, is_quorum};
-use sensorctl_core::hard_state::Position;
-use sensorctl_core::id::{GroupId, Hash, Index, StoreId, Voter};
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_core::voters::Voters;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::data::voters::Voters;
+use sensorctl_core::interface::hard_state::Position;
+use sensorctl_values::id::{GroupId, Hash, Index, StoreId, Voter};
+use sensorctl_values::vec_map::VecSet;
 
 /// The voters of all documents so far.
 #[derive(Debug, Default)]
@@ -116,8 +116,8 @@ fn can_share_none(x: usize, y: usize, common: usize) -> bool {
 mod tests {
     use super::*;
     use crate::oracles::samples::{document, main_group, voter};
-    use sensorctl_core::id::{NodeId, RegionId, StoreId};
-    use sensorctl_core::rng::Rng;
+    use sensorctl_values::id::{NodeId, RegionId, StoreId};
+    use sensorctl_values::rng::Rng;
 
     #[test]
     fn a_newcomer_that_holds_too_little_is_detected() {
@@ -162,7 +162,7 @@ mod tests {
         let first = document(1, None, "abc");
         let removing = |voters: &str| {
             let header = document(2, Some(&first), voters).header().clone();
-            Document::seal(sensorctl_core::ledger::document::Header {
+            Document::seal(sensorctl_core::data::ledger::document::Header {
                 removed: [voter("d", u128::from('d'))].into(),
                 ..header
             })

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use crate::oracles::{Actor, OracleResult};
-use sensorctl_core::hard_state::HardState;
-use sensorctl_core::id::{GroupId, StoreId, Term, Voter};
-use sensorctl_core::message::agreement::{ElectionRequest, ElectionVote};
+use sensorctl_core::interface::hard_state::HardState;
+use sensorctl_core::interface::message::agreement::{ElectionRequest, ElectionVote};
+use sensorctl_values::id::{GroupId, StoreId, Term, Voter};
 
 /// For each store, group and term, the candidate that got the vote.
 #[derive(Debug, Default)]
@@ -83,8 +83,8 @@ mod tests {
     use super::*;
     use crate::disk::Store;
     use crate::oracles::samples::{main_group, voter};
-    use sensorctl_core::hard_state::Accepted;
-    use sensorctl_core::id::{Hash, Index};
+    use sensorctl_core::interface::hard_state::Accepted;
+    use sensorctl_values::id::{Hash, Index};
 
     fn hard(term: u64, candidate: Option<&Voter>) -> HardState {
         HardState { term: Term(term), voted_for: candidate.cloned(), ..HardState::new(Hash::of(b"genesis")) }

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::state::entry::Key;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::state::entry::Key;
 
 /// Time that an entry may need to reach all gateways, in microseconds.
 const PROPAGATION_US: u64 = 1_000_000;
@@ -36,8 +36,8 @@ impl Written {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::{Channel, NodeId};
-    use sensorctl_core::time::Wall;
+    use sensorctl_values::id::{Channel, NodeId};
+    use sensorctl_values::time::Wall;
 
     #[test]
     fn a_gateway_may_lack_what_was_written_within_the_last_second() {

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sensorctl_core::alarm::evaluation::evaluate;
-use sensorctl_core::alarm::losses::NO_LOSSES;
-use sensorctl_core::alarm::scene::Scene;
-use sensorctl_core::alarm::state::Alarms;
-use sensorctl_core::fusion::groups::Groups;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::id::{Channel, NodeId, RegionId};
-use sensorctl_core::ledger::rules::RuleSet;
-use sensorctl_core::reading::{Quality, Reading};
-use sensorctl_core::state::entry::Key;
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::alarm::evaluation::evaluate;
+use sensorctl_core::data::alarm::losses::NO_LOSSES;
+use sensorctl_core::data::alarm::scene::Scene;
+use sensorctl_core::data::alarm::state::Alarms;
+use sensorctl_core::data::ledger::rules::RuleSet;
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_fusion::groups::Groups;
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::id::{Channel, NodeId, RegionId};
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::time::Wall;
 
 use crate::config::rules::{parse, render};
 

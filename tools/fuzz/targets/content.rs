@@ -2,9 +2,9 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sensorctl_core::id::Hash;
-use sensorctl_core::ledger::body::Body;
-use sensorctl_core::ledger::document::Document;
+use sensorctl_values::id::{Hash};
+use sensorctl_core::data::ledger::body::{Body};
+use sensorctl_core::data::ledger::document::{Document};
 
 fuzz_target!(|bytes: &[u8]| {
     if let Ok(text) = std::str::from_utf8(bytes)

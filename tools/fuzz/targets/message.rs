@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sensorctl_core::message::Message;
+use sensorctl_core::interface::message::{Message};
 
 fuzz_target!(|frame: &[u8]| {
     let Ok(message) = Message::decode(frame) else { return };

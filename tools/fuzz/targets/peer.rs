@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use libfuzzer_sys::fuzz_target;
-use sensorctl_core::effect::Effect;
-use sensorctl_core::event::Event;
-use sensorctl_core::hard_state::{Recovered, StoreIdentity};
-use sensorctl_core::id::{LinkId, NodeId, RegionId, StoreId};
-use sensorctl_core::message::Message;
+use sensorctl_core::interface::effect::{Effect};
+use sensorctl_core::interface::event::{Event};
+use sensorctl_core::interface::hard_state::{Recovered, StoreIdentity};
+use sensorctl_values::id::{LinkId, NodeId, RegionId, StoreId};
+use sensorctl_core::interface::message::{Message};
 use sensorctl_core::node::Node;
-use sensorctl_core::params::Params;
-use sensorctl_core::time::{Mono, Now, Wall};
+use sensorctl_core::interface::params::{Params};
+use sensorctl_values::time::{Mono, Now, Wall};
 
 /// Said first, so that what follows is heard: the peer votes in the genesis with us.
 const HELLO: &str = r#"{"type":"HELLO","versions":[1,1],"name":"lab","node":"gw-2","store":"00000000000000000000000000000002","region":"main","start":[1700000000000,0],"life":1,"addr":"gw-2","software":"0","wall":1700000000000}"#;

@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sensorctl_core::state::sketch::{Run, Sketch, difference};
+use sensorctl_core::data::state::sketch::{Run, Sketch, difference};
 
 fuzz_target!(|input: (u64, Vec<u8>, Vec<u8>)| {
     let (total, symbols, counts) = input;

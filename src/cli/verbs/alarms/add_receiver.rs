@@ -24,11 +24,11 @@ use crate::verbs::alarms::receivers::TEST_TIMEOUT;
 use crate::verbs::gateway_file::{self, API_TIMEOUT, file_error, render, replace};
 use crate::verbs::reload;
 use senders::{LocalGateway, SENDERS_WANTED, Senders};
-use sensorctl_core::vec_map::VecMap;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::fleet::Reloaded;
+use sensorctl_api::endpoints;
+use sensorctl_api::fleet::Reloaded;
+use sensorctl_formats::text::utf8;
 use sensorctl_gateway::config::{NodeConfig, Overrides};
-use sensorctl_gateway::formats::text::utf8;
+use sensorctl_values::vec_map::VecMap;
 
 const SECRET_BYTES_MAX: u64 = 4096;
 

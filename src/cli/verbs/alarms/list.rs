@@ -11,12 +11,11 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{Column, NONE, duration_ms, or_dash, print_note, text, value_text, wide};
 use crate::print::{output, time};
 use crate::verbs::status::refuse_lost_store;
-use sensorctl_core::alarm::about::Cause;
-use sensorctl_core::alarm::state::{Ending, State};
-use sensorctl_gateway::api::Time;
-use sensorctl_gateway::api::alarms::{AlarmRow, DeliveryRow, ReportedAlarms, may_be_elsewhere, number_of};
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::rules::SilenceRow;
+use sensorctl_api::alarms::{AlarmRow, DeliveryRow, ReportedAlarms, may_be_elsewhere, number_of};
+use sensorctl_api::rules::SilenceRow;
+use sensorctl_api::{Time, endpoints};
+use sensorctl_core::data::alarm::about::Cause;
+use sensorctl_core::data::alarm::state::{Ending, State};
 use sensorctl_gateway::config::did_you_mean;
 
 const TIMEOUT: Duration = Duration::from_secs(15);

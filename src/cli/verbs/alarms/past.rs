@@ -13,9 +13,9 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{Column, Format, number, or_dash, print_note, text, value_text, wide};
 use crate::print::{output, time};
 use crate::verbs::get::view::{gap_notes, print_notes};
-use sensorctl_core::ledger::rules::{ALARM, Table};
-use sensorctl_gateway::api::backtest::{BacktestReport, BacktestRequest, Excursion};
-use sensorctl_gateway::api::endpoints;
+use sensorctl_api::backtest::{BacktestReport, BacktestRequest, Excursion};
+use sensorctl_api::endpoints;
+use sensorctl_core::data::ledger::rules::{ALARM, Table};
 use sensorctl_gateway::config::{load, rules};
 
 /// Request timeout. Years of many sensors take minutes.

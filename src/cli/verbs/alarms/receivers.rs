@@ -7,8 +7,8 @@ use clap::Args;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::{self, Column, text};
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::rules::ReceiverTest;
+use sensorctl_api::endpoints;
+use sensorctl_api::rules::ReceiverTest;
 
 pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 

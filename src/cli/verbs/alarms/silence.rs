@@ -11,11 +11,11 @@ use crate::print::output::{self, print_note, print_notes};
 use crate::print::time;
 use crate::verbs::alarms::list::is_number;
 use crate::verbs::selection;
-use sensorctl_core::spelling::written;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::kinds::ErrorKind;
-use sensorctl_gateway::api::rules::{NewSilence, RulesApplied};
+use sensorctl_api::endpoints;
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_api::rules::{NewSilence, RulesApplied};
 use sensorctl_gateway::config::Span;
+use sensorctl_values::spelling::written;
 
 const TIMEOUT: Duration = Duration::from_secs(45);
 

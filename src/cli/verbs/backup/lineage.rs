@@ -5,9 +5,9 @@
 use super::TIMEOUT;
 use crate::client::Client;
 use crate::error::CliError;
-use sensorctl_core::id::Hash;
-use sensorctl_core::ledger::document::Document;
-use sensorctl_gateway::api::endpoints;
+use sensorctl_api::endpoints;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_values::id::Hash;
 
 /// Whether the gateway's ledger, whose newest checkpoint is `latest`, continues that of `former`.
 pub(super) async fn continues(client: &Client, latest: &Document, former: &Document) -> Result<bool, CliError> {

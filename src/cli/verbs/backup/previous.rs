@@ -11,12 +11,12 @@ use crate::backup_file::{BackupError, BackupTime, read, read_at, read_with_offse
 use crate::client::Client;
 use crate::error::CliError;
 use crate::print::output::print_note;
-use sensorctl_core::id::{ChainId, GroupId, Hash, RegionId, StoreId};
-use sensorctl_core::keeping::{Block, Keep};
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::message::history::HistoryReturn;
-use sensorctl_gateway::api::events::Event;
-use sensorctl_gateway::api::fleet::RosterBackup;
+use sensorctl_api::events::Event;
+use sensorctl_api::fleet::RosterBackup;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::interface::keeping::{Block, Keep};
+use sensorctl_core::interface::message::history::HistoryReturn;
+use sensorctl_values::id::{ChainId, GroupId, Hash, RegionId, StoreId};
 
 /// Whose history a backup has, also after the ledger was lost: the keys and stores of the gateways.
 pub(super) struct Identity {

@@ -12,17 +12,15 @@ use crate::verbs::backup::unsealed::Unsealed;
 use crate::verbs::backup::{TIMEOUT, Writer};
 use crate::verbs::history::tails::tails;
 use crate::verbs::history::verify::{headers, payload_of};
-use sensorctl_core::id::{ChainId, Hash, NodeId, RegionId};
-use sensorctl_core::keeping::Block;
-use sensorctl_core::message::history::HistoryReturn;
-use sensorctl_core::series::Header;
-use sensorctl_core::time::Wall;
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_gateway::api::Time;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::gap::Gap;
-use sensorctl_gateway::api::model::{BlockChains, DamagedBlock, MissingBlocks, Status};
-use sensorctl_gateway::api::rfc3339;
+use sensorctl_api::gap::Gap;
+use sensorctl_api::model::{BlockChains, DamagedBlock, MissingBlocks, Status};
+use sensorctl_api::{Time, endpoints, rfc3339};
+use sensorctl_core::interface::keeping::Block;
+use sensorctl_core::interface::message::history::HistoryReturn;
+use sensorctl_series::Header;
+use sensorctl_values::id::{ChainId, Hash, NodeId, RegionId};
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecSet;
 
 pub(super) struct RegionWriter<'a, W> {
     out: &'a mut Writer<W>,

@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use super::*;
 use crate::backup_file::{BackupTime, read_file};
-use sensorctl_core::id::{ChainId, Channel, Hash, NodeId, StoreId, Voter};
-use sensorctl_core::keeping::{Keep, Segment, TailPosition};
-use sensorctl_core::message::history::HistoryReturn;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::series::{self, Header, Sample};
+use sensorctl_core::interface::keeping::{Keep, Segment, TailPosition};
+use sensorctl_core::interface::message::history::HistoryReturn;
+use sensorctl_series::{Header, Sample};
+use sensorctl_values::id::{ChainId, Channel, Hash, NodeId, StoreId, Voter};
+use sensorctl_values::reading::Reading;
 use unsealed::Unsealed;
 
 #[test]
@@ -155,7 +155,7 @@ fn chain() -> ChainId {
 
 fn samples(times: &[u64]) -> Vec<u8> {
     let samples = times.iter().map(|time| Sample::from(&Reading::new(1.0, Wall::from_millis(*time))));
-    series::pack(&BTreeMap::from([((chain().node, Channel::new("t").unwrap()), samples.collect())]))
+    sensorctl_series::pack(&BTreeMap::from([((chain().node, Channel::new("t").unwrap()), samples.collect())]))
 }
 
 /// The header of a first block with samples at these times.
@@ -166,7 +166,7 @@ fn header(times: &[u64]) -> Header {
         store: chain().store,
         number: 1,
         parent: Header::no_parent(),
-        kind: series::Kind::Raw,
+        kind: sensorctl_series::Kind::Raw,
         from: Wall::from_millis(times[0]),
         to: Wall::from_millis(times[times.len() - 1]),
         count: times.len() as u64,

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use sensorctl_core::message::history::HistoryReturn;
-use sensorctl_core::series::{self, Header, Kind, Source};
-use sensorctl_core::time::Wall;
+use sensorctl_core::interface::message::history::HistoryReturn;
+use sensorctl_series::{Header, Kind, Source};
+use sensorctl_values::time::Wall;
 
 /// The tails of an earlier backup, and their readings that were not found elsewhere so far.
 pub(super) struct Unsealed {
@@ -20,7 +20,7 @@ impl Unsealed {
     pub(super) fn new(tails: Vec<HistoryReturn>) -> Self {
         let mut unfound = BTreeMap::<Source, BTreeSet<Wall>>::new();
         for segment in tails.iter().flat_map(|tail| &tail.segments) {
-            for (source, samples) in series::unpack(&segment.samples, |_, _| true).unwrap_or_default() {
+            for (source, samples) in sensorctl_series::unpack(&segment.samples, |_, _| true).unwrap_or_default() {
                 unfound.entry(source).or_default().extend(samples.iter().map(|sample| sample.time));
             }
         }
@@ -44,7 +44,7 @@ impl Unsealed {
 
     /// The new file has these packed samples.
     pub(super) fn on_samples(&mut self, packed: &[u8]) {
-        for (source, samples) in series::unpack(packed, |_, _| true).unwrap_or_default() {
+        for (source, samples) in sensorctl_series::unpack(packed, |_, _| true).unwrap_or_default() {
             if let Some(times) = self.unfound.get_mut(&source) {
                 for sample in samples {
                     times.remove(&sample.time);
@@ -68,7 +68,7 @@ impl Unsealed {
     }
 
     fn has_unfound(&self, packed: &[u8]) -> bool {
-        series::unpack(packed, |_, _| true).unwrap_or_default().iter().any(|(source, samples)| {
+        sensorctl_series::unpack(packed, |_, _| true).unwrap_or_default().iter().any(|(source, samples)| {
             self.unfound.get(source).is_some_and(|times| samples.iter().any(|sample| times.contains(&sample.time)))
         })
     }

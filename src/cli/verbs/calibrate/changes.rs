@@ -10,9 +10,9 @@ use crate::error::CliError;
 use crate::print::output::{self, print_note};
 use crate::verbs::calibrate::{CalibrateArgs, TIMEOUT, date_text, record_keys};
 use crate::verbs::{rules, selection};
-use sensorctl_core::fusion::calibration::{REPLACED, date};
-use sensorctl_gateway::api::calibrations::SensorRecords;
-use sensorctl_gateway::api::endpoints;
+use sensorctl_api::calibrations::SensorRecords;
+use sensorctl_api::endpoints;
+use sensorctl_fusion::calibration::{REPLACED, date};
 
 /// A sensor that was moved or replaced.
 #[derive(Serialize)]

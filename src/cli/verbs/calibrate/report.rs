@@ -5,8 +5,8 @@ use serde::Serialize;
 use crate::error::CliError;
 use crate::print::output;
 use crate::print::output::{Column, Format, number, or_dash, print_note, text, two_digits, wide};
-use sensorctl_core::fusion::params::SensorRule;
-use sensorctl_gateway::api::calibrations::CalibrationRow;
+use sensorctl_api::calibrations::CalibrationRow;
+use sensorctl_fusion::params::SensorRule;
 
 /// The result of `calibrate`.
 #[derive(Serialize)]

@@ -7,9 +7,9 @@ use jiff::Timestamp;
 use crate::client::Client;
 use crate::error::CliError;
 use crate::verbs::get::pages::{Pages, PastArgs};
-use sensorctl_core::fusion::units::Conversion;
-use sensorctl_core::reading::note::Note;
-use sensorctl_gateway::api::model::HistoryRow;
+use sensorctl_api::model::HistoryRow;
+use sensorctl_fusion::units::Conversion;
+use sensorctl_values::reading::note::Note;
 
 /// A period of the history, cut into spans.
 #[derive(Clone, Copy)]

@@ -10,8 +10,8 @@ use crate::error::CliError;
 use crate::print::output;
 use crate::print::output::{Column, number, or_dash, text, value_text};
 use crate::verbs::checkpoint::{TIMEOUT, notes};
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{ReadingRow, Readings};
+use sensorctl_api::endpoints;
+use sensorctl_api::model::{ReadingRow, Readings};
 
 #[derive(Args)]
 pub(super) struct DiffArgs {

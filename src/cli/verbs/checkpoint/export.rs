@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::values;
 use crate::verbs::checkpoint::{Group, TIMEOUT, document, notes};
-use sensorctl_gateway::api::endpoints;
+use sensorctl_api::endpoints;
 
 #[derive(Args)]
 pub(super) struct ExportArgs {

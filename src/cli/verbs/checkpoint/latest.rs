@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::{fields, output};
 use crate::verbs::checkpoint::{Group, TIMEOUT, ls};
-use sensorctl_gateway::api::endpoints;
+use sensorctl_api::endpoints;
 
 #[derive(Args)]
 pub(super) struct LatestArgs {

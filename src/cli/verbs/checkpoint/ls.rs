@@ -7,8 +7,8 @@ use crate::error::CliError;
 use crate::print::output::{Column, number, or_dash, text, wide};
 use crate::print::{fields, output};
 use crate::verbs::checkpoint::{Group, TIMEOUT, taken_at};
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::CheckpointRow;
+use sensorctl_api::endpoints;
+use sensorctl_api::model::CheckpointRow;
 
 #[derive(Args)]
 pub(super) struct LsArgs {

@@ -22,11 +22,11 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::{NONE, printable};
 use crate::print::time;
-use sensorctl_core::ledger::document::Document;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::kinds::ClusterMode;
-use sensorctl_gateway::api::model::{CheckpointRow, Status};
-use sensorctl_gateway::api::request::Call;
+use sensorctl_api::endpoints;
+use sensorctl_api::kinds::ClusterMode;
+use sensorctl_api::model::{CheckpointRow, Status};
+use sensorctl_api::request::Call;
+use sensorctl_core::data::ledger::document::Document;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -2,7 +2,7 @@
 
 use crate::print::output::{duration_ms, print_note};
 use crate::verbs::checkpoint::taken_at;
-use sensorctl_gateway::api::model::{CheckpointInfo, Omission, RegionPart};
+use sensorctl_api::model::{CheckpointInfo, Omission, RegionPart};
 
 /// Names the ledger of a checkpoint, since the same index is in several.
 pub(crate) fn print_origin(checkpoint: &CheckpointInfo) {

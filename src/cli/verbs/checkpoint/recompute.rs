@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::client::Client;
 use crate::error::{CliError, Kind};
 use crate::verbs::checkpoint::{RuleSets, TIMEOUT, client_for_region};
-use sensorctl_core::fusion::document::{Fused, Summary, summarize_again, verify};
-use sensorctl_core::id::{GroupId, Hash, Index, RegionId};
-use sensorctl_core::ledger::document::{Document, DocumentError, Header};
-use sensorctl_core::ledger::rules::RuleSet;
-use sensorctl_core::state::entry::{Entry, Key, KeyedEntry};
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::Status;
+use sensorctl_api::endpoints;
+use sensorctl_api::model::Status;
+use sensorctl_core::data::fusion::document::{Fused, Summary, summarize_again, verify};
+use sensorctl_core::data::ledger::document::{Document, DocumentError, Header};
+use sensorctl_core::data::ledger::rules::RuleSet;
+use sensorctl_core::data::state::entry::{Entry, Key, KeyedEntry};
+use sensorctl_values::id::{GroupId, Hash, Index, RegionId};
+use sensorctl_values::vec_map::VecSet;
 
 /// Nodes to try per region: those that joined later never stored the readings.
 const TRIES: usize = 3;

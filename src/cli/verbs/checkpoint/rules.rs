@@ -5,10 +5,10 @@ use std::sync::Arc;
 use crate::client::Client;
 use crate::error::CliError;
 use crate::verbs::checkpoint::TIMEOUT;
-use sensorctl_core::ledger::body::Body;
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::ledger::rules::RuleSet;
-use sensorctl_gateway::api::endpoints;
+use sensorctl_api::endpoints;
+use sensorctl_core::data::ledger::body::Body;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::data::ledger::rules::RuleSet;
 
 /// The body of a checkpoint's rules. `None` if it names none, or the gateway no longer keeps it.
 pub(crate) async fn fetch_rules(client: &Client, document: &Document) -> Result<Option<Body>, CliError> {

@@ -8,9 +8,8 @@ use crate::error::CliError;
 use crate::print::output::{Column, duration_ms, or_dash, text};
 use crate::print::{output, time};
 use crate::verbs::checkpoint::{Group, document, taken_at};
-use sensorctl_core::ledger::document::Header;
-use sensorctl_gateway::api::Time;
-use sensorctl_gateway::api::rfc3339;
+use sensorctl_api::{Time, rfc3339};
+use sensorctl_core::data::ledger::document::Header;
 
 #[derive(Args)]
 pub(super) struct ShowArgs {

@@ -15,14 +15,12 @@ use crate::print::output::{Column, number, or_dash, text};
 use crate::print::progress::{Progress, bar};
 use crate::verbs::checkpoint::recompute::{EstimateError, Regions, estimates, with_rules};
 use crate::verbs::checkpoint::{Group, TIMEOUT};
-use sensorctl_core::fusion::document::verify_global;
-use sensorctl_core::id::{GroupId, Hash, Index, RegionId};
-use sensorctl_core::ledger::document;
-use sensorctl_core::ledger::document::{Document, DocumentError};
-use sensorctl_gateway::api::Time;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::CheckpointRow;
-use sensorctl_gateway::api::rfc3339;
+use sensorctl_api::model::CheckpointRow;
+use sensorctl_api::{Time, endpoints, rfc3339};
+use sensorctl_core::data::fusion::document::verify_global;
+use sensorctl_core::data::ledger::document;
+use sensorctl_core::data::ledger::document::{Document, DocumentError};
+use sensorctl_values::id::{GroupId, Hash, Index, RegionId};
 
 #[derive(Args)]
 pub(super) struct VerifyArgs {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::client::Client;
 use crate::error::CliError;
-use sensorctl_core::ledger::document::Document;
-use sensorctl_gateway::api::endpoints;
+use sensorctl_api::endpoints;
+use sensorctl_core::data::ledger::document::Document;
 
 /// The document of the newest global checkpoint, if there is one.
 pub(super) async fn newest_global(

@@ -9,12 +9,11 @@ use crate::client::Client;
 use crate::client::retry::is_transient;
 use crate::error::CliError;
 use crate::verbs::majority::{are_off, names, region_named, settled_status};
-use sensorctl_core::id::{NodeId, StoreId};
-use sensorctl_core::keeping::TailPosition;
-use sensorctl_core::series;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{BlockHeaders, NodeStatus, Status, Tails};
-use sensorctl_gateway::api::request::Call;
+use sensorctl_api::endpoints;
+use sensorctl_api::model::{BlockHeaders, NodeStatus, Status, Tails};
+use sensorctl_api::request::Call;
+use sensorctl_core::interface::keeping::TailPosition;
+use sensorctl_values::id::{NodeId, StoreId};
 
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -209,7 +208,7 @@ async fn has_block(gateway: &Client, call: &Call<BlockHeaders>) -> Result<bool, 
 /// Leaves out empty segments, and number 0, which stands for the samples that are in no segment yet.
 fn segments_of(tails: &Tails) -> BTreeMap<(StoreId, TailPosition), NodeId> {
     let all = tails.tails.iter().flat_map(|tail| tail.segments.iter().map(|segment| (&tail.chain, segment)));
-    all.filter(|(_, segment)| segment.position.number > 0 && series::count(&segment.samples) > 0)
+    all.filter(|(_, segment)| segment.position.number > 0 && sensorctl_series::count(&segment.samples) > 0)
         .map(|(chain, segment)| (segment.id(chain.store), chain.node.clone()))
         .collect()
 }

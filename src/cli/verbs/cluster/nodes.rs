@@ -15,7 +15,7 @@ use crate::local::process::run_node;
 use crate::local::{files, keys, process};
 use crate::print::output::print_note;
 use crate::verbs::cluster::ClusterName;
-use sensorctl_gateway::api::endpoints;
+use sensorctl_api::endpoints;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 

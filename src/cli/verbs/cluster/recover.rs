@@ -7,26 +7,27 @@ use clap::Args;
 use crate::backup_file::{self, Contents};
 use crate::client::home::{LocalCluster, LocalNode};
 use crate::context::Context;
-use crate::error::{CliError, Kind, chain};
+use crate::error::{CliError, Kind};
 use crate::local::losses::Losses;
 use crate::local::restore::{self, Part, Restored};
 use crate::local::{keys, process, restored_address};
 use crate::print::time;
 use crate::verbs::cluster::ClusterName;
 use crate::verbs::node;
-use sensorctl_core::access::USES_MAX;
-use sensorctl_core::hard_state::Record;
-use sensorctl_core::id::{GroupId, Hash, Index, NodeId, PersistSeq, StoreId, Voter};
-use sensorctl_core::roster::{Assignment, Grant, Line, Roster};
+use sensorctl_api::text::chain;
+use sensorctl_core::cluster::access::USES_MAX;
+use sensorctl_core::data::roster::{Assignment, Grant, Line, Roster};
+use sensorctl_core::interface::hard_state::Record;
 use sensorctl_runtime::access::{Identity, seed};
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::history::lost;
+use sensorctl_values::id::{GroupId, Hash, Index, NodeId, PersistSeq, StoreId, Voter};
 
-use sensorctl_core::ledger::document::Document;
+use sensorctl_core::data::ledger::document::Document;
 
-use sensorctl_gateway::api::{hash_or_index, rfc3339};
+use sensorctl_api::text::counted;
+use sensorctl_api::{hash_or_index, rfc3339};
 use sensorctl_gateway::config::{NodeConfig, Overrides};
-use sensorctl_gateway::text::counted;
 use sensorctl_runtime::storage::{Opened, Recovery, Storage, Succession, hash_prefix};
 
 const LATEST: &str = "latest";

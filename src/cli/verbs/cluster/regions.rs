@@ -19,11 +19,11 @@ use crate::verbs::cluster::global_checkpoint::newest_global;
 use crate::verbs::cluster::{ClusterName, nodes, remove};
 use crate::verbs::majority::{self, Change, FORCE_TIMEOUT, Refusal};
 use crate::verbs::status;
-use sensorctl_core::id::RegionId;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::fleet::AddRegion;
-use sensorctl_gateway::api::kinds::{ClusterMode, ErrorKind};
-use sensorctl_gateway::api::model::Status;
+use sensorctl_api::endpoints;
+use sensorctl_api::fleet::AddRegion;
+use sensorctl_api::kinds::{ClusterMode, ErrorKind};
+use sensorctl_api::model::Status;
+use sensorctl_values::id::RegionId;
 
 /// How long a document of the top or of a region may take to be committed, elections included.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(65);

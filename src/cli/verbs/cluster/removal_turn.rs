@@ -13,9 +13,9 @@ use crate::client::retry::is_transient;
 use crate::error::CliError;
 use crate::print::output::print_note;
 use crate::verbs::majority::{is_majority, settled_status};
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::kinds::ErrorKind;
-use sensorctl_gateway::api::model::{NodeStatus, Status};
+use sensorctl_api::endpoints;
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_api::model::{NodeStatus, Status};
 use sensorctl_gateway::membership::removal_turn::EXPIRES_AFTER;
 use sensorctl_runtime::entropy;
 

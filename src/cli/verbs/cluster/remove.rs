@@ -22,9 +22,9 @@ use crate::verbs::cluster::vote_removal::{VOTERS_TIMEOUT, Vote, VoteRemoval, dro
 use crate::verbs::cluster::{ClusterName, handover};
 use crate::verbs::majority::{self, Change, FORCE_TIMEOUT};
 use crate::verbs::status;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::kinds::{ErrorKind, TokenRight};
-use sensorctl_gateway::api::model::{GatewayKey, NodeStatus, Status};
+use sensorctl_api::endpoints;
+use sensorctl_api::kinds::{ErrorKind, TokenRight};
+use sensorctl_api::model::{GatewayKey, NodeStatus, Status};
 
 /// How long the others may take to notice that a gateway is gone.
 const GONE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -7,9 +7,9 @@ use crate::error::{CliError, Kind};
 use crate::local::process;
 use crate::verbs::cluster::ClusterName;
 use crate::verbs::status;
-use sensorctl_gateway::api::kinds::GatewayState;
-use sensorctl_gateway::api::model::{NodeStatus, OwnStatus};
-use sensorctl_gateway::api::problem::{Code, Problem};
+use sensorctl_api::kinds::GatewayState;
+use sensorctl_api::model::{NodeStatus, OwnStatus};
+use sensorctl_api::problem::{Code, Problem};
 
 #[derive(Args)]
 pub(super) struct StatusArgs {

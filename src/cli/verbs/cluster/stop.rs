@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::local::{partition, process};
 use crate::verbs::cluster::ClusterName;
-use sensorctl_gateway::text::counted;
+use sensorctl_api::text::counted;
 
 #[derive(Args)]
 pub(super) struct StopArgs {

@@ -11,9 +11,9 @@ use crate::error::CliError;
 use crate::poll::until_every;
 use crate::verbs::cluster::global_checkpoint::newest_global;
 use crate::verbs::majority::{has_majority, is_majority, is_top_majority, region_named, voting_regions};
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::kinds::{ErrorKind, GatewayState};
-use sensorctl_gateway::api::model::{NodeStatus, RegionStatus, Status};
+use sensorctl_api::endpoints;
+use sensorctl_api::kinds::{ErrorKind, GatewayState};
+use sensorctl_api::model::{NodeStatus, RegionStatus, Status};
 
 /// How long a change of voters may take.
 pub(super) const VOTERS_TIMEOUT: Duration = Duration::from_secs(65);

@@ -15,7 +15,7 @@ use crate::print::output;
 use crate::print::output::{print_note, print_notes};
 use crate::signals::wait_for;
 use crate::verbs::node::overrides;
-use sensorctl_gateway::api::endpoints;
+use sensorctl_api::endpoints;
 use sensorctl_gateway::config;
 use sensorctl_gateway::config::{ConfigKind, NodeConfig, RawNode};
 

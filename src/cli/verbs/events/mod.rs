@@ -15,11 +15,10 @@ use crate::error::CliError;
 use crate::print::order::natural;
 use crate::print::output::{Column, Format, json_line, or_dash, print_notes, printable, text, wide};
 use crate::print::{fields, flat, output, time, wrap};
-use sensorctl_gateway::api::Time;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::events::{Event, EventList};
-use sensorctl_gateway::api::kinds::EventKind;
-use sensorctl_gateway::text::first_few;
+use sensorctl_api::events::{Event, EventList};
+use sensorctl_api::kinds::EventKind;
+use sensorctl_api::text::first_few;
+use sensorctl_api::{Time, endpoints};
 
 use printed::Printed;
 

@@ -13,8 +13,8 @@ use jiff::Timestamp;
 
 use crate::client::Client;
 use crate::verbs::events::LIMIT;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::events::{Event, EventList};
+use sensorctl_api::endpoints;
+use sensorctl_api::events::{Event, EventList};
 use sensorctl_gateway::events::{Occurrences, standing};
 
 /// A witness that takes longer is asked again at the next poll.

@@ -3,9 +3,9 @@
 //! A rule makes a separate room in each region, and those may rightly differ. So beside their rows, the combined one
 //! judges no sensor and decides no exit code. JSON and CSV keep it as it is.
 
-use sensorctl_core::fusion::rejection::Rejection;
-use sensorctl_gateway::api::kinds::EstimateStatus;
-use sensorctl_gateway::api::model::{EstimateRow, RejectedRow};
+use sensorctl_api::kinds::EstimateStatus;
+use sensorctl_api::model::{EstimateRow, RejectedRow};
+use sensorctl_fusion::rejection::Rejection;
 
 /// What the column of the region shows.
 pub(super) fn region_label(row: &EstimateRow) -> &str {

@@ -7,9 +7,9 @@ use futures_util::{StreamExt as _, stream};
 
 use crate::client::Client;
 use crate::print::output::{print_note, two_digits};
-use sensorctl_gateway::api::baselines::DiagnosisRow;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::Estimates;
+use sensorctl_api::baselines::DiagnosisRow;
+use sensorctl_api::endpoints;
+use sensorctl_api::model::Estimates;
 
 const TIMEOUT: Duration = Duration::from_secs(6);
 /// Maximum concurrent requests.

@@ -15,12 +15,11 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{Column, Format, number, or_dash, print_note, text, value_text};
 use crate::print::time::Since;
 use crate::print::{escape, fields, flat, output, time, wrap};
-use crate::verbs::fuse::all_regions;
-use crate::verbs::fuse::{SHARED_ERROR_NOTE, estimate_text, interval, notes, rests_on_agreement};
+use crate::verbs::fuse::{SHARED_ERROR_NOTE, all_regions, estimate_text, interval, notes, rests_on_agreement};
 use crate::verbs::get::view::{GapNotes, print_notes};
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::estimate_parts::{Part, Reader, Writer};
-use sensorctl_gateway::api::model::{EstimateRow, PastEstimate};
+use sensorctl_api::endpoints;
+use sensorctl_api::estimate_parts::{Part, Reader, Writer};
+use sensorctl_api::model::{EstimateRow, PastEstimate};
 
 /// How long the gateway may send nothing. Long periods are read from disk.
 const TIMEOUT: Duration = Duration::from_secs(120);

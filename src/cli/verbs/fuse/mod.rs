@@ -21,18 +21,17 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{
     Column, Format, duration_ms, json_line, number, or_dash, range_text, text, two_digits, value_text, wide,
 };
-use crate::print::wrap;
-use crate::print::{fields, flat, output};
+use crate::print::{fields, flat, output, wrap};
 use crate::verbs::checkpoint::notes::{print_exceptions, print_origin};
 use crate::verbs::fuse::history::BandArgs;
 use crate::verbs::fuse::subject::{Subject, is_automatic, is_single, replace_rejected};
-use sensorctl_core::fusion::rejection::Rejection;
-use sensorctl_core::spelling::encode;
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::kinds::{Derivation, EstimateKind, EstimateStatus};
-use sensorctl_gateway::api::model::{ContributionRow, EstimateRow, Estimates};
-use sensorctl_gateway::text::{and_more, first_few};
+use sensorctl_api::endpoints;
+use sensorctl_api::kinds::{Derivation, EstimateKind, EstimateStatus};
+use sensorctl_api::model::{ContributionRow, EstimateRow, Estimates};
+use sensorctl_api::text::{and_more, first_few};
+use sensorctl_fusion::rejection::Rejection;
+use sensorctl_values::spelling::encode;
+use sensorctl_values::vec_map::VecSet;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -476,7 +475,7 @@ fn explained(estimates: &Estimates) -> Result<(), CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_gateway::api::model::{FromRow, RejectedRow};
+    use sensorctl_api::model::{FromRow, RejectedRow};
 
     fn temp() -> EstimateRow {
         EstimateRow {

@@ -7,11 +7,11 @@ use crate::client::Client;
 use crate::error::CliError;
 use crate::print::output::print_note;
 use crate::verbs::selection::{self, did_you_mean, similar};
-use sensorctl_core::fusion::groups::is_meant;
-use sensorctl_core::fusion::rejection::Rejection;
-use sensorctl_core::spelling::encode;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{EstimateRow, Estimates};
+use sensorctl_api::endpoints;
+use sensorctl_api::model::{EstimateRow, Estimates};
+use sensorctl_fusion::groups::is_meant;
+use sensorctl_fusion::rejection::Rejection;
+use sensorctl_values::spelling::encode;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -107,7 +107,7 @@ pub(super) fn is_single(row: &EstimateRow) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_gateway::api::model::RejectedRow;
+    use sensorctl_api::model::RejectedRow;
 
     #[test]
     fn a_rejected_sensor_gives_way_to_its_room() {

@@ -13,10 +13,9 @@ use crate::verbs::get::json_document::JsonDocument;
 use crate::verbs::get::pages::PastArgs;
 use crate::verbs::get::view::{View, print_notes};
 use crate::verbs::selection::Selection;
-use sensorctl_gateway::api::Time;
-use sensorctl_gateway::api::history_csv;
-use sensorctl_gateway::api::kinds::SummaryKind;
-use sensorctl_gateway::api::model::{HistoryPage, HistoryRow};
+use sensorctl_api::kinds::SummaryKind;
+use sensorctl_api::model::{HistoryPage, HistoryRow};
+use sensorctl_api::{Time, history_csv};
 
 /// Prints the readings since a time.
 pub(super) async fn run(

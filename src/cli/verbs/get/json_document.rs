@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::print::escape;
-use sensorctl_gateway::api::Time;
-use sensorctl_gateway::api::model::HistoryPage;
+use sensorctl_api::Time;
+use sensorctl_api::model::HistoryPage;
 
 /// Where the rows begin in an indented page. Strings cannot contain it, since their line breaks are escaped.
 const ROWS_START: &str = "\n  \"rows\": [";

@@ -21,10 +21,10 @@ use crate::print::{fields, output, time};
 use crate::verbs::checkpoint::notes;
 use crate::verbs::get::pages::PastArgs;
 use crate::verbs::selection::{self, suggestions};
-use sensorctl_core::vec_map::VecMap;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::kinds::GatewayState;
-use sensorctl_gateway::api::model::{ReadingRow, Readings, Stopped};
+use sensorctl_api::endpoints;
+use sensorctl_api::kinds::GatewayState;
+use sensorctl_api::model::{ReadingRow, Readings, Stopped};
+use sensorctl_values::vec_map::VecMap;
 
 /// Maximum other regions listed with their reading counts.
 const REGIONS_LISTED: usize = 3;
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn a_pattern_survives_a_query() {
-        assert_eq!(sensorctl_core::spelling::encode("eu/*:temp"), "eu/*:temp");
-        assert_eq!(sensorctl_core::spelling::encode("a&b=[c]%"), "a%26b%3D%5Bc%5D%25");
+        assert_eq!(sensorctl_values::spelling::encode("eu/*:temp"), "eu/*:temp");
+        assert_eq!(sensorctl_values::spelling::encode("a&b=[c]%"), "a%26b%3D%5Bc%5D%25");
     }
 }

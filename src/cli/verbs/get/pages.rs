@@ -12,12 +12,11 @@ use crate::client::Client;
 use crate::error::CliError;
 use crate::print::output::print_note;
 use crate::print::time::{self, Since};
-use sensorctl_core::pattern::Pattern;
-use sensorctl_gateway::api::Time;
-use sensorctl_gateway::api::history_page::{Page, PageRow};
-use sensorctl_gateway::api::model::HistoryPage;
-use sensorctl_gateway::api::request::Call;
-use sensorctl_gateway::api::{endpoints, rfc3339};
+use sensorctl_api::history_page::{Page, PageRow};
+use sensorctl_api::model::HistoryPage;
+use sensorctl_api::request::Call;
+use sensorctl_api::{Time, endpoints, rfc3339};
+use sensorctl_values::pattern::Pattern;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// For each page of summaries, the gateway also reads the time before it. Among thousands of sensors, a page of the usual

@@ -15,8 +15,8 @@ use crate::print::time::Since;
 use crate::verbs::get::pages::PastArgs;
 use crate::verbs::get::view::View;
 use crate::verbs::selection::Selection;
-use sensorctl_gateway::api::kinds::SummaryKind;
-use sensorctl_gateway::api::model::HistoryRow;
+use sensorctl_api::kinds::SummaryKind;
+use sensorctl_api::model::HistoryRow;
 
 /// All values are held in memory, since the last one may add a column.
 const VALUES_MAX: usize = 5_000_000;

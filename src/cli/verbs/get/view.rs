@@ -12,16 +12,16 @@ use crate::print::time;
 use crate::verbs::get::TIMEOUT;
 use crate::verbs::get::pages::{Pages, PastArgs};
 use crate::verbs::selection::{Selection, suggestions};
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::series::Span;
-use sensorctl_core::time::Wall;
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_gateway::api::backtest::Gap;
-use sensorctl_gateway::api::history_page::{Page, PageRow};
-use sensorctl_gateway::api::model::HistoryRow;
-use sensorctl_gateway::api::{endpoints, rfc3339};
+use sensorctl_api::backtest::Gap;
+use sensorctl_api::history_page::{Page, PageRow};
+use sensorctl_api::model::HistoryRow;
+use sensorctl_api::text::first_few;
+use sensorctl_api::{endpoints, rfc3339};
 use sensorctl_gateway::history::gaps::Gaps;
-use sensorctl_gateway::text::first_few;
+use sensorctl_series::Span;
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecSet;
 
 /// Maximum sensors or gaps in a note, and notes on gaps.
 const LISTED_MAX: usize = 10;

@@ -9,9 +9,9 @@ use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::print_note;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::roster::Roster;
-use sensorctl_gateway::api::endpoints;
+use sensorctl_api::endpoints;
+use sensorctl_core::data::roster::Roster;
+use sensorctl_values::id::NodeId;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

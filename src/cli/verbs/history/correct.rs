@@ -16,16 +16,15 @@ use crate::print::output::{Column, number, print_note, text};
 use crate::print::{output, time};
 use crate::verbs::get::pages::{Pages, PastArgs};
 use crate::verbs::selection::suggestions;
-use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_core::series::Declared;
-use sensorctl_core::vec_map::VecMap;
-use sensorctl_gateway::api::Time;
-use sensorctl_gateway::api::corrections::Correction;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::gap::Gap;
-use sensorctl_gateway::api::kinds::GatewayState;
-use sensorctl_gateway::api::model::HistoryRow;
-use sensorctl_gateway::formats::json::PushReading;
+use sensorctl_api::corrections::Correction;
+use sensorctl_api::gap::Gap;
+use sensorctl_api::kinds::GatewayState;
+use sensorctl_api::model::HistoryRow;
+use sensorctl_api::{Time, endpoints};
+use sensorctl_formats::json::PushReading;
+use sensorctl_series::Declared;
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::vec_map::VecMap;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 /// Maximum bytes per request. A request forwarded to another gateway is limited to 64 KiB.

@@ -6,11 +6,10 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::verbs::checkpoint::CheckpointId;
-use sensorctl_core::id::{ChainId, Hash};
-use sensorctl_core::series::Header;
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_gateway::api::Time;
-use sensorctl_gateway::api::rfc3339;
+use sensorctl_api::{Time, rfc3339};
+use sensorctl_series::Header;
+use sensorctl_values::id::{ChainId, Hash};
+use sensorctl_values::vec_map::VecSet;
 
 /// A block that was altered or lost after sealing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -134,9 +133,9 @@ pub(super) fn prove(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::{NodeId, StoreId};
-    use sensorctl_core::series::Kind;
-    use sensorctl_core::time::Wall;
+    use sensorctl_series::Kind;
+    use sensorctl_values::id::{NodeId, StoreId};
+    use sensorctl_values::time::Wall;
 
     fn chain() -> ChainId {
         ChainId { node: NodeId::new("gw-1").unwrap(), store: StoreId(7) }

@@ -8,11 +8,10 @@ use std::ops::Range;
 use serde::Serialize;
 
 use crate::error::CliError;
-use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_core::series::{self, Header, Series};
-use sensorctl_core::time::Wall;
-use sensorctl_gateway::api::Time;
-use sensorctl_gateway::api::rfc3339;
+use sensorctl_api::{Time, rfc3339};
+use sensorctl_series::{Header, Series};
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::time::Wall;
 
 /// Samples compared per pass, assuming they are spread evenly over time.
 const PART_SAMPLES: u64 = 500_000;
@@ -48,7 +47,7 @@ impl Payload {
 
     /// `None` if the segment has no selected samples.
     pub(super) fn segment(bytes: &[u8], wanted: impl Fn(&NodeId, &Channel) -> bool) -> Option<Self> {
-        let samples = series::unpack(bytes, wanted).ok()?;
+        let samples = sensorctl_series::unpack(bytes, wanted).ok()?;
         let times = samples.values().flatten().map(|sample| sample.time.as_millis());
         Some(Self {
             times: times.clone().min()?..times.clone().max()?.saturating_add(1),
@@ -89,7 +88,7 @@ pub(super) async fn find(
                     }
                 };
                 // Hash verification reports deleted or unreadable payloads.
-                let _ = series::each_samples(
+                let _ = sensorctl_series::each_samples(
                     bytes,
                     &wanted,
                     Wall::from_millis(start)..Wall::from_millis(end),
@@ -98,7 +97,7 @@ pub(super) async fn find(
             }
 
             for (source, mut samples) in all {
-                series::resolve(&mut samples);
+                sensorctl_series::resolve(&mut samples);
                 for sample in samples.iter().filter(|sample| sample.replaced().is_some()) {
                     let (readings, _, last) = found.entry(source.clone()).or_insert((0, sample.time, sample.time));
                     *readings += 1;

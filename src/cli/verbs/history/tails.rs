@@ -7,10 +7,10 @@ use futures_util::{StreamExt as _, stream};
 
 use crate::client::Client;
 use crate::error::CliError;
-use sensorctl_core::id::ChainId;
-use sensorctl_core::message::history::HistoryReturn;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{Status, Tails};
+use sensorctl_api::endpoints;
+use sensorctl_api::model::{Status, Tails};
+use sensorctl_core::interface::message::history::HistoryReturn;
+use sensorctl_values::id::ChainId;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a gateway that has not answered yet is looked up in the status.

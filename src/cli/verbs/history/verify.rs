@@ -21,21 +21,18 @@ use crate::verbs::history::proof::{BrokenBlock, Proof, prove};
 use crate::verbs::history::replaced::{self, Payload, Replaced};
 use crate::verbs::history::tails::{incomplete, tails};
 use crate::verbs::selection;
-use sensorctl_core::id::{ChainId, Channel, Hash, NodeId};
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::roster::Roster;
-use sensorctl_core::series;
-use sensorctl_core::series::{Header, Kind as BlockKind};
-use sensorctl_core::system::CORRECTION;
-use sensorctl_core::time::Wall;
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_gateway::api::Time;
-use sensorctl_gateway::api::corrections::CorrectionRecord;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::gap::Gap;
-use sensorctl_gateway::api::model::{DamagedBlock, Status};
-use sensorctl_gateway::api::rfc3339;
-use sensorctl_gateway::text::counted;
+use sensorctl_api::corrections::CorrectionRecord;
+use sensorctl_api::gap::Gap;
+use sensorctl_api::model::{DamagedBlock, Status};
+use sensorctl_api::text::counted;
+use sensorctl_api::{Time, endpoints, rfc3339};
+use sensorctl_core::data::roster::Roster;
+use sensorctl_core::data::system::CORRECTION;
+use sensorctl_series::{Header, Kind as BlockKind};
+use sensorctl_values::id::{ChainId, Channel, Hash, NodeId};
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecSet;
 
 /// The ids that checkpoints have for the blocks of a chain, by number.
 type BlockIds = BTreeMap<u64, Vec<(Hash, CheckpointId)>>;
@@ -93,7 +90,7 @@ struct ListedCorrection {
 
 /// The records of corrections among these samples.
 fn corrections(samples: &[u8]) -> impl Iterator<Item = ListedCorrection> + use<> {
-    let records = series::unpack(samples, |_, channel| channel.as_str() == CORRECTION).unwrap_or_default();
+    let records = sensorctl_series::unpack(samples, |_, channel| channel.as_str() == CORRECTION).unwrap_or_default();
     records.into_iter().flat_map(|((node, _), samples)| {
         samples.into_iter().filter_map(move |sample| {
             let record = serde_json::from_str(sample.note.as_deref()?).ok()?;
@@ -189,13 +186,13 @@ impl Selection {
     }
 
     /// Number of selected readings in a payload of a chain of `owner`.
-    fn count(&self, owner: &NodeId, payload: &[u8]) -> Result<u64, series::SeriesError> {
+    fn count(&self, owner: &NodeId, payload: &[u8]) -> Result<u64, sensorctl_series::SeriesError> {
         // A hub adopts the tail of a metered site that is offline, and the site seals the same readings itself.
         let is_guest = |node: &NodeId| {
             let region = self.regions.get(node.as_str());
             node != owner && region.is_some_and(|region| *region != self.home && self.present.contains(region))
         };
-        let samples = series::unpack(payload, |node, channel| self.names(node, channel) && !is_guest(node))?;
+        let samples = sensorctl_series::unpack(payload, |node, channel| self.names(node, channel) && !is_guest(node))?;
         let times = samples.values().flatten().filter(|sample| !sample.is_struck()).map(|sample| sample.time);
         Ok(times.filter(|time| (self.since..self.until).contains(time)).count() as u64)
     }

@@ -9,10 +9,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use crate::verbs::import::source::{Row, Source};
 use crate::verbs::import::wall;
-use sensorctl_core::id::Channel;
-use sensorctl_core::lookup::Lookup;
-use sensorctl_gateway::api::rfc3339;
-use sensorctl_gateway::formats::logger::{LoggerError, MixedLabels};
+use sensorctl_api::rfc3339;
+use sensorctl_formats::logger::{LoggerError, MixedLabels};
+use sensorctl_values::id::Channel;
+use sensorctl_values::lookup::Lookup;
 
 /// Maximum readings sorted per pass, 16 bytes each.
 const SORTED_MAX: u64 = 2_000_000;

@@ -8,14 +8,14 @@ use jiff::Timestamp;
 
 use crate::verbs::import::conflicts::hash;
 use crate::verbs::import::source::Source;
-use sensorctl_core::id::Channel;
-use sensorctl_core::lookup::Lookup;
-use sensorctl_core::reading::Quality;
-use sensorctl_core::reading::note::Note;
-use sensorctl_core::series::Declared;
-use sensorctl_gateway::api::kinds::ReadingQuality;
-use sensorctl_gateway::api::model::HistoryRow;
-use sensorctl_gateway::formats::logger::LoggerError;
+use sensorctl_api::kinds::ReadingQuality;
+use sensorctl_api::model::HistoryRow;
+use sensorctl_formats::logger::LoggerError;
+use sensorctl_series::Declared;
+use sensorctl_values::id::Channel;
+use sensorctl_values::lookup::Lookup;
+use sensorctl_values::reading::Quality;
+use sensorctl_values::reading::note::Note;
 
 /// The readings of each channel.
 pub(super) struct Imported(Lookup<String, Column>);

@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal as _};
 use crate::error::CliError;
 use crate::print::output::print_note;
 use crate::verbs::import::plan::{Plan, Planned};
-use sensorctl_core::reading::SeriesKind;
+use sensorctl_values::reading::SeriesKind;
 
 /// Maximum columns that a refusal lists.
 const LISTED_MAX: usize = 10;

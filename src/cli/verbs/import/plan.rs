@@ -14,12 +14,11 @@ use crate::verbs::import::conflicts::{CheckError, Conflicts};
 use crate::verbs::import::source::{Row, Source};
 use crate::verbs::import::steps::Steps;
 use crate::verbs::import::wall;
-use sensorctl_core::fusion::kind::Kind;
-use sensorctl_core::id::{Channel, Hash};
-use sensorctl_core::lookup::Lookup;
-use sensorctl_core::series::Declared;
-use sensorctl_gateway::api::Time;
-use sensorctl_gateway::api::rfc3339;
+use sensorctl_api::{Time, rfc3339};
+use sensorctl_fusion::kind::Kind;
+use sensorctl_series::Declared;
+use sensorctl_values::id::{Channel, Hash};
+use sensorctl_values::lookup::Lookup;
 
 /// What an import would write.
 #[derive(Serialize)]

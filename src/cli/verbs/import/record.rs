@@ -17,8 +17,8 @@ use crate::error::CliError;
 use crate::verbs::import::DISK_TIMEOUT;
 use crate::verbs::import::plan::Plan;
 use crate::verbs::import::replaced::Replaced;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::formats::names::digest;
+use sensorctl_api::endpoints;
+use sensorctl_formats::names::digest;
 
 const SUFFIX: &str = ".import.json";
 

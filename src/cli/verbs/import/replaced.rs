@@ -11,8 +11,8 @@ use crate::client::home::read_json;
 use crate::error::CliError;
 use crate::verbs::import::imported::{Comparison, Imported};
 use crate::verbs::import::stored::compare_each;
-use sensorctl_gateway::api::history_page::PageRow;
-use sensorctl_gateway::api::model::HistoryRow;
+use sensorctl_api::history_page::PageRow;
+use sensorctl_api::model::HistoryRow;
 use sensorctl_runtime::file;
 
 /// By channel.

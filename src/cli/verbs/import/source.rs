@@ -4,13 +4,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use crate::verbs::import::latest_ms;
-use sensorctl_core::id::Channel;
-use sensorctl_core::reading::ReadingError;
-use sensorctl_gateway::formats::logger::{
-    LeftOut, Logger, LoggerError, MixedLabels, Options, SkippedRows, UnreadableRow,
-};
+use sensorctl_formats::logger::{LeftOut, Logger, LoggerError, MixedLabels, Options, SkippedRows, UnreadableRow};
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::ReadingError;
 
-pub(super) use sensorctl_gateway::formats::logger::Row;
+pub(super) use sensorctl_formats::logger::Row;
 
 /// Maximum columns listed in a remark.
 const LISTED_MAX: usize = 20;

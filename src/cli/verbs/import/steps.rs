@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::verbs::import::source::Row;
-use sensorctl_core::series::is_fall;
+use sensorctl_series::is_fall;
 
 /// A pause is the sensor's habit, and not an outage, if this many in a row are as long.
 const PAUSES_IN_A_ROW: usize = 3;
@@ -107,8 +107,8 @@ impl Pauses {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::reading::Reading;
-    use sensorctl_core::time::Wall;
+    use sensorctl_values::reading::Reading;
+    use sensorctl_values::time::Wall;
 
     fn steps(rows: impl IntoIterator<Item = (i64, f64)>) -> Steps {
         let mut steps = Steps::default();

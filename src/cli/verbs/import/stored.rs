@@ -14,8 +14,8 @@ use crate::print::output::print_note;
 use crate::verbs::get::pages::{Pages, PastArgs};
 use crate::verbs::import::imported::{Comparison, Imported};
 use crate::verbs::import::overlap::Overlap;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::history_page::PageRow;
+use sensorctl_api::endpoints;
+use sensorctl_api::history_page::PageRow;
 
 /// Maximum channels that are read and listed individually.
 const CHANNELS_MAX: usize = 20;

@@ -5,12 +5,11 @@ use super::conflicts::Conflicts;
 use super::imported::Comparison;
 use super::source::Row;
 use super::*;
-use sensorctl_core::reading::{Quality, Reading};
-use sensorctl_core::series::Declared;
-use sensorctl_gateway::api::history_csv;
-use sensorctl_gateway::api::import::ImportRequest;
-use sensorctl_gateway::api::model::HistoryRow;
-use sensorctl_gateway::api::rfc3339;
+use sensorctl_api::import::ImportRequest;
+use sensorctl_api::model::HistoryRow;
+use sensorctl_api::{history_csv, rfc3339};
+use sensorctl_series::Declared;
+use sensorctl_values::reading::{Quality, Reading};
 
 #[test]
 fn two_values_for_one_channel_and_time_name_the_column_that_tells_them_apart() {

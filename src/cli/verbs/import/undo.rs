@@ -18,9 +18,9 @@ use crate::verbs::import::replaced::Replaced;
 use crate::verbs::import::source::Source;
 use crate::verbs::import::{DISK_TIMEOUT, read_in_background, skip_conflicts, unusable};
 use crate::verbs::put::lines;
-use sensorctl_core::series::Declared;
-use sensorctl_gateway::api::model::HistoryRow;
-use sensorctl_gateway::formats::logger::{Options, UnreadableRow};
+use sensorctl_api::model::HistoryRow;
+use sensorctl_formats::logger::{Options, UnreadableRow};
+use sensorctl_series::Declared;
 
 /// A table, as one version reads it.
 struct Table {

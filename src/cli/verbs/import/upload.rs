@@ -10,14 +10,15 @@ use tokio::sync::mpsc;
 use crate::client::Client;
 use crate::client::refusal::RequestError;
 use crate::client::retry::{Reconnect, is_transient};
-use crate::error::{CliError, chain};
-use sensorctl_core::id::Channel;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::time::Wall;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::import::{ImportBatch, ImportReply};
-use sensorctl_gateway::api::kinds::ErrorKind;
-use sensorctl_gateway::api::model::StreamReply;
+use crate::error::CliError;
+use sensorctl_api::endpoints;
+use sensorctl_api::import::{ImportBatch, ImportReply};
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_api::model::StreamReply;
+use sensorctl_api::text::chain;
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 /// Request timeout, longer than the gateway's disk timeout.
 const TIMEOUT: Duration = Duration::from_secs(150);

@@ -11,8 +11,8 @@ use crate::client::Client;
 use crate::error::CliError;
 use crate::verbs::majority::{has_majority, is_top_majority, region_named, voters_off, voting_regions};
 use crate::verbs::status;
-use sensorctl_gateway::api::kinds::ClusterMode;
-use sensorctl_gateway::api::model::Status;
+use sensorctl_api::kinds::ClusterMode;
+use sensorctl_api::model::Status;
 
 /// How long voters have to be off. A gateway that has just started has not heard from all of them yet.
 const OFF_AFTER: Duration = Duration::from_secs(5);

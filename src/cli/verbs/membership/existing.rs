@@ -14,12 +14,12 @@ use crate::print::output::print_note;
 use crate::verbs::membership::api_address::ApiAddress;
 use crate::verbs::membership::host::Host;
 use crate::verbs::membership::{arrival, rejoin};
-use sensorctl_core::id::{Hash, NodeId, RegionId};
-use sensorctl_core::roster::{NotAdmitted, Roster};
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::Status;
+use sensorctl_api::endpoints;
+use sensorctl_api::model::Status;
+use sensorctl_core::data::roster::{NotAdmitted, Roster};
 use sensorctl_runtime::access::{ClusterIdentity, Identity, Token, seed};
 use sensorctl_runtime::transport::{self, JoinError};
+use sensorctl_values::id::{Hash, NodeId, RegionId};
 
 /// How long a running gateway of this machine may take to show that it is still a member.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
-use crate::error::{CliError, Kind, chain};
+use crate::error::{CliError, Kind};
 use crate::local::keys;
 use crate::print::time;
-use sensorctl_core::roster::{NotAdmitted, Welcome};
+use sensorctl_api::text::chain;
+use sensorctl_core::data::roster::{NotAdmitted, Welcome};
 use sensorctl_gateway::config::{NodeConfig, joined};
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::backoff::Backoff;

@@ -18,10 +18,10 @@ use crate::verbs::membership::existing::{Existing, Wanted};
 use crate::verbs::membership::host::{Host, own_address};
 use crate::verbs::membership::{Gateway, print_location, require_new, staging_dir};
 use crate::verbs::token;
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::params::UplinkKind;
-use sensorctl_core::roster::Welcome;
+use sensorctl_core::data::roster::Welcome;
+use sensorctl_core::interface::params::UplinkKind;
 use sensorctl_runtime::access::Identity;
+use sensorctl_values::id::{NodeId, RegionId};
 
 /// Timeout for the first gateway to elect itself.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);

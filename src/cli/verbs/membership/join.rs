@@ -19,14 +19,14 @@ use crate::verbs::membership::api_address::ApiAddress;
 use crate::verbs::membership::existing::{self, Existing, Wanted};
 use crate::verbs::membership::host::Host;
 use crate::verbs::membership::{Gateway, arrival, free_ports_for, new_disk_note, print_location, rejoin, staging_dir};
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::roster::{NotAdmitted, Roster, Welcome};
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::kinds::ErrorKind;
+use sensorctl_api::endpoints;
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_core::data::roster::{NotAdmitted, Roster, Welcome};
 use sensorctl_runtime::access::{ClusterIdentity, Identity, Kind, Token};
 use sensorctl_runtime::history::lost;
 use sensorctl_runtime::transport;
 use sensorctl_runtime::transport::JoinError;
+use sensorctl_values::id::{NodeId, RegionId};
 use std::path::{Path, PathBuf};
 
 /// How long the new gateway may take to meet the others.

@@ -27,13 +27,13 @@ use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::membership::api_address::ApiAddress;
 use crate::verbs::membership::host::Host;
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::params::UplinkKind;
-use sensorctl_core::roster::{Roster, Welcome};
-use sensorctl_gateway::api::fleet::RosterBackup;
+use sensorctl_api::fleet::RosterBackup;
+use sensorctl_core::data::roster::{Roster, Welcome};
+use sensorctl_core::interface::params::UplinkKind;
 use sensorctl_gateway::config::Span;
 use sensorctl_gateway::config::cluster::{BASE_PORT, ClusterConfig, ClusterNode};
 use sensorctl_gateway::config::sources::{SourceConfig, SystemSource};
+use sensorctl_values::id::{NodeId, RegionId};
 
 /// Number of ports above the first to try.
 const PORTS_TRIED: u16 = 90;

@@ -17,13 +17,12 @@ use crate::print::output::print_note;
 use crate::verbs::membership::Gateway;
 use crate::verbs::membership::api_address::ApiAddress;
 use crate::verbs::membership::host::Host;
-use sensorctl_core::alarm::carried;
-use sensorctl_core::hard_state::{Record, Recovered};
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{Channel, GroupId, NodeId, PersistSeq};
-use sensorctl_core::params::Params;
-use sensorctl_core::roster::{NotAdmitted, Restore, Roster, Welcome};
-use sensorctl_core::state::entry::{self, Entry, Key, KeyedEntry, Scope};
+use sensorctl_core::data::alarm::carried;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::roster::{NotAdmitted, Restore, Roster, Welcome};
+use sensorctl_core::data::state::entry::{self, Entry, Key, KeyedEntry, Scope};
+use sensorctl_core::interface::hard_state::{Record, Recovered};
+use sensorctl_core::interface::params::Params;
 use sensorctl_gateway::config::{NodeConfig, Overrides};
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::clock::Clock;
@@ -31,6 +30,7 @@ use sensorctl_runtime::file::replace;
 use sensorctl_runtime::history::lost;
 use sensorctl_runtime::storage::Storage;
 use sensorctl_runtime::transport::{self, JoinError};
+use sensorctl_values::id::{Channel, GroupId, NodeId, PersistSeq};
 
 /// The cluster's answer to a gateway that joins again.
 pub(crate) struct Readmission {
@@ -262,9 +262,9 @@ fn carried_over(stored: Recovered, node: &NodeId) -> Vec<Record> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::Hash;
-    use sensorctl_core::roster::{Assignment, Change, Grant, Line};
-    use sensorctl_core::time::Wall;
+    use sensorctl_core::data::roster::{Assignment, Change, Grant, Line};
+    use sensorctl_values::id::Hash;
+    use sensorctl_values::time::Wall;
 
     fn key(node: &str, number: u64, is_valid: bool) -> Change {
         let node = NodeId::new(node).unwrap();

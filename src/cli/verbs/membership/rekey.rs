@@ -13,7 +13,7 @@ use crate::error::CliError;
 use crate::local::process;
 use crate::poll::until;
 use crate::print::output::print_note;
-use sensorctl_gateway::api::endpoints;
+use sensorctl_api::endpoints;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the others may take to accept the new key.

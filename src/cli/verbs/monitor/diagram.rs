@@ -4,7 +4,7 @@
 
 use crate::print::output::printable;
 use crate::print::wrap::wrap_lines;
-use sensorctl_gateway::api::monitor::MessageRow;
+use sensorctl_api::monitor::MessageRow;
 
 /// The head of an arrow whose message a partition holds back.
 pub(super) const HELD: char = '✗';

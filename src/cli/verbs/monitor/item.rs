@@ -1,7 +1,7 @@
 //! What the monitor's sources report.
 
 use crate::error::CliError;
-use sensorctl_gateway::api::monitor::{MessageRow, NoteRow};
+use sensorctl_api::monitor::{MessageRow, NoteRow};
 
 pub(super) enum Item {
     Message(MessageRow),

@@ -17,11 +17,11 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::{Format, json_line, print_note, printable};
 use crate::print::{flat, time, wrap};
-use sensorctl_core::message::Message;
-use sensorctl_core::pattern::{Pattern, PatternError};
-use sensorctl_gateway::api::monitor::MessageRow;
+use sensorctl_api::monitor::MessageRow;
+use sensorctl_api::text::counted;
+use sensorctl_core::interface::message::Message;
 use sensorctl_gateway::config::Span;
-use sensorctl_gateway::text::counted;
+use sensorctl_values::pattern::{Pattern, PatternError};
 
 use diagram::{Diagram, HELD};
 use item::{Cut, Item};

@@ -16,8 +16,8 @@ use crate::verbs::monitor::cuts::follow_partition;
 use crate::verbs::monitor::item::Item;
 use crate::verbs::monitor::types_matching;
 use crate::verbs::selection;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::request::{Call, Raw};
+use sensorctl_api::endpoints;
+use sensorctl_api::request::{Call, Raw};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// A gateway that takes longer to answer is named as silent.

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use crate::print::output::printable;
-use sensorctl_gateway::api::Time;
-use sensorctl_gateway::api::monitor::MessageRow;
+use sensorctl_api::Time;
+use sensorctl_api::monitor::MessageRow;
 
 /// The most frequent types are named, and the others counted together.
 const NAMED_MAX: usize = 4;

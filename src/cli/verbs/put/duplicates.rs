@@ -7,10 +7,10 @@ use serde::Deserialize;
 
 use crate::client::Client;
 use crate::print::output::print_note;
-use sensorctl_core::spelling::written;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::ReadingRow;
-use sensorctl_gateway::formats::lines::Line;
+use sensorctl_api::endpoints;
+use sensorctl_api::model::ReadingRow;
+use sensorctl_formats::lines::Line;
+use sensorctl_values::spelling::written;
 
 /// The check delays the write by at most this long for each address.
 const TIMEOUT: Duration = Duration::from_secs(3);

@@ -16,11 +16,11 @@ use crate::print::output;
 use crate::print::output::{printable, value_text};
 use crate::values::{Measured, measured, number, seconds};
 use crate::verbs::put::duplicates::Duplicates;
-use sensorctl_core::spelling::encode;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::kinds::ErrorKind;
-use sensorctl_gateway::api::model::PutReply;
-use sensorctl_gateway::formats::json::{Given, PushReading};
+use sensorctl_api::endpoints;
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_api::model::PutReply;
+use sensorctl_formats::json::{Given, PushReading};
+use sensorctl_values::spelling::encode;
 
 #[derive(Args)]
 pub struct PutArgs {

@@ -5,10 +5,10 @@
 use crate::client::Client;
 use crate::error::CliError;
 use crate::verbs::rules::{FileArgs, TIMEOUT, agreed_briefly, compare};
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::rules::{AgreedRules, ReplaceRules, RuleDifference};
-use sensorctl_gateway::text::first_few;
+use sensorctl_api::endpoints;
+use sensorctl_api::rules::{AgreedRules, ReplaceRules, RuleDifference};
+use sensorctl_api::text::first_few;
+use sensorctl_values::vec_map::VecSet;
 
 /// Rules that the error names.
 const NAMED_MAX: usize = 10;

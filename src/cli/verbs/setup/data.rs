@@ -10,22 +10,23 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::client::home::{read_json, write_json};
-use crate::error::{CliError, chain};
+use crate::error::CliError;
 use crate::local::keys::founding_roster;
 use crate::print::output::print_notes;
 use crate::verbs::membership::join::refused;
 use crate::verbs::membership::{new_disk_note, rejoin};
 use crate::verbs::setup::account::Account;
 use crate::verbs::setup::machine::{DATA_DIR, Machine};
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::params::{Params, UplinkKind};
-use sensorctl_core::roster::{NotAdmitted, Roster, Welcome};
+use sensorctl_api::text::chain;
+use sensorctl_core::data::roster::{NotAdmitted, Roster, Welcome};
+use sensorctl_core::interface::params::{Params, UplinkKind};
 use sensorctl_gateway::config::joined;
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::file::{create_private_dir, sync_dir};
 use sensorctl_runtime::history::lost;
 use sensorctl_runtime::transport;
 use sensorctl_runtime::transport::JoinError;
+use sensorctl_values::id::{NodeId, RegionId};
 
 /// The name of a cluster that a gateway founds alone.
 const CLUSTER: &str = "sensors";

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::error::CliError;
-use sensorctl_core::id::{Hash, NodeId};
 use sensorctl_runtime::entropy;
+use sensorctl_values::id::{Hash, NodeId};
 
 /// Maximum characters of the host name used in a gateway's name.
 const HOST_LENGTH_MAX: usize = 50;

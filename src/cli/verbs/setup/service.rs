@@ -14,7 +14,7 @@ use crate::error::{CliError, Kind};
 use crate::verbs::restart::{TURN_TIMEOUT, check_versions};
 use crate::verbs::setup::machine::Machine;
 use crate::verbs::setup::sandbox;
-use sensorctl_gateway::api::endpoints;
+use sensorctl_api::endpoints;
 
 const UNIT: &str = "sensorctl.service";
 /// The unit file, for machines where no package installed it.

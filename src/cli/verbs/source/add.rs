@@ -20,12 +20,12 @@ use crate::signals::terminated;
 use crate::values;
 use crate::verbs::gateway_file::{self, API_TIMEOUT, find_gateway, render, replace};
 use crate::verbs::reload;
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::fleet::Reloaded;
-use sensorctl_gateway::api::kinds::ErrorKind;
-use sensorctl_gateway::api::model::{ReadingRow, Readings};
+use sensorctl_api::endpoints;
+use sensorctl_api::fleet::Reloaded;
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_api::model::{ReadingRow, Readings};
 use sensorctl_gateway::config::{RawNode, SourceConfig, load};
+use sensorctl_values::vec_map::VecSet;
 
 #[derive(Args)]
 pub(super) struct AddArgs {

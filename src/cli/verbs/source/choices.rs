@@ -7,7 +7,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use crate::error::CliError;
 use crate::print::output::{print_note, printable};
-use sensorctl_core::vec_map::VecSet;
+use sensorctl_values::vec_map::VecSet;
 
 /// Choices that are listed.
 const LISTED_MAX: usize = 40;

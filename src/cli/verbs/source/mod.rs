@@ -24,7 +24,7 @@ use crate::print::output::{Column, NONE, number, print_note, print_notes, text};
 use crate::print::{output, skipped};
 use crate::signals::{wait_for, wait_for_end};
 use crate::values;
-use sensorctl_gateway::api::model::SkippedInput;
+use sensorctl_api::model::SkippedInput;
 use sensorctl_gateway::config::{ConfigError, load};
 
 use registers::Register;

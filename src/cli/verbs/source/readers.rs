@@ -9,8 +9,8 @@ use crate::client::Client;
 use crate::error::CliError;
 use crate::poll;
 use crate::verbs::gateway_file::API_TIMEOUT;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::ReadingRow;
+use sensorctl_api::endpoints;
+use sensorctl_api::model::ReadingRow;
 
 /// How long a source that was just started may take to deliver to its gateway.
 const FIRST_READING_TIMEOUT: Duration = Duration::from_secs(60);

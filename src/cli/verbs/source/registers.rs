@@ -4,9 +4,9 @@ use serde::Serialize;
 
 use crate::print::output;
 use crate::print::output::{Column, NONE, number, printable, text};
+use sensorctl_formats::registers;
+use sensorctl_formats::registers::{Order, Type};
 use sensorctl_gateway::config::sources::modbus::ModbusSource;
-use sensorctl_gateway::formats::registers;
-use sensorctl_gateway::formats::registers::{Order, Type};
 use sensorctl_gateway::sensors::modbus;
 use sensorctl_gateway::sensors::modbus::RegisterDump;
 
@@ -94,7 +94,7 @@ pub(super) fn short(value: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_gateway::formats::registers::Table;
+    use sensorctl_formats::registers::Table;
 
     #[test]
     fn the_correct_register_type_is_among_the_candidates() {

@@ -11,9 +11,9 @@ use crate::print::output::{print_note, print_notes};
 use crate::values;
 use crate::verbs::gateway_file::{self, API_TIMEOUT, find_gateway, replace};
 use crate::verbs::reload;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::fleet::Reloaded;
-use sensorctl_gateway::api::kinds::ErrorKind;
+use sensorctl_api::endpoints;
+use sensorctl_api::fleet::Reloaded;
+use sensorctl_api::kinds::ErrorKind;
 use sensorctl_gateway::config::SourceConfig;
 
 #[derive(Args)]

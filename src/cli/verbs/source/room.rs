@@ -17,10 +17,10 @@ use crate::error::{CliError, Kind};
 use crate::print::output::print_note;
 use crate::verbs::gateway_file::API_TIMEOUT;
 use crate::verbs::rules;
-use sensorctl_core::fusion::groups::is_meant;
-use sensorctl_core::fusion::params::GroupRule;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::ReadingRow;
+use sensorctl_api::endpoints;
+use sensorctl_api::model::ReadingRow;
+use sensorctl_fusion::groups::is_meant;
+use sensorctl_fusion::params::GroupRule;
 use sensorctl_gateway::config::SourceConfig;
 
 /// Quantities that a room's sensors share, unlike battery levels and loads.

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
-use sensorctl_core::pattern::{Pattern, PatternError};
-use sensorctl_core::spelling::is_letter;
-use sensorctl_gateway::formats::names::composed;
+use sensorctl_formats::names::composed;
+use sensorctl_values::pattern::{Pattern, PatternError};
+use sensorctl_values::spelling::is_letter;
 
 /// The characters that end a literal part of a pattern: wildcards, and the separator of a channel's levels.
 const DELIMITERS: [char; 3] = ['*', '?', '/'];

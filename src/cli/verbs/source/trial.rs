@@ -17,14 +17,14 @@ use crate::print::output::{print_note, print_notes};
 use crate::print::skipped;
 use crate::values;
 use crate::verbs::gateway_file::{API_TIMEOUT, api_in};
-use sensorctl_core::id::NodeId;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{SourceStatus, Sources};
+use sensorctl_api::endpoints;
+use sensorctl_api::model::{SourceStatus, Sources};
 use sensorctl_gateway::config::SourceConfig;
 use sensorctl_gateway::config::units::UnitRules;
 use sensorctl_gateway::intake::{Sensed, SourceQuery};
 use sensorctl_gateway::sensors;
 use sensorctl_runtime::clock::Clock;
+use sensorctl_values::id::NodeId;
 
 const POLL: Duration = Duration::from_millis(200);
 /// Capacity of the readings queue.

@@ -2,10 +2,10 @@
 
 use crate::print::order::natural;
 use crate::print::output::{self, Column, duration_ms, number, or_dash, text};
-use sensorctl_gateway::api::model::{NodeStatus, RegionStatus, Status};
-use sensorctl_gateway::api::problem::{Code, Problem};
-use sensorctl_gateway::api::uplink::UplinkStatus;
-use sensorctl_gateway::text::first_few;
+use sensorctl_api::model::{NodeStatus, RegionStatus, Status};
+use sensorctl_api::problem::{Code, Problem};
+use sensorctl_api::text::first_few;
+use sensorctl_api::uplink::UplinkStatus;
 
 /// Maximum number of regions for which all gateways are shown.
 const REGIONS_IN_FULL: usize = 8;

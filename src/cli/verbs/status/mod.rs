@@ -17,11 +17,11 @@ use crate::local::partition;
 use crate::poll;
 use crate::print::output::print_note;
 use crate::values::seconds;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::kinds::{ClusterMode, GatewayRole};
-use sensorctl_gateway::api::model::{NodeStatus, Status};
-use sensorctl_gateway::api::problem::{Code, Problem, texts};
-use sensorctl_gateway::api::request::Call;
+use sensorctl_api::endpoints;
+use sensorctl_api::kinds::{ClusterMode, GatewayRole};
+use sensorctl_api::model::{NodeStatus, Status};
+use sensorctl_api::problem::{Code, Problem, texts};
+use sensorctl_api::request::Call;
 
 pub use show::print;
 pub(crate) use show::{alarms_line, notes};

@@ -11,9 +11,9 @@ use crate::print::order::natural;
 use crate::print::output::{Column, Format, duration_ms, number, or_dash, printable, size, text, until_full, wide};
 use crate::print::{fields, output, time, wrap};
 use crate::verbs::status::fleet;
-use sensorctl_gateway::api::kinds::ClusterMode;
-use sensorctl_gateway::api::model::{NodeStatus, RegionStatus, Status};
-use sensorctl_gateway::text::{and_more, counted};
+use sensorctl_api::kinds::ClusterMode;
+use sensorctl_api::model::{NodeStatus, RegionStatus, Status};
+use sensorctl_api::text::{and_more, counted};
 
 /// Maximum names in a note about faulty sensors, rejected sensors or alarms.
 const NAMES_LISTED: usize = 8;
@@ -277,7 +277,7 @@ fn neighbours_text(neighbours: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_gateway::api::model::{CheckpointAge, ClusterRef, OwnStatus, RegionStatus};
+    use sensorctl_api::model::{CheckpointAge, ClusterRef, OwnStatus, RegionStatus};
 
     #[test]
     fn few_neighbours_are_named_and_the_others_counted() {

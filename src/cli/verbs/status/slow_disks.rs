@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use sensorctl_gateway::api::model::NodeStatus;
-use sensorctl_gateway::text::{duration, first_few};
+use sensorctl_api::model::NodeStatus;
+use sensorctl_api::text::{duration, first_few};
 
 const NAMED_MAX: usize = 5;
 
@@ -27,7 +27,7 @@ pub(crate) fn note(nodes: &[NodeStatus]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_gateway::api::model::OwnStatus;
+    use sensorctl_api::model::OwnStatus;
 
     fn node(id: &str, slow_flush_ms: Option<u64>) -> NodeStatus {
         NodeStatus {

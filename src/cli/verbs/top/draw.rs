@@ -14,10 +14,10 @@ use crate::print::wrap::wrap_lines;
 use crate::verbs::top::readings::Trend;
 use crate::verbs::top::{Focus, Top};
 use crate::verbs::{fuse, status};
-use sensorctl_core::vec_map::VecMap;
-use sensorctl_gateway::api::kinds::{GatewayRole, GatewayState};
-use sensorctl_gateway::api::model::{EstimateRow, NodeStatus};
+use sensorctl_api::kinds::{GatewayRole, GatewayState};
+use sensorctl_api::model::{EstimateRow, NodeStatus};
 use sensorctl_runtime::clock::machine_micros;
+use sensorctl_values::vec_map::VecMap;
 
 /// Maximum lines for problems.
 const REASONS_MAX: usize = 6;

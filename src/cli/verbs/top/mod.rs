@@ -22,8 +22,8 @@ use crate::verbs::selection::{self, Selection};
 use crate::verbs::top::readings::Readings;
 use crate::verbs::watch::{Events, WatchEvent};
 use crate::verbs::{fuse, status};
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{EstimateRow, Estimates, ReadingRow, Status};
+use sensorctl_api::endpoints;
+use sensorctl_api::model::{EstimateRow, Estimates, ReadingRow, Status};
 
 /// Length of the reading rate chart, in seconds.
 const RATES_MAX: usize = 96;
@@ -270,7 +270,7 @@ mod tests {
     use ratatui::backend::TestBackend;
 
     use super::*;
-    use sensorctl_gateway::api::model::{ClusterRef, NodeStatus, OwnStatus};
+    use sensorctl_api::model::{ClusterRef, NodeStatus, OwnStatus};
 
     /// The screen as lines, as wide as most terminals.
     fn screen(top: &mut Top) -> String {

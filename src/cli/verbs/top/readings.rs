@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::print::order::natural;
-use sensorctl_gateway::api::model::ReadingRow;
+use sensorctl_api::model::ReadingRow;
 use sensorctl_runtime::clock::machine_micros;
 
 /// Values retained per channel, one for each column of its sparkline.

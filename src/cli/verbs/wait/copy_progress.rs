@@ -8,8 +8,8 @@ use crate::print::escape::printable;
 use crate::print::output::print_note;
 use crate::print::progress::Progress;
 use crate::verbs::wait::LISTED_MAX;
-use sensorctl_gateway::api::model::Status;
-use sensorctl_gateway::text::first_few;
+use sensorctl_api::model::Status;
+use sensorctl_api::text::first_few;
 
 /// Without a terminal, a line is printed this often.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);

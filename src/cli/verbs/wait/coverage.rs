@@ -10,10 +10,10 @@ use futures_util::{StreamExt as _, stream};
 use crate::client::Client;
 use crate::verbs::status::crosses_metered_link;
 use crate::verbs::wait::{LISTED_MAX, RESPONSE_TIMEOUT, is_behind_uplink};
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{NodeStatus, Status};
-use sensorctl_gateway::api::stamps::{StampParts, Stamps};
-use sensorctl_gateway::text::first_few;
+use sensorctl_api::endpoints;
+use sensorctl_api::model::{NodeStatus, Status};
+use sensorctl_api::stamps::{StampParts, Stamps};
+use sensorctl_api::text::first_few;
 
 /// Maximum concurrent requests.
 const AT_ONCE: usize = 32;

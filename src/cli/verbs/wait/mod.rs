@@ -17,9 +17,9 @@ use crate::values::seconds;
 use crate::verbs::status;
 use copy_progress::CopyProgress;
 use coverage::Coverage;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{NodeStatus, Status};
-use sensorctl_gateway::text::first_few;
+use sensorctl_api::endpoints;
+use sensorctl_api::model::{NodeStatus, Status};
+use sensorctl_api::text::first_few;
 
 #[derive(Args)]
 pub struct WaitArgs {
@@ -239,7 +239,7 @@ fn partition(status: &Status) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_gateway::api::model::{CheckpointAge, ClusterRef};
+    use sensorctl_api::model::{CheckpointAge, ClusterRef};
 
     #[test]
     fn an_unmet_condition_is_explained() {

@@ -3,8 +3,8 @@
 use crate::cluster::archive::Archive;
 use crate::cluster::consensus::Documents;
 use crate::data::ledger::document::Document;
-use crate::id::{Hash, RegionId};
 use crate::interface::hard_state::{HeldBody, Record};
+use sensorctl_values::id::{Hash, RegionId};
 
 impl Documents for Archive {
     fn document(&self, hash: &Hash) -> Option<Document> {

@@ -6,10 +6,10 @@ use crate::cluster::archive::Key;
 use crate::cluster::archive::retention::Retention;
 use crate::data::ledger::body::Body;
 use crate::data::ledger::document::Document;
-use crate::id::Hash;
 use crate::interface::hard_state::Record;
 use crate::interface::message::content::Content;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::Hash;
+use sensorctl_values::vec_map::VecMap;
 
 /// Maximum number of documents in memory.
 pub(super) const DOCUMENTS_CACHED: usize = 64;
@@ -140,7 +140,7 @@ mod tests {
 
     use super::*;
     use crate::cluster::archive::tests::{document, regions};
-    use crate::id::GroupId;
+    use sensorctl_values::id::GroupId;
 
     #[test]
     fn a_few_documents_stay_however_large_and_many_if_they_are_small() {

@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::data::ledger::difference::{DifferenceError, apply, between, put_varint, take_varint};
 use crate::data::ledger::document::{DOCUMENT_BYTES_MAX, Document, RegionCheckpoint};
 use crate::data::system::CheckpointRef;
-use crate::id::{Hash, Index, RegionId};
 use crate::interface::message::content::Content;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{Hash, Index, RegionId};
+use sensorctl_values::vec_map::VecMap;
 
 /// Newest checkpoints of each region that are remembered. More than one, because a global document may name a
 /// checkpoint that is a few behind the newest one known.

@@ -6,14 +6,14 @@ use crate::cluster::archive::{Archive, Fact, Key};
 use crate::data::congestion::postponed;
 use crate::data::ledger::body::{BODY_BYTES_MAX, Body, BodyError};
 use crate::data::ledger::document::{DOCUMENT_BYTES_MAX, Document};
-use crate::id::{Hash, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::message::ContentMessage;
 use crate::interface::message::content::{CheckpointBody, CheckpointFetch, Content};
 use crate::interface::notice::Notice;
 use crate::interface::work::{Source, Work};
-use crate::time::Mono;
+use sensorctl_values::id::{Hash, NodeId};
+use sensorctl_values::time::Mono;
 
 /// How long a peer may take to answer before another one is asked.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);

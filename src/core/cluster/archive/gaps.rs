@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use crate::cluster::archive::{Archive, Fact};
 use crate::data::ledger::document::{Anchor, Document};
-use crate::id::{GroupId, Hash, Index, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::hard_state::{Position, Record};
 use crate::interface::message::content::Content;
+use sensorctl_values::id::{GroupId, Hash, Index, NodeId};
 
 /// Minimum age at which a gateway may prune documents.
 pub const PRUNED_AFTER: Duration = Duration::from_secs(24 * 3600);
@@ -154,12 +154,12 @@ mod tests {
     use super::*;
     use crate::cluster::archive::tests::document;
     use crate::data::ledger::document::Header;
-    use crate::id::RegionId;
     use crate::interface::message::ContentMessage;
     use crate::interface::message::content::CheckpointBody;
     use crate::interface::writes::Writes;
-    use crate::rng::Rng;
-    use crate::time::{Mono, Now, Wall};
+    use sensorctl_values::id::RegionId;
+    use sensorctl_values::rng::Rng;
+    use sensorctl_values::time::{Mono, Now, Wall};
 
     const HOUR: u64 = 3600;
     const DAY: u64 = 24 * HOUR;

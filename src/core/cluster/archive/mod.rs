@@ -24,13 +24,13 @@ use std::time::Duration;
 use crate::data::ledger::body::Body;
 use crate::data::ledger::document::Document;
 use crate::data::system::CheckpointRef;
-use crate::id::{GroupId, Hash, NodeId, RegionId};
 use crate::interface::cx::Cx;
 use crate::interface::hard_state::{HeldBody, Position};
 use crate::interface::message::ContentMessage;
 use crate::interface::message::content::Content;
 use crate::interface::view::Footprint;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{GroupId, Hash, NodeId, RegionId};
+use sensorctl_values::vec_map::VecMap;
 
 use cache::Cache;
 use differences::Differences;

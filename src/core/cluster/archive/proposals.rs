@@ -6,13 +6,13 @@
 
 use crate::cluster::archive::Archive;
 use crate::data::ledger::document::Document;
-use crate::id::{GroupId, Hash, NodeId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::message::agreement::{CheckpointPropose, Refusal};
 use crate::interface::message::content::Content;
 use crate::interface::message::relay::Carried;
 use crate::interface::message::{AgreementMessage, Message, RelayMessage};
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{GroupId, Hash, NodeId, Voter};
+use sensorctl_values::vec_map::VecMap;
 
 /// Each group's newest outgoing and incoming proposal.
 #[derive(Debug, Default)]

@@ -9,10 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::data::ledger::document::Document;
-use crate::id::{Hash, Index};
 use crate::interface::hard_state::HeldBody;
-use crate::time::Wall;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{Hash, Index};
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecMap;
 
 /// How far back one body an hour is kept, in hours.
 const HOURS_RETAINED: usize = 7 * 24;
@@ -205,7 +205,7 @@ mod tests {
     use crate::data::ledger::document::{Counts, Header};
     use crate::data::ledger::rules::RuleSet;
     use crate::data::voters::Voters;
-    use crate::id::{GroupId, NodeId, RegionId, StoreId, Voter};
+    use sensorctl_values::id::{GroupId, NodeId, RegionId, StoreId, Voter};
 
     /// A region's checkpoint with a body of its own, or a global document.
     fn document(group: GroupId, index: u64, seconds: u64) -> Document {

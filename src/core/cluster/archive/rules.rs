@@ -6,10 +6,10 @@ use std::time::Duration;
 use crate::cluster::archive::Archive;
 use crate::data::ledger::document::Document;
 use crate::data::ledger::rules::RuleSet;
-use crate::id::{Hash, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::hard_state::Record;
 use crate::interface::message::content::Content;
+use sensorctl_values::id::{Hash, NodeId};
 
 /// The first timeout for a chunk of rules, which may have to cross a slow uplink. Each failure doubles it.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);

@@ -2,13 +2,13 @@
 
 use crate::cluster::archive::{Archive, Fact, Key};
 use crate::data::ledger::body::{Body, COMPARED_BYTES_MAX};
-use crate::id::{Hash, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::message::ContentMessage;
 use crate::interface::message::content::{CheckpointBody, CheckpointFetch, Content};
 use crate::interface::work::{Source, Work};
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{Hash, NodeId};
+use sensorctl_values::vec_map::VecMap;
 
 /// Bytes of a document or body carried by one CHECKPOINT_BODY, before base64.
 pub(super) const CHUNK_BYTES: usize = 256 * 1024;

@@ -6,15 +6,15 @@ use crate::data::hlc::{Hlc, Stamp};
 use crate::data::ledger::body::BODY_BYTES_MAX;
 use crate::data::ledger::document::{Counts, Header, RegionCheckpoint};
 use crate::data::voters::Voters;
-use crate::id::{Index, StoreId, Voter};
 use crate::interface::cx::with_test_cx;
 use crate::interface::effect::Effect;
 use crate::interface::hard_state::{Position, Record};
 use crate::interface::message::content::{CheckpointBody, CheckpointFetch};
 use crate::interface::notice::Notice;
 use crate::interface::work::{Done, Work};
-use crate::rng::Rng;
-use crate::time::{Mono, Now, Wall};
+use sensorctl_values::id::{Index, StoreId, Voter};
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::{Mono, Now, Wall};
 use std::collections::BTreeMap;
 
 type Regions = BTreeMap<RegionId, RegionCheckpoint>;

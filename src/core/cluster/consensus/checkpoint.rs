@@ -7,12 +7,12 @@ use crate::cluster::consensus::{AfterWrite, Documents, Fact, Group, RoleState};
 use crate::data::hlc::Stamp;
 use crate::data::ledger::document::{Counts, Document, Header, RegionCheckpoint, TopOrigin};
 use crate::data::ledger::payload::Payload;
-use crate::id::{GroupId, Hash, Index, NodeId, RegionId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::hard_state::{Accepted, Position, Record};
 use crate::interface::message::AgreementMessage;
 use crate::interface::message::agreement::{CheckpointAck, CheckpointPropose, Refusal};
 use crate::interface::notice::{Notice, StepDown};
+use sensorctl_values::id::{GroupId, Hash, Index, NodeId, RegionId, Voter};
 
 /// The contents of the next checkpoint, as the leader's node has made them.
 #[derive(Clone, Debug)]

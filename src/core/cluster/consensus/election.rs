@@ -7,14 +7,14 @@ use crate::cluster::consensus::slow_links::AnswerDelay;
 use crate::cluster::consensus::{AfterWrite, Campaign, Documents, Fact, Group, LastAnswer, LeaderState, RoleState};
 use crate::data::ledger::document::Document;
 use crate::data::voters::Voters;
-use crate::id::{GroupId, Hash, NodeId, Round, Term, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::hard_state::Position;
 use crate::interface::message::AgreementMessage;
 use crate::interface::message::agreement::{ElectionRequest, ElectionVote, Heartbeat, HeartbeatAck, Refusal};
 use crate::interface::message::content::Content;
 use crate::interface::notice::{Notice, StepDown};
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{GroupId, Hash, NodeId, Round, Term, Voter};
+use sensorctl_values::vec_map::VecMap;
 
 /// A voter that has granted a pre-vote does not campaign for this fraction of its shortest election timeout (a sixth).
 /// That is longer than a round trip, which is at most a tenth, and much shorter than the time until the candidate asks

@@ -7,11 +7,11 @@
 use std::collections::BTreeSet;
 
 use crate::cluster::consensus::{AfterWrite, Group, RoleState, VoterChange};
-use crate::id::{Hash, NodeId, Voter};
 use crate::interface::hard_state::{Accepted, HardState, Position};
 use crate::interface::message::AgreementMessage;
 use crate::interface::message::agreement::{CheckpointPropose, Refusal};
 use crate::interface::writes::Writes;
+use sensorctl_values::id::{Hash, NodeId, Voter};
 
 /// One token of an encoded state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

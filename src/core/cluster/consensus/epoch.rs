@@ -4,11 +4,11 @@
 
 use crate::cluster::consensus::{Documents, Group, RoleState};
 use crate::data::ledger::document::Document;
-use crate::id::RegionId;
 use crate::interface::cx::Cx;
 use crate::interface::hard_state::{Accepted, Position};
 use crate::interface::message::AgreementMessage;
 use crate::interface::notice::StepDown;
+use sensorctl_values::id::RegionId;
 
 impl Group {
     pub(crate) fn epoch(&self) -> u64 {

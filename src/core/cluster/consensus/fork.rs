@@ -9,7 +9,7 @@ use crate::data::ledger::document::Document;
 use crate::interface::cx::Cx;
 use crate::interface::hard_state::{Fork, Position};
 use crate::interface::notice::{Notice, StepDown};
-use crate::time::Mono;
+use sensorctl_values::time::Mono;
 
 impl Group {
     /// The two histories, if this node has noticed that there are two.

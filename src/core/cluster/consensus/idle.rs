@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use crate::cluster::consensus::{Fact, Group, LeaderState, RoleState};
-use crate::id::{NodeId, Voter};
 use crate::interface::cx::Cx;
-use crate::time::Mono;
+use sensorctl_values::id::{NodeId, Voter};
+use sensorctl_values::time::Mono;
 
 impl Group {
     /// Sets the time between rounds of heartbeats while this node leads. Zero is `heartbeat_interval`.

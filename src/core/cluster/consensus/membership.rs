@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use crate::cluster::consensus::{Group, RoleState};
 use crate::data::voters::Voters;
-use crate::id::{GroupId, NodeId, RegionId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::notice::Notice;
-use crate::time::Mono;
+use sensorctl_values::id::{GroupId, NodeId, RegionId, Voter};
+use sensorctl_values::time::Mono;
 
 /// A change of one voter.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -38,7 +38,6 @@ use crate::cluster::consensus::slow_links::AnswerDelay;
 use crate::cluster::consensus::take_over::TakeOverCheck;
 use crate::data::ledger::document::Document;
 use crate::data::voters::Voters;
-use crate::id::{GroupId, Hash, NodeId, PersistSeq, RegionId, RequestId, Round, Term, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::hard_state::{Accepted, HardState, Position, Record};
 use crate::interface::message::AgreementMessage;
@@ -47,8 +46,9 @@ use crate::interface::message::content::Content;
 use crate::interface::notice::{Notice, StepDown};
 use crate::interface::params::ConsensusParams;
 use crate::interface::view::Role;
-use crate::time::Mono;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{GroupId, Hash, NodeId, PersistSeq, RegionId, RequestId, Round, Term, Voter};
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecMap;
 
 /// Something that the node has to do for the group.
 #[derive(Clone, Debug, PartialEq)]

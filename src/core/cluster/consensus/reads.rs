@@ -1,8 +1,8 @@
 //! Linearizable reads of the newest committed checkpoint (C10).
 
 use crate::cluster::consensus::{Fact, Group, LeaderState, Read, RoleState};
-use crate::id::{RequestId, Round, Voter};
 use crate::interface::cx::Cx;
+use sensorctl_values::id::{RequestId, Round, Voter};
 
 impl Group {
     /// Reads the newest committed checkpoint. The answer comes when a quorum has confirmed this leader in a round of

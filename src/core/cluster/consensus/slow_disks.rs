@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use crate::cluster::consensus::Group;
-use crate::id::Term;
 use crate::interface::cx::Cx;
 use crate::interface::message::agreement::ElectionVote;
 use crate::interface::writes::STEP_TIME_MAX;
-use crate::time::Mono;
+use sensorctl_values::id::Term;
+use sensorctl_values::time::Mono;
 
 impl Group {
     /// A timeout for a step that needs this node's disk.

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use crate::cluster::consensus::{Group, RoleState};
 use crate::data::congestion::postponed;
-use crate::id::{GroupId, NodeId, Round, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::notice::StepDown;
-use crate::time::Mono;
+use sensorctl_values::id::{GroupId, NodeId, Round, Voter};
+use sensorctl_values::time::Mono;
 
 /// After the leadership has changed because of congestion, the new leader does not give way for this long. If its
 /// voters answer late too, the slow link was not the former leader's, and each further election would only cost time.

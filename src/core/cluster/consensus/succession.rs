@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use crate::cluster::consensus::{Group, RoleState};
-use crate::id::GroupId;
 use crate::interface::message::agreement::ElectionRequest;
-use crate::time::Mono;
+use sensorctl_values::id::GroupId;
+use sensorctl_values::time::Mono;
 
 /// The shortest pause before a pre-vote is repeated is this fraction of `heartbeat_interval`.
 const RETRY_DIVISOR: u32 = 20;

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 
 use crate::cluster::consensus::{Campaign, Fact, Group, RoleState};
-use crate::id::{PersistSeq, Term, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::message::agreement::ElectionVote;
-use crate::time::Mono;
+use sensorctl_values::id::{PersistSeq, Term, Voter};
+use sensorctl_values::time::Mono;
 
 /// The check before a take-over.
 #[derive(Clone, Debug)]

@@ -8,15 +8,15 @@ use super::*;
 use crate::data::hlc::Stamp;
 use crate::data::ledger::document::Counts;
 use crate::data::ledger::payload::Payload;
-use crate::id::{Index, RegionId, StoreId};
 use crate::interface::cx::with_test_cx;
 use crate::interface::effect::Effect;
 use crate::interface::message::agreement::{
     CheckpointAck, CheckpointPropose, ElectionRequest, ElectionVote, Heartbeat, HeartbeatAck, Refusal,
 };
 use crate::interface::writes::Writes;
-use crate::rng::Rng;
-use crate::time::{Now, Wall};
+use sensorctl_values::id::{Index, RegionId, StoreId};
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::{Now, Wall};
 use std::collections::BTreeMap;
 
 const REPLACE_AFTER: Duration = Duration::from_secs(30);

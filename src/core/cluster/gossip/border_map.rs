@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use crate::id::{NodeId, RegionId};
-use crate::vec_map::{VecMap, VecSet};
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 /// The living border gateway of a region.
 #[derive(Clone, Debug, PartialEq, Eq)]

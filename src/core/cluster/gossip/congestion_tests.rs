@@ -3,13 +3,13 @@
 use super::*;
 use crate::data::hlc::Hlc;
 use crate::data::state::entry::Value;
-use crate::id::{Channel, RegionId, StoreId};
 use crate::interface::effect::Effect;
 use crate::interface::message::Message;
 use crate::interface::writes::Writes;
-use crate::reading::Reading;
-use crate::rng::Rng;
-use crate::time::{Now, Wall};
+use sensorctl_values::id::{Channel, RegionId, StoreId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::{Now, Wall};
 
 const NODES: usize = 60;
 /// The first nodes write.

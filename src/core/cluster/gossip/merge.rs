@@ -24,11 +24,11 @@ use crate::data::replica::{Outcome, Replica};
 use crate::data::signature::is_batch;
 use crate::data::state::entry::{EntryRefusal, Key, KeyedEntry, Scope, Travel};
 use crate::data::system::{SystemValue, has_priority, policy};
-use crate::id::{LinkId, NodeId, RegionId};
 use crate::interface::cx::Cx;
 use crate::interface::message::GossipMessage;
 use crate::interface::message::gossip::Confirm;
-use crate::time::{Mono, Now};
+use sensorctl_values::id::{LinkId, NodeId, RegionId};
+use sensorctl_values::time::{Mono, Now};
 
 /// How an entry has arrived.
 struct Arrival {

@@ -5,11 +5,11 @@ use crate::cluster::session::Peer;
 use crate::data::replica::Replica;
 use crate::data::state::entry::{Key, Scope};
 use crate::data::system::node_channel;
-use crate::id::{LinkId, NodeId, RegionId};
 use crate::interface::cx::Cx;
 use crate::interface::message::gossip::SensorUpdate;
 use crate::interface::message::uplink::UplinkSync;
 use crate::interface::message::{Message, UplinkMessage};
+use sensorctl_values::id::{LinkId, NodeId, RegionId};
 
 impl Gossip {
     /// Sets whether our region is metered.

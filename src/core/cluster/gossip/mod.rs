@@ -31,14 +31,14 @@ use crate::data::hlc::Hlc;
 use crate::data::replica::Replica;
 use crate::data::state::entry::{Entry, EntryRefusal, Key, KeyedEntry, Scope};
 use crate::data::system::{Addr, Metering, NodeInfo, SystemValue, policy};
-use crate::id::{LinkId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::message::GossipMessage;
 use crate::interface::message::gossip::{Confirm, Graft, Prune, SensorUpdate, StateDigest, StateUpdate};
 use crate::interface::params::Params;
 use crate::interface::view::{AntiEntropy, Footprint, Liveness};
-use crate::time::Mono;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{LinkId, NodeId};
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecMap;
 
 pub(crate) use border_map::{Border, BorderMap};
 pub(crate) use push::SharedTreeState;

@@ -28,14 +28,14 @@ use crate::data::state::entry::{Entry, Key, KeyRef, KeyedEntry, Scope};
 use crate::data::state::filter::Filter;
 use crate::data::state::sketch;
 use crate::data::state::sketch::{Difference, Run};
-use crate::id::{LinkId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::message::GossipMessage;
 use crate::interface::message::gossip::{Rest, StateDigest, StateRequest, StateUpdate};
 use crate::interface::notice::Notice;
 use crate::interface::params::Params;
-use crate::time::{Mono, Wall};
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{LinkId, NodeId};
+use sensorctl_values::time::{Mono, Wall};
+use sensorctl_values::vec_map::VecMap;
 
 use stale::Suspects;
 

@@ -12,9 +12,9 @@ use crate::cluster::gossip::Gossip;
 use crate::cluster::gossip::border_map::BorderMap;
 use crate::cluster::session::Peer;
 use crate::data::replica::Replica;
-use crate::id::{LinkId, NodeId, RegionId};
 use crate::interface::cx::Cx;
-use crate::vec_map::{VecMap, VecSet};
+use sensorctl_values::id::{LinkId, NodeId, RegionId};
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 /// A border gateway with many border links learns the trees of third regions on about this many of them.
 const LEARNING_LINKS: usize = 12;

@@ -1,13 +1,13 @@
 use super::*;
 use crate::data::hlc::Hlc;
 use crate::data::state::entry::Value;
-use crate::id::{Channel, RegionId, StoreId};
 use crate::interface::effect::Effect;
 use crate::interface::message::Message;
-use crate::reading::Reading;
+use sensorctl_values::id::{Channel, RegionId, StoreId};
+use sensorctl_values::reading::Reading;
 
 use crate::interface::cx::with_test_cx;
-use crate::time::{Now, Wall};
+use sensorctl_values::time::{Now, Wall};
 
 const LINK: LinkId = LinkId(1);
 const WALL: Wall = Wall::from_millis(1_700_000_000_000);

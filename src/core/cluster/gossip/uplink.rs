@@ -15,13 +15,13 @@ use crate::data::state::entry::{Key, KeyRef, KeyedEntry};
 use crate::data::state::filter::Filter;
 use crate::data::system;
 use crate::data::system::{TopClaim, policy};
-use crate::id::{Channel, LinkId, NodeId, RegionId, Term};
 use crate::interface::cx::Cx;
 use crate::interface::message::gossip::{Rest, SensorUpdate};
 use crate::interface::message::uplink::{BATCH_INTERVAL, UplinkBatch, UplinkDigest, UplinkSync};
 use crate::interface::message::{GossipMessage, HistoryMessage, Message, NewsMessage, UplinkMessage};
-use crate::time::Mono;
-use crate::vec_map::{VecMap, VecSet};
+use sensorctl_values::id::{Channel, LinkId, NodeId, RegionId, Term};
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 /// Interval between checksum comparisons.
 const DIGEST_INTERVAL: Duration = Duration::from_secs(600);

@@ -20,14 +20,14 @@ use std::time::Duration;
 use crate::cluster::consensus;
 use crate::cluster::consensus::Group;
 use crate::data::ledger::document::Document;
-use crate::id::{GroupId, NodeId, RegionId, Term, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::hard_state::HardState;
 use crate::interface::message::relay::{Carried, Relay, RelayAnswer};
 use crate::interface::message::{AgreementMessage, ContentMessage, Message, RelayMessage};
 use crate::interface::params::ConsensusParams;
-use crate::time::Mono;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{GroupId, NodeId, RegionId, Term, Voter};
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecMap;
 
 use relay::Relays;
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 use crate::data::ledger::document::{Counts, Document, Header, RegionCheckpoint};
 use crate::data::system::{CheckpointRef, LeaderClaim, RegionVoters};
 use crate::data::voters::Voters;
-use crate::id::{Index, NodeId, RegionId, Term, Voter};
-use crate::time::Wall;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{Index, NodeId, RegionId, Term, Voter};
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecMap;
 
 /// A node's claim to lead a region or the top level.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -256,7 +256,7 @@ pub(crate) fn total(regions: &BTreeMap<RegionId, RegionCheckpoint>) -> Counts {
 mod tests {
     use super::*;
     use crate::data::hlc::Hlc;
-    use crate::id::{Hash, StoreId};
+    use sensorctl_values::id::{Hash, StoreId};
 
     fn region(name: &str) -> RegionId {
         RegionId::new(name).unwrap()

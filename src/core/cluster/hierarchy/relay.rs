@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::id::NodeId;
 use crate::interface::message::relay::Carried;
-use crate::time::Mono;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecMap;
 
 /// After a majority has answered, the others have this long: a few round trips and writes within a region.
 const GRACE: Duration = Duration::from_millis(20);
@@ -112,9 +112,9 @@ impl Relays {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::Hash;
     use crate::interface::message::ContentMessage;
     use crate::interface::message::content::{CheckpointFetch, Content};
+    use sensorctl_values::id::Hash;
 
     fn name(text: &str) -> NodeId {
         NodeId::new(text).unwrap()

@@ -10,7 +10,6 @@ use crate::data::ledger::document::{Counts, RegionCheckpoint};
 use crate::data::ledger::payload::Payload;
 use crate::data::system::{CheckpointRef, RegionVoters};
 use crate::data::voters::Voters;
-use crate::id::{Hash, Index, PersistSeq, Round, StoreId};
 use crate::interface::cx::with_test_cx;
 use crate::interface::effect::Effect;
 use crate::interface::hard_state::Accepted;
@@ -19,8 +18,9 @@ use crate::interface::message::agreement::{
 };
 use crate::interface::notice::Notice;
 use crate::interface::writes::Writes;
-use crate::rng::Rng;
-use crate::time::{Now, Wall};
+use sensorctl_values::id::{Hash, Index, PersistSeq, Round, StoreId};
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::{Now, Wall};
 
 fn voter(region: usize, n: usize) -> Voter {
     Voter { node: NodeId::new(&format!("gw-{region:04}-{n}")).unwrap(), store: StoreId((region * 8 + n) as u128) }

@@ -20,7 +20,6 @@ use crate::data::hlc::Hlc;
 use crate::data::state::entry::Value;
 use crate::data::system;
 use crate::data::system::{NodeInfo, Suspicion};
-use crate::id::{Channel, LinkId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::message::SessionMessage;
@@ -29,9 +28,10 @@ use crate::interface::message::uplink::BATCH_INTERVAL;
 use crate::interface::notice::SuspicionCause;
 use crate::interface::params::Params;
 use crate::interface::view::{Footprint, Liveness};
-use crate::lookup::Lookup;
-use crate::time::Mono;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{Channel, LinkId, NodeId};
+use sensorctl_values::lookup::Lookup;
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecMap;
 
 /// Something that the node has to act on.
 #[derive(Clone, Debug, PartialEq)]

@@ -1,7 +1,7 @@
 use super::*;
-use crate::id::{RegionId, StoreId};
 use crate::interface::cx::with_test_cx;
-use crate::time::{Now, Wall};
+use sensorctl_values::id::{RegionId, StoreId};
+use sensorctl_values::time::{Now, Wall};
 
 struct World {
     live: FailureDetector,

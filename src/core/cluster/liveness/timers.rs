@@ -46,7 +46,7 @@ impl Timers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{NodeId, RegionId};
+    use sensorctl_values::id::{NodeId, RegionId};
 
     #[test]
     fn keepalives_are_rare_only_towards_a_peer_that_is_known_to_tolerate_it() {

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::data::hlc::Hlc;
-use crate::id::NodeId;
-use crate::time::Mono;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Mono;
 
 /// Breaks are counted over this time.
 const WINDOW: Duration = Duration::from_secs(60);

@@ -15,15 +15,15 @@ use std::time::Duration;
 use crate::data::hlc::Hlc;
 use crate::data::roster::Restore;
 use crate::data::system::{Addr, upgrade_advice};
-use crate::id::{ClusterId, LinkId, NodeId, RegionId, StoreId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::effect::{Effect, StopReason};
 use crate::interface::message::SessionMessage;
 use crate::interface::message::session::{ErrorCode, ErrorMessage, Hello};
 use crate::interface::notice::Notice;
 use crate::interface::params::Params;
-use crate::time::Mono;
-use crate::vec_map::{VecMap, VecSet};
+use sensorctl_values::id::{ClusterId, LinkId, NodeId, RegionId, StoreId, Voter};
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 use breaks::{Break, Breaks};
 use refusals::{FOLLOWS_WITHIN, Refusals};
@@ -65,7 +65,7 @@ pub enum Fact {
     /// A peer's wall clock is ahead of ours by this many milliseconds.
     ClockOffset { node: NodeId, offset_ms: i64 },
     /// Like `ClockOffset`, for a peer that knows its clock to be behind, and uses this time instead.
-    ClockBehind { node: NodeId, offset_ms: i64, used: crate::time::Wall },
+    ClockBehind { node: NodeId, offset_ms: i64, used: sensorctl_values::time::Wall },
     /// The address that we dialed is our own.
     SelfDialed(Addr),
 }

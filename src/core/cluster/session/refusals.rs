@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::id::{NodeId, StoreId};
-use crate::time::Mono;
-use crate::vec_map::{VecMap, VecSet};
+use sensorctl_values::id::{NodeId, StoreId};
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 /// A refusal counts as present for this long. A lost gateway is dialed again at least every ten seconds.
 const REPORTED_FOR: Duration = Duration::from_secs(45);

@@ -1,8 +1,8 @@
 use super::*;
-use crate::id::Hash;
 use crate::interface::cx::with_test_cx;
 use crate::interface::message::Message;
-use crate::time::{Now, Wall};
+use sensorctl_values::id::Hash;
+use sensorctl_values::time::{Now, Wall};
 
 struct World {
     sessions: Sessions,

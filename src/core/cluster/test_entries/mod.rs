@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use crate::data::hlc::Hlc;
 use crate::data::system;
-use crate::id::{LinkId, NodeId, RegionId, RequestId};
 use crate::interface::cx::Cx;
 use crate::interface::event::RefusedCommand;
 use crate::interface::message::test_entry::{Arrival, TestEntryAnswer};
 use crate::interface::message::{GossipMessage, Message};
 use crate::interface::params::Params;
-use crate::time::Mono;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{LinkId, NodeId, RegionId, RequestId};
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecMap;
 
 use requests::Requests;
 

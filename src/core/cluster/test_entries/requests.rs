@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use crate::cluster::test_entries::micros;
 use crate::data::hlc::Hlc;
-use crate::id::{NodeId, RequestId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::event::Reply;
 use crate::interface::message::test_entry::Arrival;
-use crate::time::Mono;
+use sensorctl_values::id::{NodeId, RequestId};
+use sensorctl_values::time::Mono;
 
 /// Maximum number of test entries started per second.
 const PER_SECOND_MAX: usize = 50;

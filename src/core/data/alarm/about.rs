@@ -6,8 +6,8 @@ use std::ops::Deref;
 use serde::{Deserialize, Serialize};
 
 use crate::data::state::entry::Key;
-use crate::id::{Channel, NodeId};
-use crate::spelling::written;
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::spelling::written;
 
 /// The length to which a detail is cut.
 pub(crate) const DETAIL_CHARS_MAX: usize = 200;

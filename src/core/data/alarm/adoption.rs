@@ -8,7 +8,7 @@ use crate::data::alarm::episode::Episode;
 use crate::data::alarm::evaluation::is_still_beyond;
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::state::{Alarm, Alarms, Delivery, Ending, State, end, fire, is_later, resolve};
-use crate::time::Wall;
+use sensorctl_values::time::Wall;
 
 /// An episode, and what the evaluator knows about it.
 pub(crate) struct Report<'a> {

@@ -17,11 +17,11 @@ use crate::data::alarm::limit_units::NewUnits;
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::selection::{Selected, Wanted};
-use crate::data::fusion::groups::{Groups, SteadyCache};
-use crate::data::fusion::partial::Sensor;
 use crate::data::state::entry::Key;
-use crate::id::NodeId;
-use crate::reading::Reading;
+use sensorctl_fusion::groups::{Groups, SteadyCache};
+use sensorctl_fusion::partial::Sensor;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::reading::Reading;
 
 /// The inputs of the last evaluation, and what it has made of them.
 #[derive(Clone, Default)]

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::data::alarm::state::{Alarm, Alarms};
 use crate::data::state::entry::Value;
-use crate::id::{Channel, ClusterId};
-use crate::time::Wall;
+use sensorctl_values::id::{Channel, ClusterId};
+use sensorctl_values::time::Wall;
 
 /// Channel prefix of these entries.
 pub const PREFIX: &str = "@carried/";
@@ -78,7 +78,7 @@ impl Alarms {
 mod tests {
     use super::*;
     use crate::data::alarm::state::State;
-    use crate::id::Hash;
+    use sensorctl_values::id::Hash;
 
     #[test]
     fn carried_alarms_wait_for_their_rules_keep_their_numbers_and_are_taken_once() {

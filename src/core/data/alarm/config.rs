@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::data::alarm::rule::Rule;
-use crate::time::Wall;
+use sensorctl_values::time::Wall;
 
 /// `@alarms`: a gateway's alarm configuration.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

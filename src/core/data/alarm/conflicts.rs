@@ -7,13 +7,13 @@ use crate::data::alarm::index::AlarmIndex;
 use crate::data::alarm::readers::are_of_same_sensor;
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::scene::Scene;
-use crate::data::fusion::params::Rules;
-use crate::data::fusion::partial::Sensor;
-use crate::data::fusion::{grouping, groups};
 use crate::data::state::entry::Key;
-use crate::id::RegionId;
-use crate::reading::Reading;
-use crate::time::Wall;
+use sensorctl_fusion::params::Rules;
+use sensorctl_fusion::partial::Sensor;
+use sensorctl_fusion::{grouping, groups};
+use sensorctl_values::id::RegionId;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 /// Maximum number of one device's channels that are compared with each other.
 const CHANNELS_MAX: usize = 64;
@@ -83,8 +83,8 @@ mod tests {
 
     use super::*;
     use crate::data::alarm::rule::Rule;
-    use crate::data::fusion::params::{FusionParams, GroupRule};
-    use crate::id::{Channel, NodeId};
+    use sensorctl_fusion::params::{FusionParams, GroupRule};
+    use sensorctl_values::id::{Channel, NodeId};
 
     const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 

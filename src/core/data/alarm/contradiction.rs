@@ -6,10 +6,10 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::reading::fault::Fault;
-use crate::reading::note::Note;
-use crate::reading::{Quality, Reading};
-use crate::time::Wall;
+use sensorctl_values::reading::fault::Fault;
+use sensorctl_values::reading::note::Note;
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::time::Wall;
 
 /// The most by which the time of a reading differs from that of the evaluation that first sees it.
 pub const SEEN_WITHIN: Duration = Duration::from_secs(3);

@@ -17,12 +17,12 @@ use crate::data::alarm::rule::{Checked, position_of};
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::selection::{ALARMS_MAX, RESERVED_PER_RULE, Wanted};
 use crate::data::alarm::state::{Alarm, State, is_zero, next_state};
-use crate::data::fusion::groups::Groups;
-use crate::data::fusion::params::Rules;
 use crate::data::state::entry::Key;
-use crate::id::RegionId;
-use crate::reading::Reading;
-use crate::time::Wall;
+use sensorctl_fusion::groups::Groups;
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 /// Another gateway gets its copy of a reading within this time.
 pub(crate) const COPY_WITHIN: Duration = Duration::from_secs(5);
@@ -624,9 +624,8 @@ mod tests {
     use super::*;
     use crate::data::alarm::rule::Rule;
     use crate::data::state::entry::Value;
-    use crate::id::Channel;
-    use crate::id::NodeId;
-    use crate::reading::Quality;
+    use sensorctl_values::id::{Channel, NodeId};
+    use sensorctl_values::reading::Quality;
 
     /// The start and end of each episode in readings a minute apart. `None` is a reading without a value.
     fn episodes(values: &[Option<f64>], restart_after: usize) -> Vec<(u64, u64)> {

@@ -17,11 +17,11 @@ use crate::data::alarm::rule::{Checked, Condition, Names, Selector};
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::selection::{Alarmed, Selected, Selection, Wanted};
 use crate::data::alarm::{gap, limit_units};
-use crate::data::fusion::groups::{Groups, SteadyCache};
-use crate::data::fusion::units;
 use crate::data::state::entry::Key;
-use crate::id::NodeId;
-use crate::reading::{Quality, Reading};
+use sensorctl_fusion::groups::{Groups, SteadyCache};
+use sensorctl_fusion::units;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::reading::{Quality, Reading};
 
 pub(super) use groups::{GroupFindings, of_groups_with, set_stops, update_groups, watching_rules};
 pub(super) use one_member::of_member_with;

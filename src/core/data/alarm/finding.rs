@@ -11,7 +11,7 @@ use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::contradiction::Contradiction;
 use crate::data::alarm::gap;
 use crate::data::state::entry::Key;
-use crate::time::Wall;
+use sensorctl_values::time::Wall;
 
 pub(super) use members::{Combination, Member, Members};
 

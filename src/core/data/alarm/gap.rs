@@ -7,9 +7,9 @@ use crate::data::alarm::losses::LossState;
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::scene::Scene;
 use crate::data::state::entry::Key;
-use crate::reading::{Quality, Reading};
-use crate::spelling::written;
-use crate::time::Wall;
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::spelling::written;
+use sensorctl_values::time::Wall;
 
 /// The time that a device or a broker has to reconnect.
 const GRACE_MIN: Duration = Duration::from_secs(45);

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::data::alarm::state::{Alarm, Alarms, Delivery, Ending, State};
-use crate::id::{NodeId, RegionId};
-use crate::time::Wall;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::time::Wall;
 
 /// The last notification that a gateway has sent to one receiver about one rule and subject, or one that is unsent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::data::alarm::rule::{Checked, Selector};
-use crate::data::fusion::params::{RuleIndex, Rules};
 use crate::data::state::entry::Key;
-use crate::id::RegionId;
+use sensorctl_fusion::params::{RuleIndex, Rules};
+use sensorctl_values::id::RegionId;
 
 /// The positions of rules in their list, by what their patterns name.
 #[derive(Clone, Debug, Default)]
@@ -129,9 +129,9 @@ impl<'a> IndexedRules<'a> {
 mod tests {
     use super::*;
     use crate::data::alarm::rule::Rule;
-    use crate::data::fusion::derived::{DerivedRule, Operation};
-    use crate::data::fusion::params::{FusionParams, GroupRule};
-    use crate::id::{Channel, NodeId};
+    use sensorctl_fusion::derived::{DerivedRule, Operation};
+    use sensorctl_fusion::params::{FusionParams, GroupRule};
+    use sensorctl_values::id::{Channel, NodeId};
 
     #[test]
     fn the_index_finds_exactly_the_rules_that_watch_a_sensor() {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::data::alarm::about::Observation;
 use crate::data::alarm::rule::Checked;
-use crate::data::fusion::units::{self, Conversion};
+use sensorctl_fusion::units::{self, Conversion};
 
 /// Maximum number of dimensions for which one rule keeps a unit.
 const UNITS_MAX: usize = 16;

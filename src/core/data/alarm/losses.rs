@@ -12,9 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::data::alarm::about::About;
-use crate::data::fusion::groups::{Stop, Stops};
-use crate::id::NodeId;
-use crate::time::Wall;
+use sensorctl_fusion::groups::{Stop, Stops};
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Wall;
 
 /// A gateway that is away for less than this may be restarting, so its readings still count.
 pub const RESTART_MAX: Duration = Duration::from_secs(45);
@@ -91,7 +91,7 @@ impl Losses {
         self.gateways.get(node).copied().filter(|loss| loss.state != LossState::Back && loss.stop().applies(time, now))
     }
 
-    /// What [`Groups::set_stops`](crate::fusion::groups::Groups::set_stops) takes.
+    /// What [`Groups::set_stops`](sensorctl_fusion::groups::Groups::set_stops) takes.
     pub fn stops(&self) -> Stops {
         let stopped = self.gateways.iter().filter(|(_, loss)| loss.state != LossState::Back);
         stopped.map(|(node, loss)| (node.clone(), loss.stop())).collect()

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use crate::data::alarm::state::{Alarm, Alarms, Delivery, Ending, State, end, is_later, resolve};
-use crate::time::Wall;
+use sensorctl_values::time::Wall;
 
 /// A table may begin its own alarm for a condition this long before it learns of the other side's.
 pub(crate) const HANDOVER: Duration = Duration::from_secs(10);

@@ -13,9 +13,9 @@ use crate::data::alarm::config::AlarmConfig;
 use crate::data::alarm::receipt::Receipt;
 use crate::data::alarm::rule::{Checked, Rule};
 use crate::data::alarm::state::{Alarm, Alarms, Ending};
-use crate::id::{NodeId, RegionId};
-use crate::time::Wall;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecMap;
 
 /// Maximum number of rules of all gateways together.
 const RULES_MAX: usize = 256;

@@ -80,11 +80,11 @@ mod tests {
     use super::*;
     use crate::data::alarm::losses::NO_LOSSES;
     use crate::data::alarm::rule::Rule;
-    use crate::data::fusion::params::{FusionParams, GroupRule, Rules};
     use crate::data::state::entry::Key;
-    use crate::id::{Channel, NodeId, RegionId};
-    use crate::reading::Reading;
-    use crate::time::Wall;
+    use sensorctl_fusion::params::{FusionParams, GroupRule, Rules};
+    use sensorctl_values::id::{Channel, NodeId, RegionId};
+    use sensorctl_values::reading::Reading;
+    use sensorctl_values::time::Wall;
 
     const SENSORS: usize = 1000;
 

@@ -10,7 +10,7 @@ use crate::data::alarm::finding::ProblemId;
 use crate::data::alarm::gap;
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::state::{Alarm, State};
-use crate::time::Wall;
+use sensorctl_values::time::Wall;
 
 /// Maximum number of problems that an alarm remembers.
 const PROBLEMS_MAX: usize = 32;

@@ -8,10 +8,10 @@ use std::time::Duration;
 use crate::data::alarm::finding::{Cached, Finding, Verdict};
 use crate::data::alarm::scene::Scene;
 use crate::data::state::entry::Key;
-use crate::reading::fault::Fault;
-use crate::reading::note::Note;
-use crate::reading::{Quality, Reading};
-use crate::time::Wall;
+use sensorctl_values::reading::fault::Fault;
+use sensorctl_values::reading::note::Note;
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::time::Wall;
 
 /// A queued value counts after this time. Until then a newer one may follow, or the news that its device is offline.
 pub(super) const SETTLED_AFTER: Duration = Duration::from_secs(5);

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use crate::data::alarm::about::About;
 use crate::data::alarm::scene::Scene;
-use crate::data::fusion::grouping;
 use crate::data::state::entry::Key;
-use crate::reading::Reading;
-use crate::time::Wall;
+use sensorctl_fusion::grouping;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 /// One sensor as an alarm sees it.
 pub(super) struct Sensor<'a> {

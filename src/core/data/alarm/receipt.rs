@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::data::alarm::state::{Alarm, Delivery};
 use crate::data::state::entry::{VALUE_BYTES_MAX, Value};
-use crate::id::RegionId;
-use crate::time::Wall;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::time::Wall;
 
 /// `@told`: receipts for the notifications that a gateway has sent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -14,9 +14,9 @@ use crate::data::alarm::config::AlarmConfig;
 use crate::data::alarm::notification::{ReceiverStates, SendFailure};
 use crate::data::alarm::rule::Rule;
 use crate::data::alarm::state::{Alarm, Alarms, Delivery};
-use crate::id::NodeId;
-use crate::time::Wall;
-use crate::vec_map::VecSet;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecSet;
 
 /// A notification that has waited this long counts as undelivered, also if no attempt has failed.
 const OVERDUE_AFTER: Duration = Duration::from_secs(60);

@@ -6,12 +6,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::data::alarm::about::About;
-use crate::data::fusion::groups::is_meant;
-use crate::data::fusion::params::Rules;
 use crate::data::state::entry::Key;
-use crate::id::RegionId;
-use crate::pattern::{Glob, Pattern};
-use crate::spelling::written;
+use sensorctl_fusion::groups::is_meant;
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::pattern::{Glob, Pattern};
+use sensorctl_values::spelling::written;
 
 /// Maximum length of a rule name, receiver name or pattern, in bytes.
 pub const NAME_BYTES_MAX: usize = 100;

@@ -6,12 +6,12 @@ use std::time::Duration;
 use crate::data::alarm::about::Observation;
 use crate::data::alarm::losses::{Loss, Losses, NO_LOSSES};
 use crate::data::alarm::rule::Checked;
-use crate::data::fusion::groups::Groups;
-use crate::data::fusion::params::Rules;
 use crate::data::state::entry::Key;
-use crate::id::{NodeId, RegionId};
-use crate::reading::Reading;
-use crate::time::Wall;
+use sensorctl_fusion::groups::Groups;
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 /// The input of one rule evaluation.
 #[derive(Clone, Debug)]

@@ -12,7 +12,7 @@ use crate::data::alarm::about::{About, Observation};
 use crate::data::alarm::finding::{Finding, Findings, Verdict, add_worst};
 use crate::data::alarm::limit_units::{self, NewUnits};
 use crate::data::alarm::rule::Checked;
-use crate::time::Wall;
+use sensorctl_values::time::Wall;
 
 /// Maximum number of pending or firing alarms. Beyond it, each rule gets a few reserved alarms, and one overflow alarm
 /// that counts its remaining violations.

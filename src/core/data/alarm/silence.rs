@@ -9,10 +9,10 @@ use crate::data::alarm::readers::are_of_same_sensor;
 use crate::data::alarm::rule::{NAME_BYTES_MAX, RuleError};
 use crate::data::alarm::state::{Alarm, Alarms};
 use crate::data::state::entry::Key;
-use crate::id::{NodeId, RegionId};
-use crate::reading::Reading;
-use crate::spelling::{spelled, written};
-use crate::time::Wall;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::spelling::{spelled, written};
+use sensorctl_values::time::Wall;
 
 /// One silence.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -30,8 +30,8 @@ use crate::data::alarm::finding::{Finding, Verdict};
 use crate::data::alarm::rule::{Checked, Severity};
 pub(crate) use crate::data::alarm::selection::ALARMS_MAX;
 use crate::data::state::entry::Value;
-use crate::id::{ClusterId, NodeId};
-use crate::time::Wall;
+use sensorctl_values::id::{ClusterId, NodeId};
+use sensorctl_values::time::Wall;
 
 pub use basis::Basis;
 use flapping::{Flapping, Subject};

@@ -4,20 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::data::fusion::estimate::{Estimate, estimate};
-use crate::data::fusion::grouping::{
+use crate::data::state::entry::{Entry, KeyRef};
+use sensorctl_fusion::estimate::{Estimate, estimate};
+use sensorctl_fusion::grouping::{
     GroupKey, GroupRef, MemberWithUnit, groups_of_reading, held, is_difference, measures, member,
     merges_unitless_failures,
 };
-use crate::data::fusion::groups::{Groups, spans_regions};
-use crate::data::fusion::kind::Kind;
-use crate::data::fusion::params::{Edition, FusionParams, Rules};
-use crate::data::fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Terms};
-use crate::data::fusion::units;
-use crate::data::fusion::units::Conversion;
-use crate::data::state::entry::{Entry, KeyRef};
-use crate::id::{Index, NodeId, RegionId};
-use crate::time::Wall;
+use sensorctl_fusion::groups::{Groups, spans_regions};
+use sensorctl_fusion::kind::Kind;
+use sensorctl_fusion::params::{Edition, FusionParams, Rules};
+use sensorctl_fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Terms};
+use sensorctl_fusion::units;
+use sensorctl_fusion::units::Conversion;
+use sensorctl_values::id::{Index, NodeId, RegionId};
+use sensorctl_values::time::Wall;
 
 /// Maximum number of estimates in a document.
 pub(crate) const ESTIMATES_MAX: usize = 256;
@@ -420,13 +420,13 @@ fn check_equal(fused: &Fused, again: &Fused) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data::fusion::interval::Method;
-    use crate::data::fusion::params::GroupRule;
-    use crate::data::fusion::partial::Content;
     use crate::data::hlc::Hlc;
     use crate::data::state::entry::{Key, Scope, Value};
-    use crate::id::{Channel, NodeId};
-    use crate::reading::{Quality, Reading};
+    use sensorctl_fusion::interval::Method;
+    use sensorctl_fusion::params::GroupRule;
+    use sensorctl_fusion::partial::Content;
+    use sensorctl_values::id::{Channel, NodeId};
+    use sensorctl_values::reading::{Quality, Reading};
 
     const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 

@@ -1,6 +1,4 @@
-//! The crate `sensorctl-fusion`, and the estimates that checkpoints and summaries carry.
+//! The estimates that checkpoints and summaries carry. The crate `sensorctl-fusion` computes them.
 
 pub mod document;
 pub(crate) mod first;
-
-pub use sensorctl_fusion::*;

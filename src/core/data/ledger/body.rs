@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::data::ledger::counts::Counts;
 use crate::data::ledger::difference::{DifferenceError, apply};
 use crate::data::state::entry::{Entry, KeyRef, KeyedEntry};
-use crate::id::Hash;
+use sensorctl_values::id::Hash;
 
 /// Longest unpacked body, in bytes.
 pub(crate) const BODY_BYTES_MAX: usize = 1 << 30;
@@ -152,9 +152,9 @@ mod tests {
     use super::*;
     use crate::data::hlc::Hlc;
     use crate::data::state::entry::{Key, Scope, Value};
-    use crate::id::{Channel, NodeId};
-    use crate::reading::Reading;
-    use crate::time::Wall;
+    use sensorctl_values::id::{Channel, NodeId};
+    use sensorctl_values::reading::Reading;
+    use sensorctl_values::time::Wall;
 
     fn sample() -> Vec<(Key, Entry)> {
         let wall = Wall::from_millis(1_700_000_000_000);

@@ -13,8 +13,8 @@ use crate::data::hlc::{Hlc, Stamp};
 use crate::data::ledger::rules::RuleSet;
 use crate::data::shared::Shared;
 use crate::data::voters::{Voters, VotersError};
-use crate::id::{GroupId, Hash, Index, NodeId, RegionId, StoreId, Voter};
-use crate::time::Wall;
+use sensorctl_values::id::{GroupId, Hash, Index, NodeId, RegionId, StoreId, Voter};
+use sensorctl_values::time::Wall;
 
 pub use crate::data::ledger::counts::Counts;
 

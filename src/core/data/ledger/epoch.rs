@@ -9,8 +9,8 @@ use crate::data::alarm::state::Alarms;
 use crate::data::hlc::Stamp;
 use crate::data::ledger::document::{Counts, Document, Header};
 use crate::data::voters::Voters;
-use crate::id::epoch::SPAN;
-use crate::id::{GroupId, Hash, Index, RegionId, Voter};
+use sensorctl_values::id::epoch::SPAN;
+use sensorctl_values::id::{GroupId, Hash, Index, RegionId, Voter};
 
 /// Size of each epoch's range of alarm numbers. If a number were reused, receivers would mistake the new alarm for one
 /// that they already have.

@@ -14,12 +14,12 @@ use serde_json::{Map, Value};
 
 use crate::data::alarm::rule::{Checked, Rule};
 use crate::data::alarm::silence::Silence;
-use crate::data::fusion::derived::DerivedRule;
-use crate::data::fusion::params::{GroupRule, RuleError, Rules, SensorRule};
 use crate::data::ledger::body::Body;
-use crate::id::{NodeId, RegionId};
-use crate::pattern::{OPTIONS, Pattern};
-use crate::time::Wall;
+use sensorctl_fusion::derived::DerivedRule;
+use sensorctl_fusion::params::{GroupRule, RuleError, Rules, SensorRule};
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::pattern::{OPTIONS, Pattern};
+use sensorctl_values::time::Wall;
 
 /// Kinds of tables, as files name them.
 pub const GROUP: &str = "fusion.group";
@@ -341,8 +341,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::data::fusion::params::FusionParams;
-    use crate::id::Channel;
+    use sensorctl_fusion::params::FusionParams;
+    use sensorctl_values::id::Channel;
 
     fn table(kind: &str, regions: &[&str], keys: Value) -> Table {
         let regions = regions.iter().map(|name| RegionId::new(name).unwrap()).collect();

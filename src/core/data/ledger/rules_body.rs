@@ -12,13 +12,13 @@ use serde_json::Map;
 
 use crate::data::alarm::rule::Checked;
 use crate::data::fusion::document::Fused;
-use crate::data::fusion::params::Rules;
 use crate::data::ledger::body::Body;
 use crate::data::ledger::document::Document;
 use crate::data::ledger::rules::{Change, Part, RuleSet, RuleSetError, SENSOR, Table};
 use crate::data::shared::Shared;
-use crate::id::{GroupId, Hash, NodeId, RegionId};
-use crate::pattern::Pattern;
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::id::{GroupId, Hash, NodeId, RegionId};
+use sensorctl_values::pattern::Pattern;
 
 /// The kind and the only key of a reference's table.
 const KIND: &str = "rules.by_hash";
@@ -188,7 +188,7 @@ impl Document {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::time::Wall;
+    use sensorctl_values::time::Wall;
 
     fn next(set: &RuleSet, names: &[&str]) -> RuleSet {
         let table = |name: &&str| Table {

@@ -8,9 +8,9 @@ use crate::data::alarm::incident::Incident;
 use crate::data::alarm::notification::ReceiverStates;
 use crate::data::alarm::rule::{NAME_BYTES_MAX, Rule};
 use crate::data::alarm::state::is_zero;
-use crate::data::fusion::params::{FusionParams, Rules};
 use crate::data::ledger::rules::{ALARM, DERIVED, GROUP, RuleSet, SENSOR};
-use crate::id::{Hash, NodeId, RegionId};
+use sensorctl_fusion::params::{FusionParams, Rules};
+use sensorctl_values::id::{Hash, NodeId, RegionId};
 
 /// The channel of [`RulesReport`].
 pub const CHANNEL: &str = "@rules";

@@ -3,8 +3,8 @@
 use std::cell::Cell;
 
 use crate::data::replica::origin_entries::OriginEntries;
-use crate::id::NodeId;
-use crate::lookup::Lookup;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::lookup::Lookup;
 
 /// The `OriginEntries` of each origin.
 #[derive(Debug, Default)]

@@ -20,11 +20,10 @@ use crate::data::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry, Sc
 use crate::data::state::sketch;
 use crate::data::state::sketch::{Sketch, Symbol};
 use crate::data::system;
-use crate::data::system::SystemChannel;
-use crate::data::system::{ForgetChannel, NodeInfo, SystemValue};
-use crate::id::{Channel, NodeId};
-use crate::lookup::Lookup;
-use crate::time::Wall;
+use crate::data::system::{ForgetChannel, NodeInfo, SystemChannel, SystemValue};
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::lookup::Lookup;
+use sensorctl_values::time::Wall;
 
 /// The result of merging an entry that a peer sent.
 #[derive(Clone, Debug, PartialEq)]
@@ -640,7 +639,7 @@ impl Share {
     }
 
     /// The entries that a node of `region` compares with one of `other`.
-    pub(crate) fn between(region: &crate::id::RegionId, other: &crate::id::RegionId) -> Self {
+    pub(crate) fn between(region: &sensorctl_values::id::RegionId, other: &sensorctl_values::id::RegionId) -> Self {
         if region == other { Self::All } else { Self::Global }
     }
 }

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use crate::data::shared::Shared;
 use crate::data::state::entry::Entry;
 use crate::data::system::{self, NodeInfo};
-use crate::id::{Channel, Hash};
+use sensorctl_values::id::{Channel, Hash};
 
 /// Decoded `@node` values. In a process with a thousand gateways, each knows all others.
 static NODE_INFOS: Shared<NodeInfo> = Shared::new();

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::data::state::entry::Value;
-use crate::reading::Reading;
+use sensorctl_values::reading::Reading;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The clock of these tests.
@@ -36,8 +36,8 @@ fn info(n: u8) -> system::NodeInfo {
     system::NodeInfo {
         addr: "a:1".into(),
         api: None,
-        region: crate::id::RegionId::new("main").unwrap(),
-        store: crate::id::StoreId(u128::from(n)),
+        region: sensorctl_values::id::RegionId::new("main").unwrap(),
+        store: sensorctl_values::id::StoreId(u128::from(n)),
         start: Hlc::ZERO,
         version: String::new(),
         checkpoint_ms: None,

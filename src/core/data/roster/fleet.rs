@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::data::roster::{Grant, Line, Roster, RosterNote};
-use crate::id::{Hash, NodeId, RegionId};
-use crate::time::Wall;
+use sensorctl_values::id::{Hash, NodeId, RegionId};
+use sensorctl_values::time::Wall;
 
 /// A fleet-wide on/off setting.
 #[derive(Clone, Copy, Debug)]

@@ -11,9 +11,9 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::data::roster::{Change, Grant, Line, Roster, RosterNote};
-use crate::id::{ChainId, Hash, NodeId};
-use crate::series::Header;
-use crate::time::Wall;
+use sensorctl_series::Header;
+use sensorctl_values::id::{ChainId, Hash, NodeId};
+use sensorctl_values::time::Wall;
 
 /// A period in which readings of a gateway may be missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -142,7 +142,7 @@ impl Roster {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::StoreId;
+    use sensorctl_values::id::StoreId;
 
     #[test]
     fn an_accepted_loss_covers_no_further_blocks_and_is_no_loss_itself() {

@@ -17,9 +17,9 @@ use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::{Hash, NodeId, RegionId};
-use crate::time::Wall;
-use crate::vec_map::VecSet;
+use sensorctl_values::id::{Hash, NodeId, RegionId};
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecSet;
 
 pub use fleet::Setting;
 pub use losses::{AcceptedLoss, Loss};

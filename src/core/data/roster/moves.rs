@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::data::roster::{Line, Roster};
-use crate::id::{NodeId, RegionId};
-use crate::time::Wall;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::time::Wall;
 
 /// The gateways that founded a cluster, by region.
 type Founders = BTreeMap<RegionId, Vec<NodeId>>;
@@ -154,7 +154,7 @@ impl<'a> Keys<'a> {
 mod tests {
     use super::*;
     use crate::data::roster::{Assignment, Grant};
-    use crate::id::Hash;
+    use sensorctl_values::id::Hash;
 
     #[test]
     fn keys_reveal_moves_and_replacements_without_a_replica() {

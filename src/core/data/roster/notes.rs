@@ -6,8 +6,8 @@
 use std::ops::Range;
 
 use crate::data::roster::{Grant, Line, Role, Roster, TOKEN_NAME_MAX};
-use crate::id::Hash;
-use crate::time::Wall;
+use sensorctl_values::id::Hash;
+use sensorctl_values::time::Wall;
 
 const OWNER: &str = "admin owner ";
 const LOCAL: &str = "admin local ";
@@ -181,7 +181,7 @@ impl Roster {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::NodeId;
+    use sensorctl_values::id::NodeId;
 
     fn add(roster: &mut Roster, (id, grant): (Hash, Grant)) {
         roster.merge([(id, Line::new(grant, &NodeId::new("gw-1").unwrap(), Wall::from_millis(5)))]);

@@ -4,8 +4,8 @@
 //! was. The cluster with the latest note supersedes the others.
 
 use crate::data::roster::{Change, Line, Roster, RosterNote};
-use crate::id::{ClusterId, NodeId, RegionId};
-use crate::time::Wall;
+use sensorctl_values::id::{ClusterId, NodeId, RegionId};
+use sensorctl_values::time::Wall;
 
 /// The founding of a cluster that continues another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,7 +67,7 @@ impl Roster {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::Hash;
+    use sensorctl_values::id::Hash;
 
     #[test]
     fn the_latest_restore_supersedes_all_clusters_with_a_note_in_any_order() {

@@ -11,11 +11,11 @@ use serde_json::value::RawValue;
 use triomphe::{Arc, HeaderSlice};
 
 use crate::data::hlc::Hlc;
-use crate::id::{Channel, NodeId};
-use crate::reading::Reading;
-use crate::reading::json::write_part;
-use crate::reading::row::Fields;
-use crate::reading::usual::RawReading;
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::reading::json::write_part;
+use sensorctl_values::reading::row::Fields;
+use sensorctl_values::reading::usual::RawReading;
 
 /// The key of an entry: an origin and one of its channels. Only the origin writes it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -64,7 +64,7 @@ impl Filter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rng::Rng;
+    use sensorctl_values::rng::Rng;
 
     #[test]
     fn a_filter_has_all_members_and_few_false_positives() {

@@ -20,9 +20,9 @@ use crate::data::hlc::Hlc;
 pub use crate::data::ledger::document::Chain;
 use crate::data::ledger::document::{Counts, Document};
 use crate::data::state::entry::{Key, VALUE_BYTES_MAX, Value, ValueError};
-use crate::id::{Channel, Hash, Index, NodeId, RegionId, StoreId, Term, Voter};
-use crate::reading::Reading;
-use crate::time::Wall;
+use sensorctl_values::id::{Channel, Hash, Index, NodeId, RegionId, StoreId, Term, Voter};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 pub(crate) use health::text_hash;
 pub use health::{Health, Problem, ProblemDetails};

@@ -6,8 +6,8 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::data::hlc::Hlc;
-use crate::id::{ChainId, ClusterId, Index, NodeId, StoreId};
-use crate::time::Wall;
+use sensorctl_values::id::{ChainId, ClusterId, Index, NodeId, StoreId};
+use sensorctl_values::time::Wall;
 
 /// The value of the entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

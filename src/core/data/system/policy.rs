@@ -7,7 +7,7 @@ use crate::data::system::{
     ALARMS, BORDER, CHECKPOINT, DELEGATIONS, FORGET, FORGET_CHANNEL, HEALTH, HISTORY, INCIDENTS, LEADER, MISSED, NODE,
     OUTPUT, RECEIPTS, SUMMARY, SUSPECT, TEST_ENTRY, TOP, TURN, UPGRADE, UPLINK, VOTERS, WAITING,
 };
-use crate::id::Channel;
+use sensorctl_values::id::Channel;
 
 /// The treatment of a channel's entries.
 #[derive(Clone, Copy, Debug)]

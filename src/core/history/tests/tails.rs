@@ -4,7 +4,7 @@ use super::*;
 
 /// A segment of `gw-2`, which has restarted after the second segment of its first incarnation.
 fn segment(position: TailPosition) -> Arc<Segment> {
-    let samples = series::pack(&Series::new());
+    let samples = sensorctl_series::pack(&Series::new());
     if position == at(2, 1) {
         return Arc::new(Segment::first(position, samples, (StoreId(1), at(1, 2))));
     }

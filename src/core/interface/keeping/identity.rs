@@ -12,8 +12,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::data::hlc::Hlc;
-use crate::id::StoreId;
 use crate::interface::keeping::{Segment, TailPosition};
+use sensorctl_values::id::StoreId;
 
 const COPY_OF: &[u8; 8] = b"copy-of1";
 const FOLLOWS: &[u8; 8] = b"follows1";
@@ -144,7 +144,7 @@ impl Inventory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::series::{Series, pack, unpack};
+    use sensorctl_series::{Series, pack, unpack};
 
     fn at(incarnation: u64, number: u64) -> TailPosition {
         TailPosition { incarnation: Hlc::from_bits(incarnation), number }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::id::ChainId;
 use crate::interface::keeping::{Block, Inventory, Keep, RecoveredHistory, Segment, TailPosition, Watermarks};
-use crate::series::{self, Header, Kind, Mark, Sealed, Series, Source, Span, Table};
-use crate::time::Wall;
+use sensorctl_series::{Header, Kind, Mark, Sealed, Series, Source, Span, Table};
+use sensorctl_values::id::ChainId;
+use sensorctl_values::time::Wall;
 
 /// A history in memory: blocks of all chains, and the tail of its own.
 #[derive(Clone, Debug, Default)]
@@ -60,7 +60,7 @@ impl MemoryHistory {
             let &Header { number, kind, from, to, count, .. } = &block.header;
             Mark { number, kind, from, to, count }
         });
-        let due = series::due(&marks.collect::<Vec<_>>(), now)?;
+        let due = sensorctl_series::due(&marks.collect::<Vec<_>>(), now)?;
 
         let payloads_of = |kind: Kind| {
             let blocks = own.iter().filter(move |block| block.header.kind == kind);
@@ -70,20 +70,20 @@ impl MemoryHistory {
         if due.kind == Kind::Minute {
             let mut samples = Series::new();
             for payload in payloads_of(Kind::Raw) {
-                append(&mut samples, series::unpack(payload, |_, _| true).unwrap_or_default());
+                append(&mut samples, sensorctl_series::unpack(payload, |_, _| true).unwrap_or_default());
             }
             for (source, mut samples) in samples {
-                series::resolve(&mut samples);
-                table.insert(source, series::rows(due.part(&samples), Span::Minute));
+                sensorctl_series::resolve(&mut samples);
+                table.insert(source, sensorctl_series::rows(due.part(&samples), Span::Minute));
             }
         } else {
             let mut minutes = Table::new();
             for payload in payloads_of(Kind::Minute) {
-                append(&mut minutes, series::unpack_rows(payload, |_, _| true).unwrap_or_default());
+                append(&mut minutes, sensorctl_series::unpack_rows(payload, |_, _| true).unwrap_or_default());
             }
             for (source, mut minutes) in minutes {
-                series::arrange(&mut minutes);
-                table.insert(source, series::coarser(due.part(&minutes), Span::Hour));
+                sensorctl_series::arrange(&mut minutes);
+                table.insert(source, sensorctl_series::coarser(due.part(&minutes), Span::Hour));
             }
         }
         Some(due.seal(&table))

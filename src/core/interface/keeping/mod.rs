@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::data::base64_bytes;
 use crate::data::hlc::Hlc;
-use crate::id::{ChainId, Hash};
-use crate::series::Header;
+use sensorctl_series::Header;
+use sensorctl_values::id::{ChainId, Hash};
 
 pub use identity::{Inventory, missing_segments};
 pub use memory::MemoryHistory;
@@ -45,7 +45,7 @@ pub struct Segment {
     /// Its position in the tail.
     #[serde(rename = "place")]
     pub position: TailPosition,
-    /// The samples: see [`unpack`](crate::series::unpack).
+    /// The samples: see [`unpack`](sensorctl_series::unpack).
     #[serde(with = "base64_bytes")]
     pub samples: Vec<u8>,
 }

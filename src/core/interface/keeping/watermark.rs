@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::{NodeId, StoreId};
 use crate::interface::keeping::TailPosition;
-use crate::time::Wall;
+use sensorctl_values::id::{NodeId, StoreId};
+use sensorctl_values::time::Wall;
 
 /// The watermark of each gateway of which a copy is stored.
 pub type Watermarks = BTreeMap<NodeId, StoredWatermark>;

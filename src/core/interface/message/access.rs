@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::data::roster::Change;
-use crate::id::Hash;
-use crate::time::Wall;
+use sensorctl_values::id::Hash;
+use sensorctl_values::time::Wall;
 
 /// Lines of the roster that have changed, or all that the sender has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::data::base64_bytes;
-use crate::id::{GroupId, Hash, Index, NodeId, Round, Term, Voter};
 use crate::interface::hard_state::{Accepted, Position};
 use crate::interface::message::AgreementMessage;
+use sensorctl_values::id::{GroupId, Hash, Index, NodeId, Round, Term, Voter};
 
 /// Text that is cheap to clone: a document goes to many at once.
 #[derive(Clone, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::data::base64_bytes;
-use crate::id::Hash;
+use sensorctl_values::id::Hash;
 
 /// The kind of content requested by hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use crate::data::base64_bytes;
 use crate::data::hlc::Hlc;
 use crate::data::state::entry::{KeyedEntry, Scope};
-use crate::id::{Channel, NodeId};
-use crate::time::Wall;
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::time::Wall;
 
 /// Push: fresh entries, own and forwarded.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

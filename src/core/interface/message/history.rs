@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::data::base64_bytes;
 use crate::data::hlc::Hlc;
 use crate::data::system::Chain;
-use crate::id::ChainId;
 use crate::interface::keeping::{Block, Segment, TailPosition};
+use sensorctl_values::id::ChainId;
 
 /// The newest readings of the sender, as soon as there are some, or those that were asked for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::data::base64_bytes;
 use crate::data::state::entry::Value;
 use crate::data::system::CheckpointRef;
-use crate::id::{Index, NodeId, RegionId};
+use sensorctl_values::id::{Index, NodeId, RegionId};
 
 /// A region has committed a checkpoint.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

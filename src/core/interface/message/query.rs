@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::data::base64_bytes;
 use crate::data::roster::Role;
-use crate::id::NodeId;
+use sensorctl_values::id::NodeId;
 
 /// A request, or a request for the next part of its response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

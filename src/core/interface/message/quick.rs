@@ -6,8 +6,8 @@
 use crate::data::hlc::Hlc;
 use crate::data::state::entry::{KeyedEntry, Scope, Value};
 use crate::interface::message::gossip::SensorUpdate;
-use crate::reading::usual::integer;
-use crate::time::Wall;
+use sensorctl_values::reading::usual::integer;
+use sensorctl_values::time::Wall;
 
 /// The frame's prefix, up to the first entry.
 const START: &[u8] = br#"{"type":"SENSOR_UPDATE","entries":["#;
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
     use crate::data::state::entry::{Entry, Key};
     use crate::interface::message::{GossipMessage, Message};
-    use crate::reading::Reading;
+    use sensorctl_values::reading::Reading;
 
     fn update() -> SensorUpdate {
         let mut entries = Vec::new();

@@ -7,8 +7,8 @@
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::id::{NodeId, RegionId, Term, Voter};
 use crate::interface::message::{AgreementMessage, ContentMessage, Message, Tag};
+use sensorctl_values::id::{NodeId, RegionId, Term, Voter};
 
 /// A request for voters of one region. A node that gets it from the requester forwards it to the other recipients. A
 /// forwarded copy names only its recipient, and is not forwarded again.

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use crate::data::hlc::Hlc;
 use crate::data::roster::Restore;
 use crate::data::system::Addr;
-use crate::id::{ClusterId, NodeId, RegionId, StoreId};
-use crate::time::Wall;
+use sensorctl_values::id::{ClusterId, NodeId, RegionId, StoreId};
+use sensorctl_values::time::Wall;
 
 /// First frame in each direction: the sender's identity and cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

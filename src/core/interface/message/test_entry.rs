@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::data::hlc::Hlc;
-use crate::id::{NodeId, RegionId};
+use sensorctl_values::id::{NodeId, RegionId};
 
 /// When a test entry reached the sender, or gateways that got it through the sender.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

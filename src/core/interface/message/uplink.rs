@@ -103,7 +103,7 @@ fn inflate(data: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::Hash;
+    use sensorctl_values::id::Hash;
 
     fn digest() -> Message {
         UplinkMessage::UplinkDigest(UplinkDigest { entries: Some((1, 2)), history: None }).into()

@@ -5,9 +5,9 @@
 //!
 //! Invariant: dead gateways and regions count like living ones, so that an outage moves no link between the others.
 
-use crate::id::{NodeId, RegionId};
 use crate::node::topology::Topology;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::vec_map::VecMap;
 
 /// Without a setting, a joined region wants direct links while at most this many are neither filtered nor metered.
 const JOINED_REGIONS_MAX: usize = 4;

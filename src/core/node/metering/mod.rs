@@ -10,12 +10,12 @@ use crate::cluster::consensus::Group;
 use crate::data::state::entry::Key;
 use crate::data::system;
 use crate::data::system::UplinkReport;
-use crate::id::{LinkId, NodeId, RegionId};
 use crate::interface::message::Message;
 use crate::node::metering::traffic::Traffic;
 use crate::node::topology::Topology;
-use crate::time::Mono;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{LinkId, NodeId, RegionId};
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecMap;
 
 /// If its region has had no uplink for this long, a gateway dials although it does not lead.
 const LEADER_FIRST: Duration = Duration::from_secs(3);

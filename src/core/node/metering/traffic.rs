@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::interface::message::bytes_on_the_line;
-use crate::time::Mono;
+use sensorctl_values::time::Mono;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const HOURS: usize = 24;

@@ -19,14 +19,14 @@ use crate::data::state::entry::{Scope, Value};
 use crate::data::system;
 use crate::data::system::{CheckpointRef, LeaderClaim, RegionVoters};
 use crate::data::voters::Voters;
-use crate::id::{Channel, GroupId, Hash, Index, NodeId, RegionId, Term, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::params::Params;
 use crate::interface::work::{Made, Readings, Work};
 use crate::node::replication::{Part, Replication};
-use crate::time::{Mono, Wall};
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{Channel, GroupId, Hash, Index, NodeId, RegionId, Term, Voter};
+use sensorctl_values::time::{Mono, Wall};
+use sensorctl_values::vec_map::VecMap;
 
 use naming::ReferencedChains;
 

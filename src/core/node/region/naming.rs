@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use crate::data::ledger::document::{Anchor, Chain};
 use crate::data::state::entry::Entry;
 use crate::data::system::Chains;
-use crate::id::{NodeId, Voter};
-use crate::time::Wall;
+use sensorctl_values::id::{NodeId, Voter};
+use sensorctl_values::time::Wall;
 
 /// Maximum number of chains that a document references, at about 150 bytes each. The next document references the rest.
 const CHAINS_MAX: usize = 1024;
@@ -58,7 +58,7 @@ pub(super) fn newest<'a>(announced: impl Iterator<Item = (&'a NodeId, &'a Entry)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{Hash, Index, StoreId};
+    use sensorctl_values::id::{Hash, Index, StoreId};
 
     const HOUR_MS: u64 = 3_600_000;
 

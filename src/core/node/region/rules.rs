@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use crate::cluster::archive::Archive;
 use crate::data::fusion::document::Fused;
-use crate::data::fusion::params::Rules;
 use crate::data::ledger::rules::RuleSet;
-use crate::id::NodeId;
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::id::NodeId;
 
 /// The rules of a document that is being made.
 #[derive(Clone, Debug)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::data::hlc::{Hlc, MARK_STEP};
 use crate::node::replication::wall_offset::{STEP_MS, wall_offset};
-use crate::time::{CLOCKS_SET, Now};
+use sensorctl_values::time::{CLOCKS_SET, Now};
 
 /// Takes the place of the wall clock until that is set, or turns out to be right.
 #[derive(Clone, Copy, Debug)]

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::data::hlc::{Clock, Hlc, MARK_STEP};
-use crate::id::{NodeId, PersistSeq};
 use crate::interface::cx::Cx;
 use crate::interface::hard_state::Record;
 use crate::interface::notice::Notice;
@@ -13,8 +12,9 @@ use crate::interface::params::Params;
 use crate::node::replication::boot_clock::{BootClock, is_unset};
 use crate::node::replication::hub_clock::HubClock;
 use crate::node::replication::wall_offset::wall_offset;
-use crate::time::{Mono, Now, Wall};
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{NodeId, PersistSeq};
+use sensorctl_values::time::{Mono, Now, Wall};
+use sensorctl_values::vec_map::VecMap;
 
 /// Our hybrid clock, and the wall clocks of the neighbours.
 #[derive(Debug)]
@@ -399,9 +399,9 @@ impl Timekeeper {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::RegionId;
     use crate::interface::writes::Writes;
-    use crate::rng::Rng;
+    use sensorctl_values::id::RegionId;
+    use sensorctl_values::rng::Rng;
 
     #[test]
     fn a_clock_that_restarts_far_ahead_issues_no_stamp_that_others_refuse() {

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::data::fusion::document::{Fused, Summary, fuse_global};
-use crate::data::fusion::params::Rules;
 use crate::data::ledger::document::RegionCheckpoint;
 use crate::data::system;
 use crate::data::system::SystemValue;
-use crate::id::RegionId;
 use crate::node::replication::Replication;
-use crate::time::Wall;
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::time::Wall;
 
 impl Replication {
     /// The estimates across these regions at time `at`, from the newest summaries. If a summary is not from the

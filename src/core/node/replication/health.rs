@@ -6,9 +6,9 @@ use crate::data::replica::Replica;
 use crate::data::state::entry::{Key, Value};
 use crate::data::system;
 use crate::data::system::{Health, Problem, ProblemDetails};
-use crate::id::NodeId;
 use crate::interface::cx::Cx;
 use crate::node::replication::Replication;
+use sensorctl_values::id::NodeId;
 
 /// Maximum number of published reasons, and of characters in each.
 const REASONS_MAX: usize = 16;

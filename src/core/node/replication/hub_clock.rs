@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::id::NodeId;
 use crate::node::replication::wall_offset::{STEP_MS, wall_offset};
-use crate::time::{Mono, Now, Wall};
-use crate::vec_map::VecMap;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::{Mono, Now, Wall};
+use sensorctl_values::vec_map::VecMap;
 
 /// The time is sent again this often, since clocks drift.
 const SEND_INTERVAL: Duration = Duration::from_secs(600);

@@ -1,12 +1,12 @@
 //! Coordinates gossip and liveness for links between regions.
 
 use crate::cluster::gossip::Gossip;
-use crate::id::{LinkId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::message::gossip::SensorUpdate;
 use crate::interface::message::uplink::UplinkSync;
 use crate::node::replication::{Part, Replication};
-use crate::time::Mono;
+use sensorctl_values::id::{LinkId, NodeId};
+use sensorctl_values::time::Mono;
 
 impl Replication {
     /// Gossip, for its uplinks.

@@ -9,11 +9,11 @@ use std::time::Duration;
 use crate::data::hlc::Hlc;
 use crate::data::roster::Roster;
 use crate::data::signature::{Digest, SIGNED, digest, is_batch};
-use crate::id::NodeId;
 use crate::interface::cx::Cx;
 use crate::interface::notice::Notice;
 use crate::node::replication::Replication;
-use crate::time::Mono;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Mono;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The first check drops nothing, since the batch may be in transit. An entry that a third check finds was restored by a

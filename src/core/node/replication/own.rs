@@ -11,15 +11,15 @@ use crate::data::signature::is_batch;
 use crate::data::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
 use crate::data::system;
 use crate::data::system::{Forget, ForgetChannel, Metering, NodeInfo};
-use crate::id::{Channel, LinkId, NodeId, PersistSeq};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::hard_state::Record;
-use crate::lookup::Lookup;
 use crate::node::replication::unwritten::Unwritten;
 use crate::node::replication::{Part, Replication};
-use crate::reading::{Quality, Reading};
-use crate::time::{FAST_MAX, Mono, Wall};
+use sensorctl_values::id::{Channel, LinkId, NodeId, PersistSeq};
+use sensorctl_values::lookup::Lookup;
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::time::{FAST_MAX, Mono, Wall};
 
 /// Own channels and the stamps under which they were written.
 pub(crate) type Stamped = Vec<(Channel, Hlc)>;

@@ -8,10 +8,10 @@ use crate::data::hlc::Hlc;
 use crate::data::state::entry::{Key, Scope, Value};
 use crate::data::system;
 use crate::data::system::SharedTree;
-use crate::id::NodeId;
 use crate::interface::cx::Cx;
 use crate::node::replication::Replication;
-use crate::time::Mono;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Mono;
 
 /// An older entry, such as one that a new gateway gets by repair, identifies the root but not the current load.
 const AGE_MAX: Duration = Duration::from_secs(30);

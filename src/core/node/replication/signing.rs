@@ -10,11 +10,11 @@ use crate::data::replica::Share;
 use crate::data::signature::{BATCH_MAX, Batch, Digest, SIGNED, Signer, digest, is_batch};
 use crate::data::state::entry::{Entry, Key, Scope, Value};
 use crate::data::system;
-use crate::id::Channel;
 use crate::interface::cx::Cx;
-use crate::lookup::Lookup;
 use crate::node::replication::Replication;
-use crate::time::Mono;
+use sensorctl_values::id::Channel;
+use sensorctl_values::lookup::Lookup;
+use sensorctl_values::time::Mono;
 
 /// Least time between two signatures, unless a client waits for peers.
 const INTERVAL: Duration = Duration::from_millis(100);

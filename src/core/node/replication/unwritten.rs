@@ -1,7 +1,7 @@
 //! The own channels whose newest entry is still to be written to disk.
 
-use crate::id::Channel;
-use crate::lookup::Lookup;
+use sensorctl_values::id::Channel;
+use sensorctl_values::lookup::Lookup;
 
 /// A set of channels. Each reading adds one, so it is hashed, and sorted only when it is written.
 #[derive(Debug, Default)]

@@ -8,12 +8,12 @@ use crate::data::replica::Share;
 use crate::data::roster::Roster;
 use crate::data::signature::{Batch, Digest, SIGNED, digest, is_batch};
 use crate::data::state::entry::{Key, KeyRef, KeyedEntry, Scope};
-use crate::id::{LinkId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::notice::Notice;
 use crate::node::replication::Replication;
-use crate::time::Mono;
-use crate::vec_map::VecSet;
+use sensorctl_values::id::{LinkId, NodeId};
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecSet;
 
 /// How long an entry waits for its signature. If that comes later, a repair brings the entry again.
 const TIMEOUT: Duration = Duration::from_secs(5);

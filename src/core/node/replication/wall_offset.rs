@@ -1,6 +1,6 @@
 //! Wall clocks are compared by their offsets from our monotonic clock, which change only when a clock is set.
 
-use crate::time::Now;
+use sensorctl_values::time::Now;
 
 /// A wall clock was set if it has moved this much against the monotonic one.
 pub(super) const STEP_MS: u64 = 1000;

@@ -28,10 +28,10 @@ use crate::data::alarm::about::Cause;
 use crate::data::alarm::notification::Notification;
 use crate::data::alarm::rule::{Rule, When};
 use crate::data::alarm::state::{Ending, State};
-use crate::data::fusion::derived::{DerivedRule, Operation};
-use crate::data::fusion::params::{FusionParams, Rules};
 use crate::interface::params::{AlarmParams, Params};
-use crate::rng::Rng;
+use sensorctl_fusion::derived::{DerivedRule, Operation};
+use sensorctl_fusion::params::{FusionParams, Rules};
+use sensorctl_values::rng::Rng;
 
 const RETAIN: Duration = Duration::from_secs(60);
 

@@ -165,7 +165,7 @@ fn a_clock_that_starts_behind_is_not_believed_until_it_is_set() {
         assert!((-62..=-56).contains(&error_s(&world, "gw-1")), "it lacks only the minute without power");
         let before = world.nodes["gw-1"].believed(world.clocks_of("gw-1")).wall;
         let reading = put_by_own_clock(&mut world);
-        assert_eq!((reading.time, reading.quality), (before, crate::reading::Quality::Good));
+        assert_eq!((reading.time, reading.quality), (before, sensorctl_values::reading::Quality::Good));
         assert!(reading.note.is_some_and(|note| note.starts_with("time estimated")));
 
         world.behind.clear();

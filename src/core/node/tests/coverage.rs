@@ -4,9 +4,9 @@ use super::world::{key_of, losing_entries};
 use super::*;
 use crate::data::roster::{Grant, Newcomer};
 use crate::interface::message::HistoryMessage;
-use crate::pattern::Pattern;
-use crate::series::{self, Sample};
 use crate::services::coverage::{self, Coverage, Inquiry};
+use sensorctl_series::Sample;
+use sensorctl_values::pattern::Pattern;
 
 /// The replicas of gw-5 are gw-3 and gw-4.
 const FIVE: [&str; 5] = ["gw-1", "gw-2", "gw-3", "gw-4", "gw-5"];
@@ -46,7 +46,7 @@ fn replace_disk(world: &mut World) {
 /// Whether the answer of `asker` has the reading of gw-5, and whether it claims to be complete once gw-5 has stopped.
 fn answer(world: &World, asker: &str, unreachable: &[&str]) -> (bool, bool) {
     let history = |node: &NodeId| world.nodes[node.as_str()].history().unwrap();
-    let of_source = |samples: &[u8]| series::unpack(samples, |origin, _| origin.as_str() == "gw-5").unwrap();
+    let of_source = |samples: &[u8]| sensorctl_series::unpack(samples, |origin, _| origin.as_str() == "gw-5").unwrap();
     let has_reading = |node| history(node).recent().0.iter().any(|segment| !of_source(&segment.samples).is_empty());
     let sources = coverage::sources(&world.nodes[asker], &Pattern::parse("gw-5:**").unwrap());
     let asker = name(asker);

@@ -7,11 +7,11 @@ use crate::data::alarm::state::State;
 use crate::data::ledger::document::Document;
 use crate::data::roster::{Restore, Roster, Setting};
 use crate::data::state::entry::Scope;
-use crate::id::{GroupId, StoreId, Voter};
 use crate::interface::hard_state::{HardState, Recovered, StoreIdentity};
 use crate::interface::keeping::MemoryHistory;
 use crate::interface::message::AgreementMessage;
-use crate::rng::Rng;
+use sensorctl_values::id::{GroupId, StoreId, Voter};
+use sensorctl_values::rng::Rng;
 use std::collections::BTreeSet;
 
 const HOURS_3: Duration = Duration::from_secs(3 * 3600);

@@ -5,11 +5,10 @@ use super::*;
 use crate::interface::keeping::Block;
 use crate::interface::message::HistoryMessage;
 use crate::interface::view::Liveness;
-use crate::pattern::Pattern;
-use crate::reading::NOTE_BYTES_MAX;
-use crate::series;
-use crate::series::{Kind, Sample, Series};
 use crate::services::coverage::{self, Coverage, Inquiry};
+use sensorctl_series::{Kind, Sample, Series};
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::reading::NOTE_BYTES_MAX;
 
 /// All history samples that a node stores.
 fn held(world: &World, node: &str) -> Series {
@@ -18,7 +17,7 @@ fn held(world: &World, node: &str) -> Series {
     let blocks = raw.filter_map(|block| block.payload.as_deref());
     let mut all = fresh.clone();
     for samples in segments.iter().map(|segment| &*segment.samples).chain(blocks) {
-        series::merge(&mut all, series::unpack(samples, |_, _| true).unwrap());
+        sensorctl_series::merge(&mut all, sensorctl_series::unpack(samples, |_, _| true).unwrap());
     }
     all
 }
@@ -229,7 +228,7 @@ fn a_full_disk_pauses_a_history_and_loses_nothing() {
         let tail = past.tail.iter().map(|segment| &*segment.samples);
         blocks
             .chain(tail)
-            .map(|samples| series::unpack(samples, |_, _| true).unwrap())
+            .map(|samples| sensorctl_series::unpack(samples, |_, _| true).unwrap())
             .map(|all| all.len())
             .sum::<usize>()
     };
@@ -271,8 +270,9 @@ fn restarts_do_not_multiply_readings() {
         THREE.iter().for_each(|node| restart(&mut world, node));
     }
     wait(&mut world, 70);
-    let stored =
-        |node: &str| world.pasts[node].tail.iter().map(|segment| series::count(&segment.samples)).sum::<usize>();
+    let stored = |node: &str| {
+        world.pasts[node].tail.iter().map(|segment| sensorctl_series::count(&segment.samples)).sum::<usize>()
+    };
     assert_eq!(THREE.map(stored), [1, 0, 0]);
 }
 
@@ -290,10 +290,10 @@ fn replicas_return_a_segment_from_the_middle_of_a_tail() {
             wait(&mut world, 70);
         }
         let lost = world.pasts.get_mut("gw-1").unwrap().tail.remove(2);
-        assert_eq!(series::count(&lost.samples), 1);
+        assert_eq!(sensorctl_series::count(&lost.samples), 1);
         restart(&mut world, "gw-1");
         wait(&mut world, 70);
-        assert_eq!(world.pasts["gw-1"].tail.iter().map(|it| series::count(&it.samples)).sum::<usize>(), 3);
+        assert_eq!(world.pasts["gw-1"].tail.iter().map(|it| sensorctl_series::count(&it.samples)).sum::<usize>(), 3);
         assert_eq!(times(&world, "gw-1", "gw-1", "temp").len(), 3);
     }
 }
@@ -304,9 +304,9 @@ fn counted(world: &World, channel: &str) -> Vec<Sample> {
     let blocks = blocks.filter(|block| block.header.kind == Kind::Raw).filter_map(|block| block.payload.as_deref());
     let (tail, _) = world.nodes["gw-1"].history().unwrap().recent();
     let payloads = blocks.chain(tail.iter().map(|segment| &*segment.samples));
-    let unpacked = payloads.flat_map(|bytes| series::unpack(bytes, |_, of| of.as_str() == channel).unwrap());
+    let unpacked = payloads.flat_map(|bytes| sensorctl_series::unpack(bytes, |_, of| of.as_str() == channel).unwrap());
     let mut samples = unpacked.flat_map(|(_, samples)| samples).collect();
-    series::resolve(&mut samples);
+    sensorctl_series::resolve(&mut samples);
     samples
 }
 

@@ -5,8 +5,8 @@ use super::top::{names, region};
 use super::*;
 use crate::data::roster::Setting;
 use crate::data::state::entry::Scope;
-use crate::id::Voter;
 use crate::interface::message::ContentMessage;
+use sensorctl_values::id::Voter;
 
 #[test]
 fn a_region_that_cannot_leave_yet_holds_up_no_other() {
@@ -77,7 +77,7 @@ fn the_hub_adopts_the_tail_of_a_removed_guest_at_once_and_waits_for_one_that_is_
     let owners = |w: &World| {
         let tails = w.nodes["hub1"].history().unwrap().tails().into_iter();
         let filled =
-            tails.filter(|tail| tail.segments.iter().any(|segment| crate::series::count(&segment.samples) > 0));
+            tails.filter(|tail| tail.segments.iter().any(|segment| sensorctl_series::count(&segment.samples) > 0));
         filled.map(|tail| tail.chain.node.to_string()).collect::<Vec<_>>()
     };
     world.run_until(SECONDS(60), |w| owners(w) == ["a1"]);

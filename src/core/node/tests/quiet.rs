@@ -162,7 +162,7 @@ fn one_region_with_a_short_interval_gets_frequent_global_checkpoints_and_the_oth
 #[test]
 #[ignore = "long"]
 fn no_global_estimate_loses_a_sensor_with_a_short_ttl_and_a_long_one_costs_nothing() {
-    use crate::data::fusion::params::{FusionParams, GroupRule, Rules};
+    use sensorctl_fusion::params::{FusionParams, GroupRule, Rules};
     for (ttl, checkpoints) in [("15s", 30..=60), ("45s", 7..=10), ("5m", 5..=5)] {
         let ttl = Some(ttl.to_owned().try_into().unwrap());
         let groups = vec![GroupRule { name: "all".into(), channels: vec!["temp".into()], ttl, ..GroupRule::default() }];
@@ -183,7 +183,7 @@ fn no_global_estimate_loses_a_sensor_with_a_short_ttl_and_a_long_one_costs_nothi
 
 #[test]
 fn a_short_ttl_speeds_up_only_the_region_that_has_a_sensor_of_the_group_even_a_silent_one() {
-    use crate::data::fusion::params::{FusionParams, GroupRule, Rules};
+    use sensorctl_fusion::params::{FusionParams, GroupRule, Rules};
     let ttl = Some("10s".to_owned().try_into().unwrap());
     let groups = vec![GroupRule { name: "oven".into(), channels: vec!["temp".into()], ttl, ..GroupRule::default() }];
     let rules = Rules::new(FusionParams { groups, ..FusionParams::default() }).unwrap();

@@ -3,10 +3,10 @@
 use super::*;
 use crate::data::fusion::document::Summary;
 use crate::data::ledger::document::{Counts, RegionCheckpoint};
-use crate::id::Term;
 use crate::interface::cx::with_test_cx;
 use crate::interface::message::GossipMessage;
 use crate::interface::message::gossip::SensorUpdate;
+use sensorctl_values::id::Term;
 
 pub(super) fn at(seconds: u64) -> Now {
     Now { mono: Mono::from_micros(1 + seconds * 1_000_000), wall: Wall::from_millis(WALL_MS + seconds * 1000) }

@@ -7,11 +7,11 @@ use super::*;
 use crate::data::roster::Setting;
 use crate::data::system::{ChainProgress, OutputProgress, OutputSettings, SenderState};
 use crate::history::REPLACED_AFTER;
-use crate::pattern::Pattern;
-use crate::series::{Dated, Series};
 use crate::services::delivery::{
     ChainQueue, ChainTask, Delivery, Lane, Selection, Table, channel, delayed_sites, idle_claims, missing_sites,
 };
+use sensorctl_series::{Dated, Series};
+use sensorctl_values::pattern::Pattern;
 
 #[test]
 fn readings_follow_the_uplink_to_each_gateway_of_the_hub_and_arrive_once() {

@@ -4,9 +4,9 @@ use super::*;
 use crate::data::alarm::rule::Rule;
 use crate::data::alarm::state::State;
 use crate::interface::params::AlarmParams;
-use crate::reading::Quality;
-use crate::reading::note::CACHED;
-use crate::series::Sample;
+use sensorctl_series::Sample;
+use sensorctl_values::reading::Quality;
+use sensorctl_values::reading::note::CACHED;
 
 const ALONE: &[&str] = &["gw-1"];
 
@@ -17,7 +17,7 @@ struct Site {
 }
 
 fn key() -> Key {
-    Key::new(name("gw-1"), Channel::new(&crate::spelling::spelled("Kühlraum")).unwrap())
+    Key::new(name("gw-1"), Channel::new(&sensorctl_values::spelling::spelled("Kühlraum")).unwrap())
 }
 
 impl Site {

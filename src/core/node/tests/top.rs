@@ -3,12 +3,12 @@
 
 use super::*;
 use crate::data::replica::Share;
-use crate::id::Channel;
 use crate::interface::hard_state::Position;
 use crate::interface::message::RelayMessage;
 use crate::interface::message::gossip::SensorUpdate;
 use crate::interface::message::relay::{Carried, Relay};
 use crate::interface::view::Role;
+use sensorctl_values::id::Channel;
 
 pub(super) fn region(text: &str) -> RegionId {
     RegionId::new(text).unwrap()

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use crate::data::system::{self, NodeInfo};
 use crate::history::replicas_among;
-use crate::id::NodeId;
 use crate::interface::keeping::Watermark;
 use crate::interface::view::Liveness;
 use crate::node::Node;
-use crate::pattern::Pattern;
 use crate::services::coverage::{self, Answered, Holders};
-use crate::time::Wall;
-use crate::vec_map::VecSet;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecSet;
 
 /// A reading reaches the replicas within this time.
 const COPIED_WITHIN: Duration = Duration::from_secs(3);

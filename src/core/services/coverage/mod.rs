@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::data::system::{self, Chain, Chains};
 use crate::history::is_correction_chain;
-use crate::id::{NodeId, StoreId};
 use crate::node::Node;
-use crate::time::Wall;
+use sensorctl_values::id::{NodeId, StoreId};
+use sensorctl_values::time::Wall;
 
 pub use inquiry::{Coverage, Inquiry, Source, sources};
 pub use shortfall::{Checkpointed, Shortfall, has_heard_all, shortfalls};
@@ -76,7 +76,7 @@ fn is_near(node: &Node, gateway: &NodeId) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::Hash;
+    use sensorctl_values::id::Hash;
 
     #[test]
     fn only_those_that_hold_the_past_make_an_answer_complete() {

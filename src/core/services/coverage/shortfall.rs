@@ -8,11 +8,11 @@ use crate::data::ledger::document::Document;
 use crate::data::roster::AcceptedLoss;
 use crate::data::state::entry::Key;
 use crate::data::system;
-use crate::id::{ChainId, NodeId};
 use crate::interface::view::Liveness;
 use crate::node::Node;
 use crate::services::coverage::held;
-use crate::time::Wall;
+use sensorctl_values::id::{ChainId, NodeId};
+use sensorctl_values::time::Wall;
 
 /// The greatest length that a checkpoint gives for each chain, in the order of the chains.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,12 +3,11 @@
 use std::cmp::Reverse;
 use std::ops::Range;
 
-use crate::id::{Channel, NodeId};
-use crate::series;
-use crate::series::{Sample, Series, SeriesError};
 use crate::services::delivery::blocks::{BlockStore, PendingBlocks, Seal, Unavailable};
 use crate::services::delivery::chains::{ChainTask, Position, position};
-use crate::time::Wall;
+use sensorctl_series::{Sample, Series, SeriesError};
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::time::Wall;
 
 /// A batch takes no further block or segment once it has this many readings.
 const BATCH_READINGS: usize = 50_000;
@@ -130,7 +129,7 @@ pub(super) fn record_sent_spans(task: &mut ChainTask, seal: &Seal, store: &impl 
     let mut times: Vec<(Wall, bool)> = Vec::new();
     for block in &seal.blocks {
         let Ok(payload) = store.payload(&task.progress.chain(), block.number) else { return };
-        let Ok(readings) = series::unpack(&payload, selection.sensors) else { return };
+        let Ok(readings) = sensorctl_series::unpack(&payload, selection.sensors) else { return };
         for (source, samples) in readings {
             let sent = sent.get(&source);
             times.extend(samples.iter().map(|sample| (sample.time, contains(sent, sample))));
@@ -164,7 +163,7 @@ fn sent_as_segments(task: &ChainTask, seal: &Seal, selection: &Selection<'_>) ->
         }
     }
     for samples in sent.values_mut() {
-        series::arrange(samples);
+        sensorctl_series::arrange(samples);
     }
     sent
 }
@@ -183,7 +182,7 @@ fn decode(
     into: &mut Series,
 ) -> Result<usize, SeriesError> {
     let mut count = 0;
-    series::each_samples(payload, selection.sensors, selection.times.clone(), |source, mut samples| {
+    sensorctl_series::each_samples(payload, selection.sensors, selection.times.clone(), |source, mut samples| {
         samples.retain(|sample| selection.times.contains(&sample.time) && keep(sample));
         count += samples.len();
         if !samples.is_empty() {

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use crate::data::system::ChainProgress;
-use crate::id::ChainId;
 use crate::interface::keeping::{Block, TailPosition};
-use crate::series::Kind;
 use crate::services::delivery::chains::{ChainTask, Position, position};
-use crate::time::Wall;
+use sensorctl_series::Kind;
+use sensorctl_values::id::ChainId;
+use sensorctl_values::time::Wall;
 
 /// Where blocks are read from. Its methods may block.
 pub trait BlockStore {

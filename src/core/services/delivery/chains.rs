@@ -8,15 +8,15 @@ use std::time::Duration;
 use crate::data::hlc::Hlc;
 use crate::data::system::{ChainProgress, SenderState};
 use crate::history::{History, REPLACED_AFTER};
-use crate::id::{ChainId, NodeId};
 use crate::interface::keeping::{Segment, TailPosition};
 use crate::interface::view::Liveness;
 use crate::node::Node;
-use crate::pattern::Pattern;
 use crate::services::delivery::sites::{self, Incarnations};
 use crate::services::delivery::{CLAIM_TIMEOUT, HANDOVER_DELAY, Table};
-use crate::time::{Mono, Wall};
-use crate::vec_map::VecSet;
+use sensorctl_values::id::{ChainId, NodeId};
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::time::{Mono, Wall};
+use sensorctl_values::vec_map::VecSet;
 
 /// A gateway that may be restarting keeps its chains for this long: its disk has the most exact progress.
 const RESTART_GRACE: Duration = Duration::from_secs(30);

@@ -18,10 +18,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::data::system::{ChainProgress, OutputProgress, OutputSettings, SenderState};
-use crate::id::{ChainId, Channel, Index, NodeId};
 use crate::node::Node;
-use crate::time::{Mono, Now, Wall};
 use chains::Chains;
+use sensorctl_values::id::{ChainId, Channel, Index, NodeId};
+use sensorctl_values::time::{Mono, Now, Wall};
 
 pub use batch::Selection;
 pub use blocks::{BlockInfo, BlockStore, PendingBlocks, Unavailable};

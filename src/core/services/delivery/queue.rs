@@ -6,12 +6,11 @@
 use std::ops::Range;
 
 use crate::data::system::ChainProgress;
-use crate::series;
-use crate::series::{Dated, Series};
 use crate::services::delivery::batch::{Batch, Selection, record_sent_spans};
 use crate::services::delivery::blocks::{BlockStore, PendingBlocks};
 use crate::services::delivery::chains::{ChainTask, Position};
-use crate::time::Wall;
+use sensorctl_series::{Dated, Series};
+use sensorctl_values::time::Wall;
 
 /// Progress with this many steps gets no new split, so that a link which fails again and again cannot make it grow.
 const STEPS_MAX: usize = 24;
@@ -120,7 +119,7 @@ impl<T: Dated> ChainQueue<T> {
 
     fn load(&mut self, lane: Lane, mut batch: Batch, progress: &mut ChainProgress, convert: impl Fn(Series) -> Vec<T>) {
         for samples in batch.readings.values_mut() {
-            series::arrange(samples);
+            sensorctl_series::arrange(samples);
         }
         let mut items = convert(batch.readings);
         items.sort_by_key(Dated::time);

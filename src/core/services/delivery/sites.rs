@@ -9,12 +9,12 @@ use crate::data::state::entry::Key;
 use crate::data::system;
 use crate::data::system::{ChainProgress, NodeInfo, OutputProgress, SenderState, UplinkReport};
 use crate::history::History;
-use crate::id::{NodeId, RegionId, StoreId};
 use crate::interface::view::Liveness;
 use crate::node::Node;
-use crate::pattern::Pattern;
 use crate::services::delivery::Table;
-use crate::time::Wall;
+use sensorctl_values::id::{NodeId, RegionId, StoreId};
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::time::Wall;
 
 /// Progress is remembered for this many incarnations of a site's gateway.
 const INCARNATIONS_MAX: usize = 4;

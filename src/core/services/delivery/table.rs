@@ -9,9 +9,9 @@ use crate::data::hlc::Hlc;
 use crate::data::state::entry::KeyRef;
 use crate::data::system;
 use crate::data::system::{ChainProgress, NodeInfo, OutputProgress, OutputSettings, SenderState};
-use crate::id::{ChainId, Channel, ClusterId, Hash, Index, NodeId, RegionId};
 use crate::interface::view::Liveness;
 use crate::node::Node;
+use sensorctl_values::id::{ChainId, Channel, ClusterId, Hash, Index, NodeId, RegionId};
 
 /// Hexadecimal digits of a target's digest.
 const DIGEST_DIGITS: usize = 16;
@@ -206,7 +206,7 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::StoreId;
+    use sensorctl_values::id::StoreId;
 
     fn idle() -> OutputProgress {
         OutputProgress { reaches: true, began: Index(5), ..OutputProgress::default() }

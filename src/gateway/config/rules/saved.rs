@@ -6,9 +6,9 @@
 use jiff::Timestamp;
 
 use crate::config::rules::{RulesFile, render};
-use sensorctl_core::fusion::calibration::{KEYS, is_of_command};
-use sensorctl_core::ledger::rules::{ALARM, ByName, SENSOR, Table};
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::ledger::rules::{ALARM, ByName, SENSOR, Table};
+use sensorctl_fusion::calibration::{KEYS, is_of_command};
+use sensorctl_values::time::Wall;
 
 const HEADER: &str = "# Includes the rules saved by commands and the page until ";
 

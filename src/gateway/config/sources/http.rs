@@ -8,7 +8,7 @@ use super::source::{
 use crate::config::credentials::{Credentials, SecretFormat};
 use crate::config::duration::Span;
 use crate::config::path_settings::{self, PathSetting};
-use crate::formats::topics::Pick;
+use sensorctl_formats::topics::Pick;
 
 source_settings! {
     /// A JSON endpoint and the values to extract from it.

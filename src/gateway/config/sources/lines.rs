@@ -9,7 +9,7 @@ use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Setting, Source, TimeSource, channel, interval, not_negative, path};
 use crate::config::duration::Span;
 use crate::config::path_settings::{PathKind, PathSetting, program};
-use sensorctl_core::id::Channel;
+use sensorctl_values::id::Channel;
 
 source_settings! {
     pub struct ExecSource(name = "exec") {

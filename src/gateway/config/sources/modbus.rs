@@ -12,8 +12,8 @@ use crate::config::address;
 use crate::config::declare::settings;
 use crate::config::duration::Span;
 use crate::config::path_settings::{PathKind, PathSetting};
-use crate::formats::registers::{Order, Table, Type};
-use sensorctl_core::reading::UNIT_BYTES_MAX;
+use sensorctl_formats::registers::{Order, Table, Type};
+use sensorctl_values::reading::UNIT_BYTES_MAX;
 
 /// The port of Modbus TCP.
 const PORT: u16 = 502;

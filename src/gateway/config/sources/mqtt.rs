@@ -7,7 +7,7 @@ use crate::config::credentials::Credentials;
 use crate::config::duration::Span;
 use crate::config::mqtt::{self, Broker};
 use crate::config::path_settings::{self, PathSetting};
-use crate::formats::topics::Pick;
+use sensorctl_formats::topics::Pick;
 
 source_settings! {
     pub struct MqttSource(name = "mqtt") {

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::config::error::ConfigError;
 use crate::config::path_settings::{PathKind, PathSetting};
 use crate::config::text;
-use crate::formats::profile::Profiles;
-use crate::formats::profile_examples::AddProfileError;
+use sensorctl_formats::profile::Profiles;
+use sensorctl_formats::profile_examples::AddProfileError;
 
 /// Profile files, and their content when the configuration was read.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

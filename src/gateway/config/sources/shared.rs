@@ -51,8 +51,8 @@ macro_rules! source_settings {
     (@fields $head:tt $done:tt shared encoding, $($rest:tt)*) => {
         source_settings!(@fields $head $done
             /// The encoding of its input, unless that has a byte order mark.
-            #[serde(skip_serializing_if = "crate::formats::text::Encoding::is_utf8")]
-            pub encoding: $crate::formats::text::Encoding = $crate::formats::text::Encoding::default(),
+            #[serde(skip_serializing_if = "sensorctl_formats::text::Encoding::is_utf8")]
+            pub encoding: sensorctl_formats::text::Encoding = sensorctl_formats::text::Encoding::default(),
             $($rest)*
         );
     };

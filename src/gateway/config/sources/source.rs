@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::config::duration::Span;
 use crate::config::mqtt::Broker;
 use crate::config::path_settings::{PathKind, PathSetting};
-use crate::formats::topics::Pick;
-use sensorctl_core::id::Channel;
-use sensorctl_core::reading::{Reading, UNIT_BYTES_MAX};
-use sensorctl_core::time::Wall;
+use sensorctl_formats::topics::Pick;
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::{Reading, UNIT_BYTES_MAX};
+use sensorctl_values::time::Wall;
 
 /// The settings of one kind of source, and what can be derived from them before it starts.
 pub trait Source {

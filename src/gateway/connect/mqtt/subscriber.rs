@@ -8,7 +8,7 @@ use tokio::task::JoinHandle;
 
 use super::{ConnectError, IncomingMessage, connect, options};
 use crate::config::mqtt::Broker;
-use crate::text::chain;
+use sensorctl_api::text::chain;
 use sensorctl_runtime::task;
 
 /// Maximum queued messages while the node is behind. A full queue applies back-pressure to the broker.

@@ -1,12 +1,12 @@
 use serde_json::json;
 
 use super::*;
-use crate::api::kinds::EventKind;
 use crate::config::{NodeConfig, Overrides};
 use crate::gateway::Gateway;
-use sensorctl_core::time::Mono;
-use sensorctl_core::view::MemberView;
+use sensorctl_api::kinds::EventKind;
+use sensorctl_core::interface::view::MemberView;
 use sensorctl_runtime::task;
+use sensorctl_values::time::Mono;
 
 #[tokio::test]
 async fn a_gateway_logs_the_leader() {

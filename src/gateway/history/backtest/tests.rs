@@ -3,13 +3,13 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 
 use super::*;
-use crate::api::model::HistoryRow;
-use crate::api::rfc3339;
 use crate::config::rules;
 use crate::history::local::tests::{Past, START, samples};
 use crate::history::local::{HistoryRequest, Rows};
-use sensorctl_core::ledger::rules::RuleSet;
-use sensorctl_core::rng::Rng;
+use sensorctl_api::model::HistoryRow;
+use sensorctl_api::rfc3339;
+use sensorctl_core::data::ledger::rules::RuleSet;
+use sensorctl_values::rng::Rng;
 
 const MINUTE: u64 = 60_000;
 const ROOM: &str =
@@ -238,7 +238,7 @@ struct Stored {
 }
 
 impl Stored {
-    fn of(all: impl IntoIterator<Item = sensorctl_core::series::Series>) -> Self {
+    fn of(all: impl IntoIterator<Item = sensorctl_series::Series>) -> Self {
         let mut past = Past::new();
         past.seal(&all.into_iter().flatten().collect());
         past.sum_up();

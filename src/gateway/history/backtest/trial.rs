@@ -6,20 +6,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 use std::time::Duration;
 
-use crate::api::backtest::Excursion;
-use crate::api::rfc3339;
-use sensorctl_core::alarm::SEEN_WITHIN;
-use sensorctl_core::alarm::about::{About, Cause, Observation};
-use sensorctl_core::alarm::evaluation::evaluate_with_units;
-use sensorctl_core::alarm::finding::{Finding, Findings, IgnoredProbe, Verdict};
-use sensorctl_core::alarm::rule::{Checked, Rule, When};
-use sensorctl_core::alarm::scene::Scene;
-use sensorctl_core::alarm::state::{Alarm, Alarms, State, due};
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::id::RegionId;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::state::entry::Key;
-use sensorctl_core::time::Wall;
+use sensorctl_api::backtest::Excursion;
+use sensorctl_api::rfc3339;
+use sensorctl_core::data::alarm::SEEN_WITHIN;
+use sensorctl_core::data::alarm::about::{About, Cause, Observation};
+use sensorctl_core::data::alarm::evaluation::evaluate_with_units;
+use sensorctl_core::data::alarm::finding::{Finding, Findings, IgnoredProbe, Verdict};
+use sensorctl_core::data::alarm::rule::{Checked, Rule, When};
+use sensorctl_core::data::alarm::scene::Scene;
+use sensorctl_core::data::alarm::state::{Alarm, Alarms, State, due};
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 pub(super) const MILLISECOND: Duration = Duration::from_millis(1);
 

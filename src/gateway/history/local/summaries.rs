@@ -11,12 +11,12 @@ use super::{DAY, HOUR, HistoryRequest, MINUTE, Part, Reader, Rows, later, unit_o
 use crate::history::rows::span_row;
 use crate::history::spacing::Spacing;
 use crate::spans::Spans;
-use sensorctl_core::fusion::kind::Kind as Quantity;
-use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_core::series::{Kind, Row, Source, Span, Summarizer, Table};
-use sensorctl_core::time::Wall;
-use sensorctl_core::vec_map::VecSet;
+use sensorctl_fusion::kind::Kind as Quantity;
 use sensorctl_runtime::history::{ChannelSearch, SeriesFilter, part_records};
+use sensorctl_series::{Kind, Row, Source, Span, Summarizer, Table};
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecSet;
 
 /// Channels that the first part is assumed to have, if there are fewer live ones.
 const CHANNELS_ASSUMED: usize = 500;

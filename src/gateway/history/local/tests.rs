@@ -1,15 +1,15 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::api::model::HistoryRow;
-use crate::api::rfc3339;
-use sensorctl_core::fusion::params::{FusionParams, Rules};
-use sensorctl_core::id::{ChainId, Hash, RegionId, StoreId};
-use sensorctl_core::keeping::{Block, Keep, Segment, TailPosition};
-use sensorctl_core::reading::{Quality, SeriesKind};
-use sensorctl_core::series::{Declared, Header, Sample, Sealed, pack};
+use sensorctl_api::model::HistoryRow;
+use sensorctl_api::rfc3339;
+use sensorctl_core::interface::keeping::{Block, Keep, Segment, TailPosition};
+use sensorctl_fusion::params::{FusionParams, Rules};
 use sensorctl_runtime::runner::LiveRules;
 use sensorctl_runtime::storage::Depth;
+use sensorctl_series::{Declared, Header, Sample, Sealed, pack};
+use sensorctl_values::id::{ChainId, Hash, RegionId, StoreId};
+use sensorctl_values::reading::{Quality, SeriesKind};
 
 /// Midnight in UTC.
 pub(in crate::history) const START: u64 = 20_000 * DAY;
@@ -218,7 +218,7 @@ fn rollups_of_an_older_version_are_rebuilt_while_their_readings_exist() {
     let series = samples("plug", "W", [(0, 0.0), (50_000, 600.0), (60_000, 0.0)].into_iter());
     past.seal(&series);
     let old = |(source, all): (&Source, &Vec<Sample>)| {
-        let mut rows = sensorctl_core::series::rows(all, Span::Minute);
+        let mut rows = sensorctl_series::rows(all, Span::Minute);
         (rows[0].detail, rows[0].values.as_mut().unwrap().mean) = (None, 300.0);
         (source.clone(), rows)
     };

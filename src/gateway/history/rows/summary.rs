@@ -7,16 +7,16 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::blank;
-use crate::api::history_page::PageRow;
-use crate::api::kinds::SummaryKind;
-use crate::api::model::HistoryRow;
-use crate::api::rfc3339;
 use crate::history::spacing::Spacing;
-use sensorctl_core::fusion::kind::Kind as Quantity;
-use sensorctl_core::reading::Quality;
-use sensorctl_core::reading::note::Note;
-use sensorctl_core::series::{Kind, KindOrigin, Profile, Row, Sample, Source, Summarizer, Summary};
-use sensorctl_core::time::Wall;
+use sensorctl_api::history_page::PageRow;
+use sensorctl_api::kinds::SummaryKind;
+use sensorctl_api::model::HistoryRow;
+use sensorctl_api::rfc3339;
+use sensorctl_fusion::kind::Kind as Quantity;
+use sensorctl_series::{Kind, KindOrigin, Profile, Row, Sample, Source, Summarizer, Summary};
+use sensorctl_values::reading::Quality;
+use sensorctl_values::reading::note::Note;
+use sensorctl_values::time::Wall;
 
 /// Directions whose mean vector is shorter than this cancel each other out, and have no mean.
 const RESULTANT_MIN: f64 = 0.001;

@@ -14,7 +14,6 @@ use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use parking_lot::Mutex;
 
-use crate::api::{OWNER_DIR, OWNER_PROOF};
 use crate::config::AccessConfig;
 use crate::http::auth::auth_failures::AuthFailures;
 use crate::http::auth::callers::Callers;
@@ -23,10 +22,11 @@ use crate::http::auth::refusal::Refusal;
 use crate::http::auth::session::{cookie_of, session_of};
 use crate::http::auth::token_uses::TokenUses;
 use crate::machine::socket_owner::{self, SocketOwner};
-use sensorctl_core::id::{Hash, NodeId};
-use sensorctl_core::roster::{Grant, Role, Roster};
-use sensorctl_core::time::{Mono, Now, Wall};
+use sensorctl_api::{OWNER_DIR, OWNER_PROOF};
+use sensorctl_core::data::roster::{Grant, Role, Roster};
 use sensorctl_runtime::access::{Keyring, Kind, Token, owner};
+use sensorctl_values::id::{Hash, NodeId};
+use sensorctl_values::time::{Mono, Now, Wall};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use tracing::warn;
@@ -404,7 +404,7 @@ fn token_of(headers: &HeaderMap) -> Option<&str> {
 mod tests {
     use super::*;
     use crate::config::{NodeConfig, Overrides};
-    use sensorctl_core::roster::{Line, Setting};
+    use sensorctl_core::data::roster::{Line, Setting};
     use sensorctl_runtime::access::Identity;
     use sensorctl_runtime::clock::Clock;
 

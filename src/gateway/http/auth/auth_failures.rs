@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-use sensorctl_core::time::Mono;
+use sensorctl_values::time::Mono;
 
 /// Wrong tokens that an address may send in a [`WINDOW`].
 const TRIES_MAX: u32 = 10;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use sensorctl_core::time::Mono;
+use sensorctl_values::time::Mono;
 
 /// How long a caller is remembered.
 const RETENTION: Duration = Duration::from_secs(24 * 3600);

@@ -2,7 +2,7 @@
 
 use sysinfo::System;
 
-use sensorctl_core::vec_map::VecSet;
+use sensorctl_values::vec_map::VecSet;
 
 /// The host name, alone and with each search domain, and its aliases in `/etc/hosts`.
 pub(crate) fn names() -> Vec<String> {

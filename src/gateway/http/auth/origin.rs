@@ -23,8 +23,8 @@ use axum::response::{IntoResponse, Response};
 use glob::Pattern;
 use tracing::debug;
 
-use crate::api::kinds::ErrorKind;
 use crate::http::error::Failure;
+use sensorctl_api::kinds::ErrorKind;
 
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 const SEC_FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");

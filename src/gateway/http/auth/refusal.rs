@@ -4,12 +4,12 @@ use axum::http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 
-use crate::api::kinds::ErrorKind;
 use crate::http::auth::auth_failures::WINDOW;
 use crate::http::error::Failure;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::roster::Role;
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_core::data::roster::Role;
 use sensorctl_runtime::access::TokenError;
+use sensorctl_values::id::NodeId;
 
 /// Why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use axum::http::HeaderMap;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 
 use crate::http::auth::access::Caller;
-use sensorctl_core::roster::Role;
+use sensorctl_core::data::roster::Role;
 use sensorctl_runtime::clock::Clock;
 
 /// Time between two checks of a caller.

@@ -6,10 +6,10 @@ use axum::http::HeaderMap;
 use axum::http::header::COOKIE;
 use parking_lot::Mutex;
 
-use sensorctl_core::id::Hash;
-use sensorctl_core::time::Mono;
-use sensorctl_core::vec_map::VecMap;
 use sensorctl_runtime::access::Token;
+use sensorctl_values::id::Hash;
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecMap;
 
 /// How long a link works.
 pub(crate) const LINK_VALID: Duration = Duration::from_secs(5 * 60);

@@ -7,9 +7,9 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
-use sensorctl_core::id::Hash;
-use sensorctl_core::time::Wall;
 use sensorctl_runtime::file;
+use sensorctl_values::id::Hash;
+use sensorctl_values::time::Wall;
 
 const FILE: &str = "tokens-used.json";
 /// The file is written when it lags this far behind for a token, which spares flash cards.

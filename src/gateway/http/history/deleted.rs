@@ -5,12 +5,11 @@
 
 use std::ops::Range;
 
-use crate::api::Time;
-use crate::api::gap::Gap;
-use crate::api::model::HistoryPage;
-use crate::api::rfc3339;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::time::Wall;
+use sensorctl_api::gap::Gap;
+use sensorctl_api::model::HistoryPage;
+use sensorctl_api::{Time, rfc3339};
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Wall;
 
 /// The name under which an answer lists a gateway's deleted readings, and their earliest time.
 pub(super) fn describe(node: &NodeId, period: &Range<Wall>) -> (String, Wall) {

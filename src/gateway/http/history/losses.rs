@@ -3,18 +3,18 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::api::gap::Gap;
 use crate::history::local::HistoryRequest;
 use crate::http::error::Failure;
 use crate::http::state::Api;
-use sensorctl_core::event::Command;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::keeping::TailPosition;
+use sensorctl_api::gap::Gap;
+use sensorctl_core::data::roster::Loss;
+use sensorctl_core::interface::event::Command;
+use sensorctl_core::interface::keeping::TailPosition;
 use sensorctl_core::node::Node;
-use sensorctl_core::roster::Loss;
-use sensorctl_core::time::Wall;
 use sensorctl_runtime::history::lost;
 use sensorctl_runtime::task;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Wall;
 
 /// Interval for polling the roster for losses of this gateway.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -13,10 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::sync::Semaphore;
 
-use crate::api::gap::Gap;
-use crate::api::history_page::{Page, PageRow};
-use crate::api::model::{CopyWatermark, HistoryPage};
-use crate::api::rfc3339;
 use crate::candidates::pattern_candidates;
 use crate::history::local::{HistoryRequest, read};
 use crate::history::merge::{PageTooShort, end_of_rows, merge};
@@ -27,11 +23,15 @@ use crate::spans::Spans;
 pub(super) use losses::withdraw_own_losses;
 use remote::{Answers, LocalPart};
 use removed::Removed;
-use sensorctl_core::coverage;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::state::entry::{Entry, Key};
+use sensorctl_api::gap::Gap;
+use sensorctl_api::history_page::{Page, PageRow};
+use sensorctl_api::model::{CopyWatermark, HistoryPage};
+use sensorctl_api::rfc3339;
+use sensorctl_core::data::state::entry::{Entry, Key};
+use sensorctl_core::services::coverage;
 use sensorctl_runtime::task;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::pattern::Pattern;
 
 /// The limit per process on queries that read concurrently.
 static READERS: Semaphore = Semaphore::const_new(2);

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::api::Time;
-use crate::api::history_page::{Page, PageRow};
 use crate::history::local::HistoryRequest;
 use crate::http::error::Failure;
 use crate::http::state::Api;
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::roster::FormerRegion;
+use sensorctl_api::Time;
+use sensorctl_api::history_page::{Page, PageRow};
+use sensorctl_core::data::roster::FormerRegion;
+use sensorctl_values::pattern::Pattern;
 
 /// The former regions that a request is about.
 pub(super) fn matching(api: &Api, request: &HistoryRequest) -> Vec<FormerRegion> {

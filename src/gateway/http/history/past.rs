@@ -5,8 +5,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::Time;
-use crate::api::history_page::{Page, PageRow};
 use crate::fusion::EstimateFilter;
 use crate::history::cursor::{Cursor, PageSource};
 use crate::history::gap_search::{GapSearch, earlier_rows, one_span};
@@ -20,11 +18,13 @@ use crate::http::history::page;
 use crate::http::state::Api;
 use crate::membership::regions::Regions;
 use crate::spans::Spans;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::id::RegionId;
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::series::Span;
-use sensorctl_core::time::Wall;
+use sensorctl_api::Time;
+use sensorctl_api::history_page::{Page, PageRow};
+use sensorctl_fusion::params::Rules;
+use sensorctl_series::Span;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::time::Wall;
 
 /// Rows that are read at a time.
 const PAGE_ROWS: usize = 20_000;

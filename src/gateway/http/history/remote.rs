@@ -8,24 +8,22 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use tokio::net::TcpStream;
 
-use crate::api::Time;
-use crate::api::endpoints;
-use crate::api::gap::Gap;
-use crate::api::history_page::Page;
-use crate::api::model::HistoryPage;
-use crate::api::request::Call;
-use crate::api::rfc3339;
 use crate::history::local::{HistoryRequest, Rows};
 use crate::http::error::Failure;
 use crate::http::history::deleted;
 use crate::http::remote::{self, AT_ONCE, info_of, regions};
 use crate::http::state::Api;
 use crate::spans::Spans;
-use sensorctl_core::coverage::{Coverage, Inquiry, Source};
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::keeping::Watermark;
-use sensorctl_core::system::NodeInfo;
-use sensorctl_core::time::Wall;
+use sensorctl_api::gap::Gap;
+use sensorctl_api::history_page::Page;
+use sensorctl_api::model::HistoryPage;
+use sensorctl_api::request::Call;
+use sensorctl_api::{Time, endpoints, rfc3339};
+use sensorctl_core::data::system::NodeInfo;
+use sensorctl_core::interface::keeping::Watermark;
+use sensorctl_core::services::coverage::{Coverage, Inquiry, Source};
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::time::Wall;
 
 /// How long a gateway of this region may take.
 const TIMEOUT: Duration = Duration::from_secs(10);

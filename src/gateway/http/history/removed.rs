@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::gap::Gap;
-use crate::api::rfc3339;
 use crate::history::local::HistoryRequest;
-use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_api::gap::Gap;
+use sensorctl_api::rfc3339;
+use sensorctl_core::data::roster::{RemovedGateway, Setting};
 use sensorctl_core::node::Node;
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::roster::{RemovedGateway, Setting};
-use sensorctl_core::time::Wall;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::time::Wall;
 
 #[derive(Clone)]
 pub(super) struct Removed {

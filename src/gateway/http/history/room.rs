@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::api::history_page::PageRow;
 use crate::http::error::Failure;
 use crate::names::covering_pattern;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_core::series::Quantity;
+use sensorctl_api::history_page::PageRow;
+use sensorctl_fusion::params::Rules;
+use sensorctl_series::Quantity;
+use sensorctl_values::id::{Channel, NodeId};
 
 #[derive(Clone)]
 pub(in crate::http) struct RoomRows {

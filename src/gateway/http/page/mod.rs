@@ -22,8 +22,8 @@ use crate::http::compress::{gzip, takes_gzip};
 use crate::http::error::{Failure, no_such_path};
 use crate::http::state::Api;
 use axum::extract::State;
-use sensorctl_core::id::Hash;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_values::id::Hash;
+use sensorctl_values::vec_map::VecMap;
 
 /// The page's content security policy. The inline style is allowed by its hash.
 static POLICY: LazyLock<String> = LazyLock::new(|| {

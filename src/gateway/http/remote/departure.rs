@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use sensorctl_core::id::NodeId;
+use sensorctl_core::interface::view::Liveness;
 use sensorctl_core::node::Node;
-use sensorctl_core::view::Liveness;
 use sensorctl_runtime::runner::NodeHandle;
+use sensorctl_values::id::NodeId;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A gateway still answers for a moment after its goodbye, for instance to the request that has stopped it.

@@ -13,15 +13,15 @@ use flate2::write::DeflateEncoder;
 use futures_util::{StreamExt as _, stream};
 use tokio::time::Instant;
 
-use crate::api::request::Request;
 use crate::http::remote::departure::unless_gone;
 use crate::http::state::Api;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::message::query::Ask;
-use sensorctl_core::queries::PART_BYTES_MAX;
-use sensorctl_core::roster::Role;
+use sensorctl_api::request::Request;
+use sensorctl_core::cluster::queries::PART_BYTES_MAX;
+use sensorctl_core::data::roster::Role;
+use sensorctl_core::interface::message::query::Ask;
 use sensorctl_runtime::entropy;
 use sensorctl_runtime::runner::QueryError;
+use sensorctl_values::id::NodeId;
 
 /// The method of a query that carries a compressed part of the body of the request with the same id.
 pub(crate) const UPLOAD: &str = "UPLOAD";

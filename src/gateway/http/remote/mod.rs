@@ -14,15 +14,15 @@ use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use serde::de::DeserializeOwned;
 
-use crate::api::kinds::ErrorKind;
-use crate::api::model::ApiErrorBody;
-use crate::api::request::{Call, Request};
 use crate::http::error::{Failure, NoLeader};
 use crate::http::state::Api;
-use sensorctl_core::id::NodeId;
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_api::model::ApiErrorBody;
+use sensorctl_api::request::{Call, Request};
+use sensorctl_core::data::system::NodeInfo;
 use sensorctl_core::node::Node;
-use sensorctl_core::system::NodeInfo;
 use sensorctl_runtime::runner::QueryError;
+use sensorctl_values::id::NodeId;
 
 pub(super) use links::{UPLOAD, compress, decompress};
 

@@ -10,18 +10,18 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use serde::de::DeserializeOwned;
 
-use crate::api::request::Call;
 use crate::http::region_cache::{Cached, RegionCache};
 use crate::http::remote::regions::{self, Region, Survey};
 use crate::http::remote::{self, AT_ONCE, RemoteError};
 use crate::http::state::Api;
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::ledger::rules_report;
+use sensorctl_api::request::Call;
+use sensorctl_core::data::ledger::rules_report;
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_core::data::system;
+use sensorctl_core::interface::view::{MemberView, View};
 use sensorctl_core::node::Node;
-use sensorctl_core::state::entry::Key;
-use sensorctl_core::system;
-use sensorctl_core::time::Now;
-use sensorctl_core::view::{MemberView, View};
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::time::Now;
 
 /// A site sends these at once. They change when an alarm fires, ends or is acknowledged, also without a leader.
 const CHANNELS: [&str; 4] = [system::NODE, system::LEADER, system::DELEGATIONS, rules_report::CHANNEL];

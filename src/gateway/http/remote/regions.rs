@@ -10,17 +10,17 @@ use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::api::request::{Call, Raw};
 use crate::http::error::Failure;
 use crate::http::remote::{self, AT_ONCE, RemoteError};
 use crate::http::state::Api;
-use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_api::request::{Call, Raw};
+use sensorctl_core::interface::view::{Liveness, MemberView, RegionView, View};
 use sensorctl_core::node::Node;
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::time::Wall;
-use sensorctl_core::view::{Liveness, MemberView, RegionView, View};
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::task;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::time::Wall;
 
 /// How long one gateway of a region may take.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);

@@ -6,16 +6,16 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use serde_json::Value;
 
-use crate::api::model::{AccessState, CallerRow, KeyRow, WantedAccess, WantedAdmin, WantedServices};
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::JsonBody;
 use crate::http::routes::commands::{done, run};
 use crate::http::routes::tokens::note;
 use crate::http::state::Api;
-use sensorctl_core::event::Command;
-use sensorctl_core::roster::{Action, Closed, Setting};
-use sensorctl_core::view::Liveness;
+use sensorctl_api::model::{AccessState, CallerRow, KeyRow, WantedAccess, WantedAdmin, WantedServices};
+use sensorctl_core::data::roster::{Action, Closed, Setting};
+use sensorctl_core::interface::event::Command;
+use sensorctl_core::interface::view::Liveness;
 use sensorctl_runtime::file;
 
 /// Timeout for the disk write.

@@ -14,16 +14,15 @@ use futures_util::FutureExt as _;
 
 use crate::alarms::links::{LinkSigner, LinkedAlarm};
 use crate::alarms::{Names, sentence};
-use crate::api::alarms::{AlarmRow, id_of};
-use crate::api::endpoints;
-use crate::api::rfc3339;
-use crate::formats::body_template::escaped;
 use crate::http::auth::access::Caller;
 use crate::http::routes::alarms;
 use crate::http::state::Api;
 use crate::http::{leader_requests, remote};
-use sensorctl_core::alarm::state::{Alarm, State as AlarmState};
-use sensorctl_core::id::NodeId;
+use sensorctl_api::alarms::{AlarmRow, id_of};
+use sensorctl_api::{endpoints, rfc3339};
+use sensorctl_core::data::alarm::state::{Alarm, State as AlarmState};
+use sensorctl_formats::body_template::escaped;
+use sensorctl_values::id::NodeId;
 
 const HTML: &str = "text/html; charset=utf-8";
 const POLICY: &str =

@@ -8,13 +8,13 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::api::effective_rules::{AlarmPreview, WatchedValue};
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::routes::alarm_subjects::{NAMED_MAX, Subject, Subjects};
 use crate::http::state::Api;
-use sensorctl_core::alarm::rule::Rule;
-use sensorctl_core::fusion::units::{self, Conversion};
+use sensorctl_api::effective_rules::{AlarmPreview, WatchedValue};
+use sensorctl_core::data::alarm::rule::Rule;
+use sensorctl_fusion::units::{self, Conversion};
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

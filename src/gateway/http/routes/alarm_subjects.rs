@@ -2,8 +2,6 @@
 
 use serde_json::{Map, Value};
 
-use crate::api::effective_rules::Watched;
-use crate::api::model::{EstimateRow, ReadingRow, Readings};
 use crate::fusion::EstimateFilter;
 use crate::http::error::Failure;
 use crate::http::routes::{fuse, readings};
@@ -11,13 +9,15 @@ use crate::http::state::Api;
 use crate::names::{Names, PrefixIndex};
 use crate::status::members;
 use crate::status::regions::is_answering;
-use sensorctl_core::alarm::about::About;
-use sensorctl_core::alarm::rule::Rule;
-use sensorctl_core::alarm::silence::Silence;
-use sensorctl_core::id::RegionId;
-use sensorctl_core::ledger::rules::{ALARM, Table};
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::view::View;
+use sensorctl_api::effective_rules::Watched;
+use sensorctl_api::model::{EstimateRow, ReadingRow, Readings};
+use sensorctl_core::data::alarm::about::About;
+use sensorctl_core::data::alarm::rule::Rule;
+use sensorctl_core::data::alarm::silence::Silence;
+use sensorctl_core::data::ledger::rules::{ALARM, Table};
+use sensorctl_core::interface::view::View;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::pattern::Pattern;
 
 /// Maximum number of subjects that are named for one alarm.
 pub(super) const NAMED_MAX: usize = 5;

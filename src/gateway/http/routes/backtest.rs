@@ -6,8 +6,6 @@ use axum::Json;
 use axum::extract::State;
 use tokio::sync::Semaphore;
 
-use crate::api::backtest::{BacktestReport, BacktestRequest};
-use crate::api::rfc3339;
 use crate::fusion::EstimateFilter;
 use crate::history::backtest::{Backtest, EXCURSIONS_MAX, ScopedRule};
 use crate::history::members;
@@ -20,10 +18,12 @@ use crate::http::routes::rules;
 use crate::http::state::Api;
 use crate::membership::regions::Regions;
 use crate::names::PASSES_MAX;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::id::RegionId;
-use sensorctl_core::ledger::rules::RuleSet;
+use sensorctl_api::backtest::{BacktestReport, BacktestRequest};
+use sensorctl_api::rfc3339;
+use sensorctl_core::data::ledger::rules::RuleSet;
 use sensorctl_core::node::Node;
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::id::RegionId;
 
 /// The limit per process on backtests that run at a time.
 static RUNNING: Semaphore = Semaphore::const_new(2);

@@ -9,17 +9,17 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::api::baselines::{BaselineRow, Baselines, DiagnosisRow, SensorList};
-use crate::api::endpoints;
-use crate::api::kinds::ErrorKind;
 use crate::http::error::Failure;
 use crate::http::extract::{JsonBody, Query};
 use crate::http::remote;
 use crate::http::state::Api;
-use sensorctl_core::fusion::diagnosis::Baseline;
-use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_api::baselines::{BaselineRow, Baselines, DiagnosisRow, SensorList};
+use sensorctl_api::endpoints;
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_core::data::state::entry::Key;
 use sensorctl_core::node::Node;
-use sensorctl_core::state::entry::Key;
+use sensorctl_fusion::diagnosis::Baseline;
+use sensorctl_values::id::{Channel, NodeId};
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 

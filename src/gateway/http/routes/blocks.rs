@@ -13,21 +13,21 @@ use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::endpoints;
-use crate::api::kinds::ErrorKind;
-use crate::api::model::{BlockChains, BlockHeaders, DamagedBlock, LossAccepted, MissingBlocks, Tails};
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::history::shortfalls;
 use crate::http::remote;
 use crate::http::state::Api;
-use sensorctl_core::coverage::{Shortfall, held};
+use sensorctl_api::endpoints;
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_api::model::{BlockChains, BlockHeaders, DamagedBlock, LossAccepted, MissingBlocks, Tails};
+use sensorctl_core::data::system::Chain;
 use sensorctl_core::history::History;
-use sensorctl_core::id::{ChainId, NodeId, StoreId};
 use sensorctl_core::node::Node;
-use sensorctl_core::system::Chain;
+use sensorctl_core::services::coverage::{Shortfall, held};
 use sensorctl_runtime::history::Damage;
 use sensorctl_runtime::task;
+use sensorctl_values::id::{ChainId, NodeId, StoreId};
 
 /// Default and maximum number of headers per response.
 const LIMIT: u64 = 1000;

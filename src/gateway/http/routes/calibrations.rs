@@ -9,10 +9,6 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::api::calibrations::{CalibrationRow, Calibrations, SensorRecords};
-use crate::api::endpoints;
-use crate::api::model::ReadingRow;
-use crate::api::rfc3339;
 use crate::fusion::EstimateFilter;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
@@ -20,15 +16,18 @@ use crate::http::remote;
 use crate::http::routes::baselines::parse_sensor;
 use crate::http::routes::readings;
 use crate::http::state::Api;
-use sensorctl_core::fusion::calibration::{KEYS, REPLACED, Record};
-use sensorctl_core::fusion::params::{Rules, SensorRule};
-use sensorctl_core::fusion::partial::Sensor;
-use sensorctl_core::id::{Channel, NodeId, RegionId};
-use sensorctl_core::ledger::rules::{GROUP, SENSOR};
-use sensorctl_core::reading::Reading;
-use sensorctl_core::reading::note::Note;
-use sensorctl_core::time::Wall;
-use sensorctl_core::vec_map::VecSet;
+use sensorctl_api::calibrations::{CalibrationRow, Calibrations, SensorRecords};
+use sensorctl_api::model::ReadingRow;
+use sensorctl_api::{endpoints, rfc3339};
+use sensorctl_core::data::ledger::rules::{GROUP, SENSOR};
+use sensorctl_fusion::calibration::{KEYS, REPLACED, Record};
+use sensorctl_fusion::params::{Rules, SensorRule};
+use sensorctl_fusion::partial::Sensor;
+use sensorctl_values::id::{Channel, NodeId, RegionId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::reading::note::Note;
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecSet;
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 

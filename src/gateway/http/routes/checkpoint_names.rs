@@ -5,14 +5,14 @@
 
 use axum::http::StatusCode;
 
-use crate::api::kinds::ErrorKind;
-use crate::api::{endpoints, hash_or_index};
 use crate::http::error::{Failure, NoLeader};
 use crate::http::remote::{self, RemoteError, regions};
 use crate::http::state::Api;
-use sensorctl_core::id::{GroupId, Hash, Index, NodeId};
-use sensorctl_core::ledger::document::Document;
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_api::{endpoints, hash_or_index};
+use sensorctl_core::data::ledger::document::Document;
 use sensorctl_runtime::storage::{Storage, hash_prefix};
+use sensorctl_values::id::{GroupId, Hash, Index, NodeId};
 
 const TOP_PREFIX: &str = "top:";
 const LATEST: &str = "latest";

@@ -10,18 +10,18 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use crate::api::model::{CheckpointInfo, CheckpointRow, Checkpoints, Latest};
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::routes::checkpoint_names::{Checkpoint, resolve};
 use crate::http::routes::rows::checkpoint_row;
 use crate::http::routes::snapshot::{self, Snapshot, corrupt};
 use crate::http::state::Api;
-use sensorctl_core::event::RefusedCommand;
-use sensorctl_core::hard_state::Position;
-use sensorctl_core::id::{GroupId, Hash, Index};
-use sensorctl_core::ledger::document::Document;
+use sensorctl_api::model::{CheckpointInfo, CheckpointRow, Checkpoints, Latest};
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::interface::event::RefusedCommand;
+use sensorctl_core::interface::hard_state::Position;
 use sensorctl_runtime::storage::{ReadError, Storage};
+use sensorctl_values::id::{GroupId, Hash, Index};
 
 /// Default and maximum number of rows per response.
 const LIMIT: u64 = 20;
@@ -240,8 +240,8 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
-    use sensorctl_core::hard_state::Record;
-    use sensorctl_core::id::PersistSeq;
+    use sensorctl_core::interface::hard_state::Record;
+    use sensorctl_values::id::PersistSeq;
 
     #[tokio::test]
     async fn only_a_commit_that_is_not_stored_yet_is_waited_for() {

@@ -12,19 +12,19 @@ use futures_util::{StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::events::{Event, EventList};
-use crate::api::{endpoints, rfc3339};
 use crate::events::{Witness, attribute, merge};
 use crate::http::error::Failure;
 use crate::http::remote;
 use crate::http::state::Api;
 use crate::offload::offload;
 use crate::status::members;
-use crate::text::first_few;
-use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_api::events::{Event, EventList};
+use sensorctl_api::text::first_few;
+use sensorctl_api::{endpoints, rfc3339};
+use sensorctl_core::interface::view::{Liveness, MemberView, View};
 use sensorctl_core::node::Node;
-use sensorctl_core::time::Wall;
-use sensorctl_core::view::{Liveness, MemberView, View};
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::time::Wall;
 
 /// Time for all gateways together. One that hangs counts as alive for some seconds.
 const TIMEOUT: Duration = Duration::from_millis(1800);
@@ -290,7 +290,7 @@ async fn ask(api: &Api, source: &Source, filter: &Filter, sites: &Sites) -> Opti
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::view::RegionView;
+    use sensorctl_core::interface::view::RegionView;
 
     /// The view of gw-1 in `main`, with further gateways in these regions. `paid` is metered, and `shop` filtered.
     async fn view_with(regions: &[(&str, usize)]) -> View {

@@ -7,18 +7,18 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use serde_json::{Value, json};
 
-use crate::api::baselines::SensorList;
-use crate::api::fleet::AddRegion;
-use crate::api::kinds::ErrorKind;
 use crate::config::did_you_mean;
 use crate::http::error::Failure;
 use crate::http::extract::JsonBody;
 use crate::http::routes::baselines;
 use crate::http::state::Api;
-use sensorctl_core::event::{Command, RefusedCommand, Reply};
-use sensorctl_core::id::{Channel, NodeId, RegionId};
+use sensorctl_api::baselines::SensorList;
+use sensorctl_api::fleet::AddRegion;
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_core::interface::event::{Command, RefusedCommand, Reply};
 use sensorctl_core::node::Node;
-use sensorctl_core::state::entry::Key;
+use sensorctl_values::id::{Channel, NodeId, RegionId};
 
 /// How long the change of voters may take to be committed.
 const VOTERS_TIMEOUT: Duration = Duration::from_secs(60);

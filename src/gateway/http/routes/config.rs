@@ -4,12 +4,12 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 
-use crate::api::fleet::{ConfigFile, Reloaded, RunningConfig};
-use crate::api::kinds::ErrorKind;
 use crate::http::error::Failure;
 use crate::http::state::Api;
 use crate::preflight::check_space;
 use crate::reload::ReloadError;
+use sensorctl_api::fleet::{ConfigFile, Reloaded, RunningConfig};
+use sensorctl_api::kinds::ErrorKind;
 use sensorctl_runtime::runner::AskError;
 use sensorctl_runtime::task;
 

@@ -8,8 +8,6 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::{Extension, Json};
 
-use crate::api::corrections::{Corrected, Correction, CorrectionRecord};
-use crate::formats::json::PushReading;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::{JsonBody, Query};
@@ -17,13 +15,15 @@ use crate::http::remote::info_of;
 use crate::http::routes::readings::unconfirmed;
 use crate::http::routes::rule_changes::ActorQuery;
 use crate::http::state::Api;
-use sensorctl_core::coverage::{Holders, held};
-use sensorctl_core::event::{Ack, Command, RefusedCommand};
-use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_api::corrections::{Corrected, Correction, CorrectionRecord};
+use sensorctl_core::data::system;
+use sensorctl_core::interface::event::{Ack, Command, RefusedCommand};
 use sensorctl_core::node::Node;
-use sensorctl_core::series::Sample;
-use sensorctl_core::system;
-use sensorctl_core::time::Wall;
+use sensorctl_core::services::coverage::{Holders, held};
+use sensorctl_formats::json::PushReading;
+use sensorctl_series::Sample;
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::time::Wall;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval for polling the history replicas of a gateway that is gone.

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::State;
 
-use crate::api::devices::{DeviceConflict, DeviceConflicts, Devices};
 use crate::http::error::Failure;
 use crate::http::state::Api;
-use sensorctl_core::alarm::device_conflicts;
+use sensorctl_api::devices::{DeviceConflict, DeviceConflicts, Devices};
+use sensorctl_core::data::alarm::device_conflicts;
 use sensorctl_core::node::Node;
-use sensorctl_core::spelling::written;
+use sensorctl_values::spelling::written;
 
 pub(super) async fn conflicts(State(api): State<Api>) -> Result<Json<DeviceConflicts>, Failure> {
     let _turn = api.answers.turn().await;

@@ -6,18 +6,18 @@ use std::fs;
 use axum::Json;
 use axum::extract::State;
 
-use crate::api::model::{DiskUse, HistoryUse};
-use crate::api::rfc3339;
 use crate::http::error::Failure;
 use crate::http::history::shortfalls;
 use crate::http::state::Api;
 use crate::status::history_lag;
-use sensorctl_core::hard_state::Position;
-use sensorctl_core::id::{GroupId, Index};
+use sensorctl_api::model::{DiskUse, HistoryUse};
+use sensorctl_api::rfc3339;
+use sensorctl_core::interface::hard_state::Position;
 use sensorctl_core::node::Node;
-use sensorctl_core::time::{Mono, Now};
 use sensorctl_runtime::history::{HEADERS_DIVISOR, Usage};
 use sensorctl_runtime::task;
+use sensorctl_values::id::{GroupId, Index};
+use sensorctl_values::time::{Mono, Now};
 
 /// Number of recent documents from which the ledger's growth is estimated.
 const SAMPLE: u64 = 20;

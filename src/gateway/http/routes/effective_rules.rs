@@ -7,7 +7,6 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::api::effective_rules::{EffectiveRule, EffectiveRules, GroupMember, GroupMembers, ReceiverStatus};
 use crate::config::rules::keys_of;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
@@ -18,16 +17,17 @@ use crate::offload::offload;
 use crate::status::members;
 use crate::status::regions::is_answering;
 use crate::status::rules::Reports;
-use sensorctl_core::alarm::config::AlarmConfig;
-use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules};
-use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_core::ledger::rules::{ALARM, GROUP, RuleSet, Table};
-use sensorctl_core::ledger::rules_report::RulesReport;
+use sensorctl_api::effective_rules::{EffectiveRule, EffectiveRules, GroupMember, GroupMembers, ReceiverStatus};
+use sensorctl_core::data::alarm::config::AlarmConfig;
+use sensorctl_core::data::ledger::rules::{ALARM, GROUP, RuleSet, Table};
+use sensorctl_core::data::ledger::rules_report::RulesReport;
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_core::data::system;
+use sensorctl_core::interface::view::{Liveness, View};
 use sensorctl_core::node::Node;
-use sensorctl_core::state::entry::Key;
-use sensorctl_core::system;
-use sensorctl_core::vec_map::VecMap;
-use sensorctl_core::view::{Liveness, View};
+use sensorctl_fusion::params::{FusionParams, GroupRule, Rules};
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::vec_map::VecMap;
 
 /// Longest list of patterns that is tried.
 const PATTERNS_BYTES_MAX: usize = 4096;

@@ -5,12 +5,12 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::events::EventList;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::routes::cluster_events::{self, Filter, Part, Recorder, Sites};
 use crate::http::routes::history::time;
 use crate::http::state::Api;
+use sensorctl_api::events::EventList;
 
 /// Default and maximum number of events per response.
 const LIMIT: usize = 100;

@@ -10,10 +10,6 @@ use futures_util::{Stream, StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::endpoints;
-use crate::api::model::{ContributionRow, EstimateRow, Estimates, FromRow, RejectedRow, SmoothedRow};
-use crate::api::request::Call;
-use crate::api::rfc3339;
 use crate::fusion::{EstimateFilter, EstimateView};
 use crate::http::error::Failure;
 use crate::http::extract::Query;
@@ -25,13 +21,16 @@ use crate::http::routes::{fuse_regions, snapshot};
 use crate::http::state::Api;
 use crate::offload::offload;
 use crate::status::members;
-use sensorctl_core::fusion::document::groups_of;
-use sensorctl_core::fusion::estimate::Contribution;
-use sensorctl_core::fusion::partial::Rejected;
-use sensorctl_core::id::{GroupId, RegionId};
-use sensorctl_core::spelling::written;
-use sensorctl_core::time::Wall;
-use sensorctl_core::view::Liveness;
+use sensorctl_api::model::{ContributionRow, EstimateRow, Estimates, FromRow, RejectedRow, SmoothedRow};
+use sensorctl_api::request::Call;
+use sensorctl_api::{endpoints, rfc3339};
+use sensorctl_core::data::fusion::document::groups_of;
+use sensorctl_core::interface::view::Liveness;
+use sensorctl_fusion::estimate::Contribution;
+use sensorctl_fusion::partial::Rejected;
+use sensorctl_values::id::{GroupId, RegionId};
+use sensorctl_values::spelling::written;
+use sensorctl_values::time::Wall;
 
 /// Default, minimum and maximum update interval of a watched estimate.
 const INTERVAL_MS: u64 = 1000;
@@ -206,7 +205,7 @@ fn at_checkpoint(
     };
 
     let entries = body.entries().map_err(|error| snapshot::corrupt(&error))?;
-    let entries: Vec<_> = entries.into_iter().map(sensorctl_core::state::entry::KeyedEntry::into_parts).collect();
+    let entries: Vec<_> = entries.into_iter().map(sensorctl_core::data::state::entry::KeyedEntry::into_parts).collect();
     let rules = api
         .node
         .storage()

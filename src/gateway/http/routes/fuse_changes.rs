@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::fusion::EstimateView;
-use sensorctl_core::fusion::estimate::{Estimate, Status, Subject, estimate};
-use sensorctl_core::fusion::kind::Kind;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::fusion::partial::Partial;
-use sensorctl_core::time::Wall;
+use sensorctl_fusion::estimate::{Estimate, Status, Subject, estimate};
+use sensorctl_fusion::kind::Kind;
+use sensorctl_fusion::params::Rules;
+use sensorctl_fusion::partial::Partial;
+use sensorctl_values::time::Wall;
 
 /// What a client was last sent of each estimate that exists.
 #[derive(Default)]
@@ -61,8 +61,8 @@ fn without_unit(subject: &Subject) -> Subject {
 mod tests {
     use super::*;
     use crate::fusion::{EstimateFilter, fuse};
-    use sensorctl_core::fusion::partial::Sensor;
-    use sensorctl_core::reading::Reading;
+    use sensorctl_fusion::partial::Sensor;
+    use sensorctl_values::reading::Reading;
 
     /// The value, unit and status of each event, when one sensor has this reading or is forgotten.
     fn events(sent: &mut Sent, reading: Option<(f64, &str)>) -> Vec<(Option<f64>, String, Status)> {

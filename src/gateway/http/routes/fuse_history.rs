@@ -15,10 +15,6 @@ use axum::http::HeaderMap;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::Time;
-use crate::api::estimate_parts::{Head, Part};
-use crate::api::model::{EstimateRow, PastEstimate, PastEstimates};
-use crate::api::rfc3339;
 use crate::fusion::{EstimateFilter, EstimateView};
 use crate::history::replay::Replay;
 use crate::http::error::Failure;
@@ -31,7 +27,10 @@ use crate::http::state::Api;
 use crate::spans::Spans;
 use other_regions::OtherRegions;
 use output::Output;
-use sensorctl_core::time::Wall;
+use sensorctl_api::estimate_parts::{Head, Part};
+use sensorctl_api::model::{EstimateRow, PastEstimate, PastEstimates};
+use sensorctl_api::{Time, rfc3339};
+use sensorctl_values::time::Wall;
 
 /// Default and maximum number of intervals per query.
 const TIMES: u64 = 300;

@@ -7,20 +7,20 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 
-use crate::api::endpoints;
-use crate::api::model::{CheckpointAge, EstimateRow};
 use crate::fusion::{EstimateFilter, EstimateView};
 use crate::http::error::Failure;
 use crate::http::remote::regions::{self, Region};
 use crate::http::routes::checkpoint_names::newest_global;
 use crate::http::state::Api;
 use crate::membership::regions::Regions;
-use sensorctl_core::fusion::document::{Chosen, Fused, Summary, fuse_global, summarize};
-use sensorctl_core::id::{Index, RegionId};
-use sensorctl_core::ledger::document::Document;
+use sensorctl_api::endpoints;
+use sensorctl_api::model::{CheckpointAge, EstimateRow};
+use sensorctl_core::data::fusion::document::{Chosen, Fused, Summary, fuse_global, summarize};
+use sensorctl_core::data::ledger::document::Document;
 use sensorctl_core::node::Node;
-use sensorctl_core::time::{Now, Wall};
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_values::id::{Index, RegionId};
+use sensorctl_values::time::{Now, Wall};
+use sensorctl_values::vec_map::VecMap;
 
 /// The estimates across regions.
 pub(super) struct Spanning {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::api::problem::Problem;
 use crate::http::error::Failure;
 use crate::http::routes::status::{LocalStatus, local_status};
 use crate::http::state::Api;
-use sensorctl_core::view::GroupView;
+use sensorctl_api::problem::Problem;
+use sensorctl_core::interface::view::GroupView;
 use sensorctl_runtime::telemetry::health::{self, ClusterHealth, ProblemLabels, RingingAlarms};
 
 /// The metrics, without `# EOF`.

@@ -16,10 +16,6 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::history_csv;
-use crate::api::history_page::{Page, PageRow};
-use crate::api::kinds::ErrorKind;
-use crate::api::model::HistoryPage;
 use crate::config::Span;
 use crate::history::local::HistoryRequest;
 use crate::http::error::Failure;
@@ -30,11 +26,15 @@ use crate::http::routes::readings::parse_pattern;
 use crate::http::signature::JsonOrCsv;
 use crate::http::state::Api;
 use crate::spans::Spans;
-use sensorctl_core::fusion::calibration::Record;
-use sensorctl_core::fusion::params::{Rules, SensorRule};
-use sensorctl_core::fusion::units::{Conversion, names_difference};
-use sensorctl_core::state::entry::Key;
-use sensorctl_core::time::{FAST_MAX, Wall};
+use sensorctl_api::history_csv;
+use sensorctl_api::history_page::{Page, PageRow};
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_api::model::HistoryPage;
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_fusion::calibration::Record;
+use sensorctl_fusion::params::{Rules, SensorRule};
+use sensorctl_fusion::units::{Conversion, names_difference};
+use sensorctl_values::time::{FAST_MAX, Wall};
 
 /// The default lookback.
 const SINCE: Duration = Duration::from_secs(3600);

@@ -7,8 +7,6 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::import::{ImportBatch, ImportReply, ImportRequest};
-use crate::api::model::StreamReply;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::routes::history::present;
@@ -16,7 +14,9 @@ use crate::http::routes::readings::{partial_write, unconfirmed};
 use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
 use crate::intake::{Submitted, append_channels_to_devices};
-use sensorctl_core::event::{Ack, RefusedCommand, Reply};
+use sensorctl_api::import::{ImportBatch, ImportReply, ImportRequest};
+use sensorctl_api::model::StreamReply;
+use sensorctl_core::interface::event::{Ack, RefusedCommand, Reply};
 use sensorctl_runtime::runner::answer;
 
 const TIMEOUT: Duration = Duration::from_secs(120);

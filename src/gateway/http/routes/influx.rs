@@ -20,11 +20,6 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::api::kinds::ErrorKind;
-use crate::api::model::ApiErrorBody;
-use crate::formats::json::BATCH_MAX;
-use crate::formats::line_protocol::{Lines, Precision};
-use crate::formats::text::decode;
 use crate::http::ask::written;
 use crate::http::budget::Budget;
 use crate::http::error::Failure;
@@ -33,7 +28,12 @@ use crate::http::routes::readings::{partial_write, unconfirmed};
 use crate::http::state::Api;
 use crate::intake::Submitted;
 use crate::intake::channel_limit::TooManyChannels;
-use sensorctl_core::event::Ack;
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_api::model::ApiErrorBody;
+use sensorctl_core::interface::event::Ack;
+use sensorctl_formats::json::BATCH_MAX;
+use sensorctl_formats::line_protocol::{Lines, Precision};
+use sensorctl_formats::text::decode;
 use sensorctl_runtime::runner::answer;
 
 /// The emulated InfluxDB version, which clients query.

@@ -9,17 +9,17 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use crate::api::endpoints;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::remote;
 use crate::http::routes::commands;
 use crate::http::state::Api;
-use sensorctl_core::consensus::Group;
-use sensorctl_core::event::{Command, RefusedCommand, Reply};
-use sensorctl_core::id::{GroupId, NodeId};
+use sensorctl_api::endpoints;
+use sensorctl_core::cluster::consensus::Group;
+use sensorctl_core::interface::event::{Command, RefusedCommand, Reply};
 use sensorctl_core::node::Node;
-use sensorctl_core::time::Now;
+use sensorctl_values::id::{GroupId, NodeId};
+use sensorctl_values::time::Now;
 
 /// How long the gateway may take to dial the others, and then again to be elected.
 const STEP_TIMEOUT: Duration = Duration::from_secs(4);

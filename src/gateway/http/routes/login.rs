@@ -14,16 +14,16 @@ use axum::{Extension, Json};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::kinds::ErrorKind;
-use crate::api::model::{Invitation, Opened};
 use crate::http::auth::access::Caller;
 use crate::http::auth::session::{LINK_VALID, LINKS_MAX, Permission, cookie_of};
 use crate::http::error::Failure;
 use crate::http::extract::{JsonBody, Query};
 use crate::http::routes::tokens::free_name;
 use crate::http::state::Api;
-use sensorctl_core::event::Command;
-use sensorctl_core::roster::{Grant, Role, Roster};
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_api::model::{Invitation, Opened};
+use sensorctl_core::data::roster::{Grant, Role, Roster};
+use sensorctl_core::interface::event::Command;
 use sensorctl_runtime::access::{Kind, Token};
 
 /// The session lifetime.
@@ -111,8 +111,8 @@ mod tests {
     use crate::http::auth::session::{Links, session_of};
     use axum::http::HeaderMap;
     use axum::http::header::COOKIE;
-    use sensorctl_core::id::Hash;
-    use sensorctl_core::time::Mono;
+    use sensorctl_values::id::Hash;
+    use sensorctl_values::time::Mono;
 
     #[test]
     fn a_link_works_once_within_five_minutes() {

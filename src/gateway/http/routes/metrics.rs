@@ -17,13 +17,13 @@ use crate::membership::regions::Regions;
 use crate::status::currency::CurrencyInput;
 use crate::status::members;
 use crate::status::rooms::is_automatic;
-use sensorctl_core::fusion::estimate::Estimate;
-use sensorctl_core::fusion::groups::Groups;
-use sensorctl_core::id::RegionId;
+use sensorctl_core::data::state::entry::{Entry, Key, KeyRef, Value};
 use sensorctl_core::node::Node;
-use sensorctl_core::reading::{Quality, Reading};
-use sensorctl_core::state::entry::{Entry, Key, KeyRef, Value};
+use sensorctl_fusion::estimate::Estimate;
+use sensorctl_fusion::groups::Groups;
 use sensorctl_runtime::telemetry::{alarms, fusion, readings};
+use sensorctl_values::id::RegionId;
+use sensorctl_values::reading::{Quality, Reading};
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -116,9 +116,9 @@ fn stored_values(node: &Node, whose: Whose) -> Vec<(Key, Value)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules, SensorRule};
-    use sensorctl_core::reading::Reading;
-    use sensorctl_core::time::Wall;
+    use sensorctl_fusion::params::{FusionParams, GroupRule, Rules, SensorRule};
+    use sensorctl_values::reading::Reading;
+    use sensorctl_values::time::Wall;
 
     #[test]
     fn a_room_of_one_sensor_and_a_calibrated_sensor_have_estimates_and_a_lone_sensor_has_none() {

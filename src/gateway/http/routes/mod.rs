@@ -57,8 +57,8 @@ mod watch;
 use axum::Json;
 use serde_json::Value;
 
-use crate::api::endpoints;
 use crate::http::router::{Routes, Streaming};
+use sensorctl_api::endpoints;
 
 /// The handler of each endpoint.
 pub(super) fn all() -> Routes {
@@ -179,7 +179,7 @@ async fn openapi() -> Json<Value> {
 mod tests {
     use super::*;
     use crate::http::openapi::Route;
-    use sensorctl_core::roster::Role;
+    use sensorctl_core::data::roster::Role;
 
     const LINK: &str = "/ack/{gateway}/{token}";
 

@@ -9,15 +9,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast::error::RecvError;
 
-use crate::api::Time;
-use crate::api::monitor::{MessageRow, NoteRow};
-use crate::api::rfc3339;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::routes::monitor_sensors::FollowedSensors;
 use crate::http::routes::readings::parse_pattern;
 use crate::http::routes::watch::{KEEP_ALIVE, Live, SILENCE_MAX};
 use crate::http::state::Api;
+use sensorctl_api::monitor::{MessageRow, NoteRow};
+use sensorctl_api::{Time, rfc3339};
 use sensorctl_runtime::clock::machine_micros;
 use sensorctl_runtime::runner::monitor::{Direction, Observed, Record, Records};
 use sensorctl_runtime::runner::{Missed, NodeHandle};

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use crate::candidates::pattern_candidates;
 use crate::membership::regions::Regions;
-use crate::text::first_few;
-use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::state::entry::{Key, KeyedEntry};
-use sensorctl_core::system;
+use sensorctl_api::text::first_few;
+use sensorctl_core::data::state::entry::{Key, KeyedEntry};
+use sensorctl_core::data::system;
 use sensorctl_runtime::runner::{AskError, Changes, Missed, NodeHandle};
 use sensorctl_runtime::telemetry::messages::describe_reading;
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::pattern::Pattern;
 
 /// Maximum readings that are named for one message.
 const NAMED_MAX: usize = 3;

@@ -4,12 +4,12 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 
-use crate::api::kinds::ErrorKind;
-use crate::api::outputs::{OutputList, OutputTest, Resend, ResendRequest};
 use crate::http::error::Failure;
 use crate::http::extract::JsonBody;
 use crate::http::state::Api;
 use crate::outputs::{OutputHandle, ResendError};
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_api::outputs::{OutputList, OutputTest, Resend, ResendRequest};
 
 pub(super) async fn list(State(api): State<Api>) -> Json<OutputList> {
     let outputs = all(&api).iter().map(OutputHandle::status).collect();

@@ -9,10 +9,6 @@ use axum::{Extension, Json};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::endpoints;
-use crate::api::kinds::ErrorKind;
-use crate::api::model::{Forwarded, PutReply, ReadingRow, Readings};
-use crate::formats::json::{PushReading, parse_batch};
 use crate::http::ask::written;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
@@ -27,13 +23,17 @@ use crate::intake::{Submitted, append_channels_to_devices};
 use crate::status::currency::CurrencyInput;
 use crate::status::members;
 use crate::status::readings::Candidates;
-use crate::text::first_few;
-use sensorctl_core::event::Ack;
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{GroupId, NodeId, RegionId};
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::view::Liveness;
+use sensorctl_api::endpoints;
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_api::model::{Forwarded, PutReply, ReadingRow, Readings};
+use sensorctl_api::text::first_few;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::interface::event::Ack;
+use sensorctl_core::interface::view::Liveness;
+use sensorctl_formats::json::{PushReading, parse_batch};
 use sensorctl_runtime::runner::{AskError, answer};
+use sensorctl_values::id::{GroupId, NodeId, RegionId};
+use sensorctl_values::pattern::Pattern;
 
 /// The default timeout for a write to reach its acknowledgement level.
 const ACK_TIMEOUT_MS: u64 = 10_000;

@@ -9,8 +9,6 @@ use futures_util::future::join_all;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::endpoints;
-use crate::api::rules::{ReceiverTest, ReceiverTests};
 use crate::config::did_you_mean;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
@@ -18,8 +16,10 @@ use crate::http::extract::Query;
 use crate::http::remote;
 use crate::http::routes::effective_rules::alarm_configs;
 use crate::http::state::Api;
-use sensorctl_core::event::Command;
-use sensorctl_core::id::NodeId;
+use sensorctl_api::endpoints;
+use sensorctl_api::rules::{ReceiverTest, ReceiverTests};
+use sensorctl_core::interface::event::Command;
+use sensorctl_values::id::NodeId;
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 const ANSWER_BYTES_MAX: usize = 64 * 1024;

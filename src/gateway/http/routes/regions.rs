@@ -6,13 +6,13 @@ use axum::Json;
 use axum::extract::{Path, State};
 use serde_json::Value;
 
-use crate::api::fleet::RegionSettings;
 use crate::http::error::Failure;
 use crate::http::extract::JsonBody;
 use crate::http::routes::commands::{done, parse_region, run};
 use crate::http::state::Api;
-use sensorctl_core::event::{Command, RefusedCommand};
-use sensorctl_core::roster::Setting;
+use sensorctl_api::fleet::RegionSettings;
+use sensorctl_core::data::roster::Setting;
+use sensorctl_core::interface::event::{Command, RefusedCommand};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

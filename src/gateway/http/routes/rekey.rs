@@ -8,16 +8,16 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use serde_json::Value;
 
-use crate::api::kinds::ErrorKind;
 use crate::http::error::Failure;
 use crate::http::routes::commands::run;
 use crate::http::state::Api;
-use sensorctl_core::event::Command;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::roster::{Grant, Line, Roster};
-use sensorctl_core::time::Wall;
-use sensorctl_core::view::Liveness;
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_core::data::roster::{Grant, Line, Roster};
+use sensorctl_core::interface::event::Command;
+use sensorctl_core::interface::view::Liveness;
 use sensorctl_runtime::access::Identity;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Wall;
 
 /// Timeout for the disk write.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -49,7 +49,7 @@ pub(super) async fn rekey(State(api): State<Api>) -> Result<Json<Value>, Failure
     }
 
     let next = Identity::make_next(dir).map_err(|error| {
-        Failure::new(StatusCode::INTERNAL_SERVER_ERROR, ErrorKind::Store, crate::text::chain(&error))
+        Failure::new(StatusCode::INTERNAL_SERVER_ERROR, ErrorKind::Store, sensorctl_api::text::chain(&error))
     })?;
     run(&api, Command::Grant { token: next.key(), grant: Grant::Gateway(assignment.clone()) }, TIMEOUT).await
 }
@@ -70,8 +70,8 @@ fn would_be_lost<'a>(roster: &Roster, me: &NodeId, off: &BTreeSet<&'a NodeId>, n
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::Hash;
-    use sensorctl_core::roster::Assignment;
+    use sensorctl_core::data::roster::Assignment;
+    use sensorctl_values::id::Hash;
 
     #[test]
     fn an_offline_gateway_still_knows_a_valid_peer_key_on_return() {

@@ -14,7 +14,7 @@ use crate::http::extract::Query;
 use crate::http::routes::commands::{done, run};
 use crate::http::routes::config::check_file;
 use crate::http::state::Api;
-use sensorctl_core::event::Command;
+use sensorctl_core::interface::event::Command;
 
 /// Long, since in a large region many gateways may be queued for the restart lease. The node itself refuses if no lease
 /// is being granted.

@@ -6,15 +6,15 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::fleet::RosterBackup;
-use crate::api::model::{GatewayKey, GatewayKeys};
-use crate::api::rfc3339;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::state::Api;
 use crate::own_address;
-use sensorctl_core::roster::{Grant, Line};
+use sensorctl_api::fleet::RosterBackup;
+use sensorctl_api::model::{GatewayKey, GatewayKeys};
+use sensorctl_api::rfc3339;
+use sensorctl_core::data::roster::{Grant, Line};
 
 /// Lists only gateways; token hashes are not exposed.
 pub(super) async fn roster(State(api): State<Api>) -> Result<Json<GatewayKeys>, Failure> {

@@ -2,14 +2,14 @@
 
 use jiff::Timestamp;
 
-use crate::api::model::CheckpointRow;
-use crate::api::rfc3339;
 use crate::status::readings::reading_row;
-use sensorctl_core::id::{GroupId, Index, RegionId};
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::reading::row::Row;
-use sensorctl_core::state::entry::{Entry, Key};
-use sensorctl_core::time::Wall;
+use sensorctl_api::model::CheckpointRow;
+use sensorctl_api::rfc3339;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::data::state::entry::{Entry, Key};
+use sensorctl_values::id::{GroupId, Index, RegionId};
+use sensorctl_values::reading::row::Row;
+use sensorctl_values::time::Wall;
 
 /// Writes the JSON of a [`reading_row`] without making one: watchers are sent a row for every reading.
 #[derive(Default)]
@@ -87,11 +87,11 @@ pub(super) fn checkpoint_row(group: &GroupId, index: Index, document: &Document,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::hash_or_index;
-    use sensorctl_core::hlc::Hlc;
-    use sensorctl_core::id::Hash;
-    use sensorctl_core::reading::{Quality, Reading};
-    use sensorctl_core::state::entry::{Scope, Value};
+    use sensorctl_api::hash_or_index;
+    use sensorctl_core::data::hlc::Hlc;
+    use sensorctl_core::data::state::entry::{Scope, Value};
+    use sensorctl_values::id::Hash;
+    use sensorctl_values::reading::{Quality, Reading};
 
     #[test]
     fn watches_and_queries_return_the_same_row() {

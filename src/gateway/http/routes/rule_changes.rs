@@ -7,9 +7,6 @@ use axum::body::to_bytes;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::endpoints;
-use crate::api::request::Call;
-use crate::api::rules::{RuleDifference, RulesApplied};
 use crate::config::rules;
 use crate::http::auth::access::Caller;
 use crate::http::error::{Failure, NO_LEADER, NOT_BEGUN};
@@ -18,13 +15,16 @@ use crate::http::routes::rule_trial;
 use crate::http::state::Api;
 use crate::status::members;
 use crate::status::regions::is_answering;
-use crate::text::first_few;
-use sensorctl_core::alarm::silence::Silence;
-use sensorctl_core::event::{Command, RefusedCommand, Reply};
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::ledger::rules::{RuleSet, Table};
-use sensorctl_core::time::Wall;
-use sensorctl_core::view::View;
+use sensorctl_api::endpoints;
+use sensorctl_api::request::Call;
+use sensorctl_api::rules::{RuleDifference, RulesApplied};
+use sensorctl_api::text::first_few;
+use sensorctl_core::data::alarm::silence::Silence;
+use sensorctl_core::data::ledger::rules::{RuleSet, Table};
+use sensorctl_core::interface::event::{Command, RefusedCommand, Reply};
+use sensorctl_core::interface::view::View;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::time::Wall;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout and polling interval for this gateway to apply the new rules before it responds.

@@ -8,18 +8,18 @@ use std::collections::BTreeMap;
 use crate::history::backtest::ScopedRule;
 use crate::http::error::Failure;
 use crate::http::state::Api;
-use sensorctl_core::alarm::evaluation::evaluate_violations;
-use sensorctl_core::alarm::losses::NO_LOSSES;
-use sensorctl_core::alarm::pairs::{PAIRS_MAX, widest_beyond_limit};
-use sensorctl_core::alarm::rule::{Checked, Rule};
-use sensorctl_core::alarm::scene::Scene;
-use sensorctl_core::fusion::groups::Groups;
-use sensorctl_core::id::RegionId;
-use sensorctl_core::ledger::rules::{ALARM, RuleSet};
-use sensorctl_core::reading::Reading;
-use sensorctl_core::spelling::written;
-use sensorctl_core::state::entry::Key;
-use sensorctl_core::view::Liveness;
+use sensorctl_core::data::alarm::evaluation::evaluate_violations;
+use sensorctl_core::data::alarm::losses::NO_LOSSES;
+use sensorctl_core::data::alarm::pairs::{PAIRS_MAX, widest_beyond_limit};
+use sensorctl_core::data::alarm::rule::{Checked, Rule};
+use sensorctl_core::data::alarm::scene::Scene;
+use sensorctl_core::data::ledger::rules::{ALARM, RuleSet};
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_core::interface::view::Liveness;
+use sensorctl_fusion::groups::Groups;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::spelling::written;
 
 /// Computes the estimates and alarms of a rule set from the readings that this gateway holds, and drops the result.
 ///

@@ -8,9 +8,6 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::api::endpoints;
-use crate::api::rfc3339;
-use crate::api::rules::{AdoptedUnits, AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RulesApplied};
 use crate::config::did_you_mean;
 use crate::config::rules::{self, RulesFile, saved};
 use crate::http::auth::access::Caller;
@@ -22,14 +19,16 @@ use crate::http::routes::rule_changes::{ActorQuery, Change};
 use crate::http::routes::{alarm_preview, sensor_edits, silences};
 use crate::http::state::Api;
 use crate::status::rules::Reports;
-use sensorctl_core::alarm::config::AlarmConfig;
-use sensorctl_core::event::RefusedCommand;
-use sensorctl_core::ledger::rules::{ALARM, ByName, DERIVED, GROUP, RuleSet, SENSOR, Table};
+use sensorctl_api::rules::{AdoptedUnits, AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RulesApplied};
+use sensorctl_api::{endpoints, rfc3339};
+use sensorctl_core::data::alarm::config::AlarmConfig;
+use sensorctl_core::data::ledger::rules::{ALARM, ByName, DERIVED, GROUP, RuleSet, SENSOR, Table};
+use sensorctl_core::data::system;
+use sensorctl_core::interface::event::RefusedCommand;
+use sensorctl_core::interface::view::Liveness;
 use sensorctl_core::node::Node;
-use sensorctl_core::system;
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_core::view::Liveness;
 use sensorctl_runtime::task;
+use sensorctl_values::vec_map::VecSet;
 
 /// Maximum further rules per `PATCH`. Each is compared with all agreed rules.
 const EDITS_MAX: usize = 1000;

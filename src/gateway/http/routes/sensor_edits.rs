@@ -5,10 +5,10 @@
 
 use serde_json::{Map, Value};
 
-use sensorctl_core::fusion::calibration::{KEYS, date};
-use sensorctl_core::fusion::params::SensorRule;
-use sensorctl_core::ledger::rules::SENSOR;
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::ledger::rules::SENSOR;
+use sensorctl_fusion::calibration::{KEYS, date};
+use sensorctl_fusion::params::SensorRule;
+use sensorctl_values::time::Wall;
 
 type Keys = Map<String, Value>;
 

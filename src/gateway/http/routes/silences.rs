@@ -7,9 +7,6 @@ use axum::{Extension, Json};
 use jiff::Timestamp;
 use serde_json::{Map, Value};
 
-use crate::api::endpoints;
-use crate::api::rfc3339;
-use crate::api::rules::{NewSilence, RulesApplied, SilenceRow};
 use crate::config::did_you_mean;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
@@ -19,9 +16,11 @@ use crate::http::routes::alarms::silence_row;
 use crate::http::routes::commands::parse_region;
 use crate::http::routes::rule_changes::{ActorQuery, Change};
 use crate::http::state::Api;
-use sensorctl_core::alarm::silence::Silence;
-use sensorctl_core::ledger::rules::ALARM;
-use sensorctl_core::time::Wall;
+use sensorctl_api::rules::{NewSilence, RulesApplied, SilenceRow};
+use sensorctl_api::{endpoints, rfc3339};
+use sensorctl_core::data::alarm::silence::Silence;
+use sensorctl_core::data::ledger::rules::ALARM;
+use sensorctl_values::time::Wall;
 
 const SILENCES_MAX: usize = 64;
 /// A silence ends at most this long from now.

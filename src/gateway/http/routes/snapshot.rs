@@ -6,22 +6,22 @@
 use axum::http::StatusCode;
 use futures_util::{StreamExt as _, stream};
 
-use crate::api::kinds::ErrorKind;
-use crate::api::model::{CheckpointInfo, Forwarded, Omission, ReadingRow, RegionPart};
-use crate::api::{endpoints, rfc3339};
 use crate::http::error::Failure;
 use crate::http::remote::regions::{self, Region};
 use crate::http::remote::{self, AT_ONCE, RemoteError};
 use crate::http::routes::checkpoint_names::Checkpoint;
 use crate::http::state::Api;
 use crate::status::readings::reading_row;
-use sensorctl_core::id::{GroupId, Hash, NodeId, RegionId};
-use sensorctl_core::ledger::body::{Body, BodyError};
-use sensorctl_core::ledger::document::{Document, Header};
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::roster::Roster;
-use sensorctl_core::time::Wall;
+use sensorctl_api::kinds::ErrorKind;
+use sensorctl_api::model::{CheckpointInfo, Forwarded, Omission, ReadingRow, RegionPart};
+use sensorctl_api::{endpoints, rfc3339};
+use sensorctl_core::data::ledger::body::{Body, BodyError};
+use sensorctl_core::data::ledger::document::{Document, Header};
+use sensorctl_core::data::roster::Roster;
 use sensorctl_runtime::storage::{ReadError, Storage};
+use sensorctl_values::id::{GroupId, Hash, NodeId, RegionId};
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::time::Wall;
 
 /// The bodies of a checkpoint, in the order of their regions.
 #[derive(Default)]
@@ -278,10 +278,10 @@ mod tests {
     use axum::response::IntoResponse as _;
 
     use super::*;
-    use sensorctl_core::hlc::Hlc;
-    use sensorctl_core::id::{Index, StoreId, Voter};
-    use sensorctl_core::ledger::document::{Counts, RegionCheckpoint};
-    use sensorctl_core::roster::{Line, Setting};
+    use sensorctl_core::data::hlc::Hlc;
+    use sensorctl_core::data::ledger::document::{Counts, RegionCheckpoint};
+    use sensorctl_core::data::roster::{Line, Setting};
+    use sensorctl_values::id::{Index, StoreId, Voter};
 
     fn region(name: &str) -> RegionId {
         RegionId::new(name).unwrap()

@@ -3,14 +3,14 @@
 use axum::Json;
 use axum::extract::State;
 
-use crate::api::stamps::Stamps;
 use crate::http::error::Failure;
 use crate::http::state::Api;
-use sensorctl_core::hlc::Hlc;
+use sensorctl_api::stamps::Stamps;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::replica::Share;
+use sensorctl_core::data::state::entry::{Key, Scope};
 use sensorctl_core::node::Node;
-use sensorctl_core::replica::Share;
-use sensorctl_core::state::entry::{Key, Scope};
-use sensorctl_core::time::{Now, Wall};
+use sensorctl_values::time::{Now, Wall};
 
 pub(super) async fn stamps(State(api): State<Api>) -> Result<Json<Stamps>, Failure> {
     let is_behind_uplink = api.node.view().await?.metered;

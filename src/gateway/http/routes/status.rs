@@ -9,14 +9,6 @@ use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::endpoints;
-use crate::api::kinds::{ClusterMode, ErrorKind};
-use crate::api::model::{
-    CheckpointAge, ClusterRef, ComparisonRow, FaultRow, NodeStatus, OwnStatus, RegionStatus, Sources, Status,
-};
-use crate::api::problem::{self, Code, Problem};
-use crate::api::rfc3339;
-use crate::api::uplink::UplinkStatus;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::history::shortfalls;
@@ -27,18 +19,25 @@ use crate::http::routes::{calibrations, disk};
 use crate::http::state::Api;
 use crate::status::ringing::Firing;
 use crate::status::{history_lag, members, reasons};
-use crate::text::first_few;
-use sensorctl_core::alarm::config::AlarmConfig;
-use sensorctl_core::fusion::groups::Groups;
-use sensorctl_core::id::NodeId;
+use sensorctl_api::kinds::{ClusterMode, ErrorKind};
+use sensorctl_api::model::{
+    CheckpointAge, ClusterRef, ComparisonRow, FaultRow, NodeStatus, OwnStatus, RegionStatus, Sources, Status,
+};
+use sensorctl_api::problem::{self, Code, Problem};
+use sensorctl_api::text::first_few;
+use sensorctl_api::uplink::UplinkStatus;
+use sensorctl_api::{endpoints, rfc3339};
+use sensorctl_core::data::alarm::config::AlarmConfig;
+use sensorctl_core::data::roster::Roster;
+use sensorctl_core::data::state::entry::Scope;
+use sensorctl_core::data::system::UplinkReport;
+use sensorctl_core::interface::view::{CheckpointView, Liveness, MemberView, RegionView, Role, View};
 use sensorctl_core::node::Node;
-use sensorctl_core::roster::Roster;
-use sensorctl_core::state::entry::Scope;
-use sensorctl_core::system::UplinkReport;
-use sensorctl_core::time::{Now, Wall};
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_core::view::{CheckpointView, Liveness, MemberView, RegionView, Role, View};
+use sensorctl_fusion::groups::Groups;
 use sensorctl_runtime::telemetry::fusion::StandingFault;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::{Now, Wall};
+use sensorctl_values::vec_map::VecSet;
 
 const DAY_S: u64 = 86_400;
 /// The traffic of an uplink is shown once it has been counted for this many seconds.
@@ -366,7 +365,7 @@ fn answering(api: &Api, view: &View, now: Now) -> NodeStatus {
 
 fn own_status(api: &Api, view: &View, now: Now) -> OwnStatus {
     let checkpoint = view.group.checkpoint.as_ref().map(|checkpoint| age(checkpoint, now.wall));
-    let comparison = |comparison: &sensorctl_core::view::Comparison| ComparisonRow {
+    let comparison = |comparison: &sensorctl_core::interface::view::Comparison| ComparisonRow {
         with: comparison.with.to_string(),
         age_ms: now.mono.since(comparison.at).as_millis() as u64,
         entries: comparison.entries,

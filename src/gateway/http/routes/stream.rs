@@ -11,10 +11,6 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 
-use crate::api::model::{RefusedLines, StreamReply};
-use crate::formats::Readings;
-use crate::formats::json::{BATCH_MAX, read_line};
-use crate::formats::lines::{Line, Lines};
 use crate::http::ask::written;
 use crate::http::auth::revocation::Revoked;
 use crate::http::body::discard;
@@ -24,12 +20,16 @@ use crate::http::routes::readings::{Acknowledged, PushQuery, ack_text, acknowled
 use crate::http::state::Api;
 use crate::intake::channel_limit::TooManyChannels;
 use crate::intake::{Submitted, append_channels_to_devices};
-use sensorctl_core::event::{Ack, RefusedCommand, Reply};
-use sensorctl_core::id::Channel;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::time::Wall;
+use sensorctl_api::model::{RefusedLines, StreamReply};
+use sensorctl_core::interface::event::{Ack, RefusedCommand, Reply};
+use sensorctl_formats::Readings;
+use sensorctl_formats::json::{BATCH_MAX, read_line};
+use sensorctl_formats::lines::{Line, Lines};
 use sensorctl_runtime::runner::{AskError, answer};
 use sensorctl_runtime::waiting::IdleTimer;
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 /// How long a sender may send nothing, not even a space between lines.
 const LINE_TIMEOUT: Duration = Duration::from_secs(60);

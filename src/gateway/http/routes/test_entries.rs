@@ -8,22 +8,22 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::endpoints;
-use crate::api::test_entries::{
-    TargetState, TestEntryArrival, TestEntryRequest, TestEntryResult, TestEntryTarget, TestEntryTargets,
-};
 use crate::http::error::Failure;
 use crate::http::extract::{JsonBody, Query};
 use crate::http::remote::regions;
 use crate::http::routes::commands::parse;
 use crate::http::state::Api;
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::message::test_entry::Arrival;
+use sensorctl_api::endpoints;
+use sensorctl_api::test_entries::{
+    TargetState, TestEntryArrival, TestEntryRequest, TestEntryResult, TestEntryTarget, TestEntryTargets,
+};
+use sensorctl_core::cluster::test_entries::TIMEOUT_MAX;
+use sensorctl_core::data::state::entry::Scope;
+use sensorctl_core::interface::message::test_entry::Arrival;
+use sensorctl_core::interface::view::Liveness;
 use sensorctl_core::node::Node;
-use sensorctl_core::state::entry::Scope;
-use sensorctl_core::test_entries::TIMEOUT_MAX;
-use sensorctl_core::time::Now;
-use sensorctl_core::view::Liveness;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::time::Now;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

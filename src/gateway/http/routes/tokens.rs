@@ -6,9 +6,6 @@ use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use serde_json::Value;
 
-use crate::api::kinds::TokenRight;
-use crate::api::model::{MadeToken, TokenRow, Tokens, WantedToken};
-use crate::api::rfc3339;
 use crate::events::{token_name, token_role};
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
@@ -17,13 +14,16 @@ use crate::http::routes::commands::{parse, parse_region, run};
 use crate::http::routes::regions;
 use crate::http::state::Api;
 use crate::membership::new_regions::is_removed;
-use sensorctl_core::event::{Command, RefusedCommand};
-use sensorctl_core::id::{Hash, NodeId, RegionId};
-use sensorctl_core::params::UplinkKind;
-use sensorctl_core::roster::{Action, Grant, Line, Role, Roster, Setting};
-use sensorctl_core::time::Wall;
-use sensorctl_core::vec_map::VecSet;
+use sensorctl_api::kinds::TokenRight;
+use sensorctl_api::model::{MadeToken, TokenRow, Tokens, WantedToken};
+use sensorctl_api::rfc3339;
+use sensorctl_core::data::roster::{Action, Grant, Line, Role, Roster, Setting};
+use sensorctl_core::interface::event::{Command, RefusedCommand};
+use sensorctl_core::interface::params::UplinkKind;
 use sensorctl_runtime::access::{Kind, Token};
+use sensorctl_values::id::{Hash, NodeId, RegionId};
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecSet;
 
 /// Timeout for the disk write.
 const TIMEOUT: Duration = Duration::from_secs(10);

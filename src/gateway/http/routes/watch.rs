@@ -13,8 +13,6 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::api::endpoints;
-use crate::api::request::Raw;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
@@ -25,14 +23,16 @@ use crate::http::signature::{Operation, Responder};
 use crate::http::state::Api;
 use crate::membership::regions::Regions;
 use crate::status::readings::Candidates;
-use sensorctl_core::id::RegionId;
+use sensorctl_api::endpoints;
+use sensorctl_api::request::Raw;
+use sensorctl_core::data::system;
 use sensorctl_core::node::Node;
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::system;
-use sensorctl_core::time::{Now, Wall};
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::runner::{Change, Changes, Missed};
 use sensorctl_runtime::waiting::IdleTimer;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::time::{Now, Wall};
 
 /// After this long without an event, a comment shows watchers and proxies that the connection is alive.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(5);

@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tracing::warn;
 
-use sensorctl_core::fusion::diagnosis::{Levels, SensorModel};
-use sensorctl_core::id::Channel;
-use sensorctl_core::time::Mono;
+use sensorctl_fusion::diagnosis::{Levels, SensorModel};
 use sensorctl_runtime::{file, task};
+use sensorctl_values::id::Channel;
+use sensorctl_values::time::Mono;
 
 const FILE: &str = "diagnosis.json";
 /// Maximum bytes that a running gateway writes to the file per day.
@@ -95,9 +95,9 @@ fn read(path: &Path) -> io::Result<Saved> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::fusion::diagnosis::{Comparison, Diagnosis, Limits, Observation, Peers};
-    use sensorctl_core::time::Wall;
+    use sensorctl_fusion::diagnosis::{Comparison, Diagnosis, Limits, Observation, Peers};
     use sensorctl_runtime::clock::Clock;
+    use sensorctl_values::time::Wall;
 
     const HOUR: Duration = Duration::from_secs(3600);
 

@@ -4,19 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::membership::regions::Regions;
-use sensorctl_core::alarm::losses::Losses;
-use sensorctl_core::fusion::kind::Kind;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::fusion::partial::Sensor;
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::RegionId;
+use sensorctl_core::data::alarm::losses::Losses;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::state::entry::Entry;
 use sensorctl_core::node::Node;
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::reading::{Meaning, Reading};
-use sensorctl_core::series::is_jump;
-use sensorctl_core::state::entry::Entry;
-use sensorctl_core::time::{Now, Wall};
-use sensorctl_core::vec_map::VecSet;
+use sensorctl_fusion::kind::Kind;
+use sensorctl_fusion::params::Rules;
+use sensorctl_fusion::partial::Sensor;
+use sensorctl_series::is_jump;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::reading::{Meaning, Reading};
+use sensorctl_values::time::{Now, Wall};
+use sensorctl_values::vec_map::VecSet;
 
 /// A sensor's latest reading, and what the rules say of it.
 pub(super) struct Latest {

@@ -17,10 +17,10 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use sensorctl_core::fusion::estimate::Subject;
-use sensorctl_core::fusion::groups::GLOBAL;
-use sensorctl_core::id::RegionId;
+use sensorctl_fusion::estimate::Subject;
+use sensorctl_fusion::groups::GLOBAL;
 use sensorctl_runtime::{file, task};
+use sensorctl_values::id::RegionId;
 
 const FILE: &str = "mqtt-rooms.json";
 /// Bytes of all rooms' names, so that the choices fit into one message. For further rooms nothing is kept.

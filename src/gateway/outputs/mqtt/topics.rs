@@ -9,9 +9,7 @@ use std::sync::Arc;
 
 use serde_json::json;
 
-use crate::api::rfc3339;
 use crate::config::mqtt::topic_part;
-use crate::formats::announced::Announced;
 use crate::fusion::EstimateView;
 use crate::outputs::home_assistant::{Entity, Shows};
 use crate::outputs::mqtt::imported::Imported;
@@ -19,14 +17,16 @@ use crate::outputs::mqtt::latest::{Latest, Sensors};
 use crate::outputs::mqtt::layout::Layout;
 use crate::outputs::published::Publication;
 use crate::status::rooms::{is_automatic, rounded, size, worthy};
-use sensorctl_core::fusion::estimate::{Status, Subject};
-use sensorctl_core::fusion::kind::Kind;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::fusion::partial::Sensor;
-use sensorctl_core::fusion::units;
-use sensorctl_core::reading::{Meaning, Quality};
-use sensorctl_core::spelling::{encode, written};
-use sensorctl_core::vec_map::VecSet;
+use sensorctl_api::rfc3339;
+use sensorctl_formats::announced::Announced;
+use sensorctl_fusion::estimate::{Status, Subject};
+use sensorctl_fusion::kind::Kind;
+use sensorctl_fusion::params::Rules;
+use sensorctl_fusion::partial::Sensor;
+use sensorctl_fusion::units;
+use sensorctl_values::reading::{Meaning, Quality};
+use sensorctl_values::spelling::{encode, written};
+use sensorctl_values::vec_map::VecSet;
 
 /// What Home Assistant shows of one topic, and the topic's message.
 pub(super) type Topic = (Vec<Entity>, Publication);

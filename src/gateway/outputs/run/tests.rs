@@ -1,19 +1,18 @@
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::api::outputs::ResendRequest;
-use crate::api::outputs::{OutputState, OutputStatus};
 use crate::config::{NodeConfig, Overrides};
 use crate::gateway::Gateway;
 use crate::outputs::deliver::tests::Database;
 use crate::outputs::resend;
 use crate::status::problems::Problems;
-use sensorctl_core::delivery::channel;
-use sensorctl_core::event::{Ack, Command, Reply};
-use sensorctl_core::id::GroupId;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::time::Wall;
+use sensorctl_api::outputs::{OutputState, OutputStatus, ResendRequest};
+use sensorctl_core::interface::event::{Ack, Command, Reply};
+use sensorctl_core::services::delivery::channel;
 use sensorctl_runtime::task;
+use sensorctl_values::id::GroupId;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 /// A running output with the name `db`.
 struct Running {

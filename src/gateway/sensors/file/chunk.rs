@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::formats::Readings;
-use crate::formats::json::parse_line;
-use crate::formats::lines::Line;
 use crate::intake::append_channels_to_devices;
 use crate::sensors::feed::Feed;
-use sensorctl_core::id::Channel;
-use sensorctl_core::time::Wall;
+use sensorctl_formats::Readings;
+use sensorctl_formats::json::parse_line;
+use sensorctl_formats::lines::Line;
+use sensorctl_values::id::Channel;
+use sensorctl_values::time::Wall;
 
 /// A part of a file that was read at once. Rereading the same chunk gives its lines the same timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,7 +96,7 @@ impl Chunk {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::formats::lines::Lines;
+    use sensorctl_formats::lines::Lines;
 
     fn feed() -> Feed {
         Feed::new("log", "file", Default::default(), tokio::sync::mpsc::channel(1).0)

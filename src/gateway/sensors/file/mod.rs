@@ -21,9 +21,9 @@ use tokio::net::unix::pipe::Receiver;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 
 use crate::config::sources::FileSource;
-use crate::formats::json::is_whole;
-use crate::formats::lines::{LINE_BYTES_MAX, Lines};
 use crate::sensors::feed::Feed;
+use sensorctl_formats::json::is_whole;
+use sensorctl_formats::lines::{LINE_BYTES_MAX, Lines};
 
 use positions::Positions;
 use tail::Tail;

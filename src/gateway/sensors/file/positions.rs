@@ -20,9 +20,9 @@ use tracing::warn;
 use crate::file_times::{last_written, wall};
 use crate::sensors::file::chunk::Chunk;
 use crate::sensors::owners::Owners;
-use sensorctl_core::time::Wall;
 use sensorctl_runtime::file::replace;
 use sensorctl_runtime::runner::NodeHandle;
+use sensorctl_values::time::Wall;
 
 const FILE: &str = "positions";
 const PAGE_BYTES: usize = 4096;

@@ -12,16 +12,16 @@ use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
 use crate::file_times::wall;
-use crate::formats::json::is_whole;
-use crate::formats::lines::{LINE_BYTES_MAX, Line, Lines};
 use crate::sensors::feed::Feed;
 use crate::sensors::file::chunk::Chunk;
 use crate::sensors::file::positions::FilePosition;
 use crate::sensors::file::recorder::Recorder;
 use crate::sensors::file::rotated;
 use crate::sensors::file::rotated::ExistingFile;
-use sensorctl_core::time::Wall;
+use sensorctl_formats::json::is_whole;
+use sensorctl_formats::lines::{LINE_BYTES_MAX, Line, Lines};
 use sensorctl_runtime::task;
+use sensorctl_values::time::Wall;
 
 /// Bytes that are read at a time, so that a long file is never in memory whole.
 const CHUNK_BYTES: u64 = 4 * LINE_BYTES_MAX as u64;

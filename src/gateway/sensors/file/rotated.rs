@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use crate::sensors::file::positions::FilePosition;
-use sensorctl_core::id::Hash;
+use sensorctl_values::id::Hash;
 
 /// An existing file.
 #[derive(Clone, Debug)]

@@ -8,13 +8,13 @@ mod times;
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::formats::Readings;
 use crate::intake::Sensed;
 use crate::sensors::mocks::shown;
 use crate::sensors::owners::{Claims, Owners};
-use sensorctl_core::reading::Quality;
-use sensorctl_core::time::{Now, Wall};
+use sensorctl_formats::Readings;
 use sensorctl_runtime::clock::Clock;
+use sensorctl_values::reading::Quality;
+use sensorctl_values::time::{Now, Wall};
 
 const WAIT: &str = "(wait)";
 
@@ -349,7 +349,7 @@ async fn a_full_source_says_so_until_a_channel_has_been_silent_for_an_hour() {
 
 #[tokio::test]
 async fn a_profile_or_an_announcement_states_the_kind() {
-    use sensorctl_core::reading::SeriesKind::{Amount, Counter};
+    use sensorctl_values::reading::SeriesKind::{Amount, Counter};
 
     let mut reader = Reader::new();
     let config = r#"{"stat_t":"pv/sensor/day/state","unit_of_meas":"Wh","stat_cla":"total_increasing"}"#;
@@ -399,7 +399,7 @@ async fn a_list_of_another_length_gives_no_values_under_old_names_even_after_a_r
     let mut reader = Reader::new();
     *reader.feed.tracker() =
         Tracker::restore(serde_json::from_slice(&stored).unwrap(), Claims::default(), reader.feed.now());
-    let moved = crate::formats::names::beside(&"m/0".parse().unwrap(), "m/0[1]");
+    let moved = sensorctl_formats::names::beside(&"m/0".parse().unwrap(), "m/0[1]");
     reader
         .expect(&[
             ("m", "[2]", &format!("{moved} 2, m/0 bad, m/1 bad")),

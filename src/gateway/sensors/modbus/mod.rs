@@ -9,14 +9,14 @@ use tokio::time::{MissedTickBehavior, sleep};
 
 use crate::config::sources::modbus::{self, ModbusSource, Register};
 use crate::connect::modbus::{Device, Endpoint, ReadError, Timing};
-use crate::formats::description::{Description, Identity, bad};
-use crate::formats::registers::Table;
-use crate::formats::{Readings, registers};
 use crate::sensors::feed::{Feed, InternalError};
-use sensorctl_core::id::Channel;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::time::Wall;
+use sensorctl_formats::description::{Description, Identity, bad};
+use sensorctl_formats::registers::Table;
+use sensorctl_formats::{Readings, registers};
 use sensorctl_runtime::backoff::Backoff;
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 use plan::{Answer, Plan, ReadRange};
 use sunspec::{Models, SunspecError};

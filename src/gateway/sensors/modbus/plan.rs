@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use crate::connect::modbus::{Device, ReadError};
-use crate::formats::registers::Table;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_formats::registers::Table;
+use sensorctl_values::vec_map::VecMap;
 
 /// Maximum gap of unwanted registers that is read to save a request.
 const GAP_MAX: usize = 16;

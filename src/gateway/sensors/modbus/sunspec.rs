@@ -4,13 +4,12 @@
 //! A model is read at once if it fits a request, so that values and their scale factors belong together.
 
 use crate::connect::modbus::{Device, ReadError, Refusal};
-use crate::formats::Readings;
-use crate::formats::description::Identity;
-use crate::formats::names::channel_of;
-use crate::formats::profile::{Profiles, Transport};
-use crate::formats::registers::Table;
-use crate::formats::sunspec;
 use crate::sensors::feed::Feed;
+use sensorctl_formats::description::Identity;
+use sensorctl_formats::names::channel_of;
+use sensorctl_formats::profile::{Profiles, Transport};
+use sensorctl_formats::registers::Table;
+use sensorctl_formats::{Readings, sunspec};
 
 /// Possible addresses of the `SunS` marker.
 const BASES: [u16; 3] = [40_000, 0, 50_000];

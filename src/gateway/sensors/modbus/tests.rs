@@ -40,7 +40,7 @@ fn settings(port: u16, unit: u8, read: &str) -> ModbusSource {
 async fn first_words(sources: Vec<ModbusSource>, channels: &[&str]) -> Vec<String> {
     let (out, mut sensed) = mpsc::channel::<Sensed>(16);
     let sources: Vec<SourceConfig> = sources.into_iter().map(SourceConfig::Modbus).collect();
-    let node = sensorctl_core::id::NodeId::new("gw-1").unwrap();
+    let node = sensorctl_values::id::NodeId::new("gw-1").unwrap();
     let _running = crate::sensors::start(&sources, &node, Clock::default(), &out);
     let mut words = vec![None; channels.len()];
     let all = async {

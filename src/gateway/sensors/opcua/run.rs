@@ -8,13 +8,13 @@ use tokio::time::{Instant, MissedTickBehavior, sleep};
 use crate::config::sources::opcua;
 use crate::config::sources::opcua::{OpcuaSource, Variable};
 use crate::connect::opcua::{DataChange, Link, MonitoredItem, PUBLISHED_EVERY};
-use crate::formats::Readings;
-use crate::formats::description::{Identity, bad};
 use crate::sensors::feed::Feed;
-use sensorctl_core::id::Channel;
-use sensorctl_core::reading::{Quality, Reading};
-use sensorctl_core::time::Wall;
+use sensorctl_formats::Readings;
+use sensorctl_formats::description::{Identity, bad};
 use sensorctl_runtime::backoff::Backoff;
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::time::Wall;
 
 /// Initial and maximum reconnect delay.
 const RETRY_MIN: Duration = Duration::from_secs(1);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::text;
-use sensorctl_core::time::Wall;
+use sensorctl_api::text;
+use sensorctl_values::time::Wall;
 
 /// A clock is behind after this many messages with a steady lag, over at least this time.
 const MESSAGES_MIN: u32 = 3;

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use super::device_clock::{Lag, Message, OutdatedMessages, is_steady, rounded};
 use super::{TrackedSensor, Tracker};
-use crate::formats::Readings;
-use sensorctl_core::id::Channel;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::time::Wall;
+use sensorctl_formats::Readings;
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 /// The `ttl` of a channel, given the interval that its readings state.
 pub(in crate::sensors) type Ttl<'a> = &'a dyn Fn(&Channel, Option<u32>) -> Duration;

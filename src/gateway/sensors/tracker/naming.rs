@@ -11,9 +11,9 @@
 //! | that channel, too, is of a position in a list that has changed | the list's shape |
 
 use super::{Tracker, is_within};
-use crate::formats::names::beside;
-use crate::formats::payload::{Decoded, Measured};
-use sensorctl_core::id::Channel;
+use sensorctl_formats::names::beside;
+use sensorctl_formats::payload::{Decoded, Measured};
+use sensorctl_values::id::Channel;
 
 impl Tracker {
     /// Whether a named entry of a list has channels.

@@ -9,16 +9,16 @@ use serde::{Deserialize, Serialize};
 
 use super::device_clock::Lag;
 use super::{LOCAL, TEMPERATURE, is_within};
-use crate::formats::description::bad;
-use crate::formats::payload::{Decoded, Measured};
 use crate::sensors::cache_state::CacheState;
 use crate::sensors::held::Held;
 use crate::sensors::succession::Succession;
 use crate::sensors::timestamps::Timestamps;
-use sensorctl_core::alarm::RETRY_MAX;
-use sensorctl_core::id::Channel;
-use sensorctl_core::reading::{Meaning, Reading};
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::alarm::RETRY_MAX;
+use sensorctl_formats::description::bad;
+use sensorctl_formats::payload::{Decoded, Measured};
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::{Meaning, Reading};
+use sensorctl_values::time::Wall;
 
 /// The sensor behind one channel. Sources whose devices name their channels store it across restarts.
 #[derive(Default, Serialize, Deserialize)]

@@ -1,9 +1,9 @@
 //! What the channels of a source say about the series of Telegraf. `sensors::telegraf` decides by it.
 
 use super::{TrackedSensor, Tracker, is_within};
-use crate::formats::payload::telegraf::untagged_series;
-use crate::formats::profile::Origin;
 use crate::sensors::succession::Succession;
+use sensorctl_formats::payload::telegraf::untagged_series;
+use sensorctl_formats::profile::Origin;
 
 impl Tracker {
     /// Whether any series of a topic has channels.

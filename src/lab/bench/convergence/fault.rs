@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::bench::convergence::setting::{Fault, Setting, Transport, Victim};
 use sensorctl_cli::error::CliError;
-use sensorctl_core::rng::Rng;
 use sensorctl_sim::crowd::{Aftermath, HUB, ScaleSim};
+use sensorctl_values::rng::Rng;
 
 /// The result of `--fault`. Each figure is that of its worst repetition.
 #[derive(Clone, Debug, Serialize, Deserialize)]

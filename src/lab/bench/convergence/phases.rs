@@ -6,7 +6,7 @@ use indicatif::ProgressBar;
 
 use crate::bench::convergence::setting::{Setting, Transport};
 use sensorctl_cli::print::output::duration_ms;
-use sensorctl_core::params::CROWD;
+use sensorctl_core::interface::params::CROWD;
 use sensorctl_sim::crowd::WRITING_AFTER_FAULT_US;
 
 /// A simulation of more gateways than this, or a fleet of more regions, is sampled, unless `--full` is given. Joining

@@ -16,7 +16,7 @@ use crate::bench::pool::plan::{Hosting, PoolPlan, Schedule, Traffic};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::open_files;
 use sensorctl_cli::print::output::print_note;
-use sensorctl_core::params::ConsensusParams;
+use sensorctl_core::interface::params::ConsensusParams;
 use sensorctl_runtime::clock::machine_micros;
 
 /// Time to send a command to all workers before its first write is due.

@@ -7,9 +7,9 @@ use crate::bench::convergence::result::{Report, Run};
 use crate::bench::convergence::table;
 use crate::report::html::Page;
 use crate::verdict::Verdict;
+use sensorctl_api::text::counted;
 use sensorctl_cli::print::output::text;
-use sensorctl_core::vec_map::VecSet;
-use sensorctl_gateway::text::counted;
+use sensorctl_values::vec_map::VecSet;
 
 const METHOD: &str = "Readings were due at fixed times whether or not earlier ones had arrived, and times count from \
     then: a stall is charged to all readings that it delayed. A reading has reached a gateway once that holds it, or a \

@@ -14,8 +14,8 @@ use crate::figure;
 use crate::figure::{Figure, count, measured, memory, micros, number, time};
 use crate::host::Host;
 use crate::stats::{Percentiles, integer_median, median};
+use sensorctl_api::test_entries::TargetState;
 use sensorctl_cli::print::output::NONE;
-use sensorctl_gateway::api::test_entries::TargetState;
 use sensorctl_sim::crowd::Crossings;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -12,7 +12,7 @@ use crate::figure;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, NONE, duration_ms, duration_us, number, or_dash, text, wide};
-use sensorctl_core::params::crowd_factor;
+use sensorctl_core::interface::params::crowd_factor;
 
 /// Columns of the terminal that table, chart and notes fit into.
 pub(super) const WIDTH: usize = 100;

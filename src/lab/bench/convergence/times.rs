@@ -10,7 +10,7 @@ use crate::bench::pool::orders::ArrivalLog;
 use crate::bench::pool::plan::Schedule;
 use crate::stats::{first_arrival, histogram, record};
 use sensorctl_cli::error::CliError;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_values::vec_map::VecMap;
 
 /// Times in µs of one repetition.
 #[derive(Clone)]

@@ -19,11 +19,11 @@ use crate::bench::world::START_INTERVAL_US;
 use crate::host::resident_kib;
 use crate::stats::{record, whole_us};
 use sensorctl_cli::error::CliError;
-use sensorctl_core::params::GossipParams;
-use sensorctl_core::rng::Rng;
+use sensorctl_core::interface::params::GossipParams;
 use sensorctl_sim::crowd::{DISK_US, Failure, HUB, Links, Places, Plan, ScaleSim, Sites};
 use sensorctl_sim::flood;
 use sensorctl_sim::flood::Flood;
+use sensorctl_values::rng::Rng;
 
 /// Virtual time within which all gateways must have joined and converged.
 const CONVERGE_TIMEOUT_US: u64 = 300_000_000;

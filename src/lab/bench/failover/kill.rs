@@ -6,8 +6,8 @@ use crate::bench::failover::trial::{Failover, Trial, Victim};
 use crate::bench::pool::plan;
 use crate::bench::world::{Cluster, Fault};
 use sensorctl_cli::error::CliError;
-use sensorctl_core::rng::Rng;
 use sensorctl_sim::crowd::Plan;
+use sensorctl_values::rng::Rng;
 
 /// Maximum random delay from a healthy cluster to the kill, so that kills fall anywhere between two heartbeats.
 const REAL_QUIET_MS: usize = 1000;

@@ -1,6 +1,6 @@
 //! Baseline estimators, given the same inputs as fusion.
 
-use sensorctl_core::fusion::robust;
+use sensorctl_fusion::robust;
 
 /// The estimates of the baselines, in the sensors' unit.
 #[derive(Clone, Copy, Debug)]

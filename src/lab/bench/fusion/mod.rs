@@ -27,10 +27,10 @@ use crate::verdict::Verdict;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, number, or_dash, text, wide};
-use sensorctl_core::fusion::estimate::{Estimate, Status, Subject, estimate};
-use sensorctl_core::fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Terms};
-use sensorctl_core::id::{Channel, NodeId, RegionId};
-use sensorctl_core::time::Wall;
+use sensorctl_fusion::estimate::{Estimate, Status, Subject, estimate};
+use sensorctl_fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Terms};
+use sensorctl_values::id::{Channel, NodeId, RegionId};
+use sensorctl_values::time::Wall;
 
 #[derive(Args)]
 pub(super) struct FusionArgs {
@@ -175,7 +175,7 @@ pub(super) fn run(driver: &Driver<'_>, args: FusionArgs) -> Result<(), CliError>
         sensors: args.sensors,
         windows: args.windows,
         seed: args.seed,
-        tolerates: sensorctl_core::fusion::interval::faults_tolerated(u64::from(args.sensors)),
+        tolerates: sensorctl_fusion::interval::faults_tolerated(u64::from(args.sensors)),
         synthetic,
         detection,
         recorded,
@@ -283,7 +283,7 @@ impl Tally {
     fn add(&mut self, window: &Window<'_>, terms: &Terms) {
         let fused = fuse(window.all, terms, window.at);
         let (Some(value), Some(sigma), Some(interval)) = (fused.value, fused.sigma, fused.interval) else { return };
-        let marzullo = Terms { method: sensorctl_core::fusion::interval::Method::Marzullo, ..*terms };
+        let marzullo = Terms { method: sensorctl_fusion::interval::Method::Marzullo, ..*terms };
         let smallest = fuse(window.all, &marzullo, window.at).interval;
         let measurements: Vec<(f64, f64)> =
             window.all.iter().filter_map(|m| Some((m.value?, width(m, terms, window.at)))).collect();

@@ -5,7 +5,7 @@ use crate::report::axis::{Axis, percent, trim};
 use crate::report::html::{Chart, Page};
 use crate::report::svg;
 use crate::report::svg::Line;
-use sensorctl_core::fusion::interval::faults_tolerated;
+use sensorctl_fusion::interval::faults_tolerated;
 
 /// A line of a chart: its name, and the function that takes its value from a point.
 type Series = (&'static str, fn(&Point) -> f64);

@@ -11,10 +11,10 @@ use crate::bench::fusion::site::{BEGINS, Injected, Plan, Site, WINDOW_MS};
 use crate::bench::fusion::{fuse, member, percent};
 use crate::stats::median;
 use sensorctl_cli::print::output::{Column, number, text};
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::fusion::partial::Member;
-use sensorctl_core::rng::Rng;
-use sensorctl_core::time::Wall;
+use sensorctl_fusion::params::Rules;
+use sensorctl_fusion::partial::Member;
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::Wall;
 
 /// Approximate number of nodes per part.
 const NODES: usize = 17;

@@ -12,16 +12,16 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use crate::bench::fusion::baselines::mean as average;
-use sensorctl_core::fusion::calibration::fit::{Table, fit};
-use sensorctl_core::fusion::diagnosis::{Diagnosis, Levels, Limits, Observation};
-use sensorctl_core::fusion::estimate::{Estimate, OUTLIER, Status};
-use sensorctl_core::fusion::groups::Groups;
-use sensorctl_core::fusion::params::{Edition, FusionParams, GroupRule, Rules, SensorRule};
-use sensorctl_core::fusion::partial::Sensor;
-use sensorctl_core::id::{Channel, NodeId, RegionId};
-use sensorctl_core::reading::{Quality, Reading};
-use sensorctl_core::state::entry::Key;
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_fusion::calibration::fit::{Table, fit};
+use sensorctl_fusion::diagnosis::{Diagnosis, Levels, Limits, Observation};
+use sensorctl_fusion::estimate::{Estimate, OUTLIER, Status};
+use sensorctl_fusion::groups::Groups;
+use sensorctl_fusion::params::{Edition, FusionParams, GroupRule, Rules, SensorRule};
+use sensorctl_fusion::partial::Sensor;
+use sensorctl_values::id::{Channel, NodeId, RegionId};
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::time::Wall;
 
 /// Name, rows per hour, data sheet sigma, and the size of an injected fault.
 const TABLES: [(&str, usize, f64, f64); 11] = [

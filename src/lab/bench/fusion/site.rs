@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
-use sensorctl_core::fusion::diagnosis::{Diagnosis, Fault, Limits, Observation, Peers};
-use sensorctl_core::rng::Rng;
-use sensorctl_core::time::Wall;
+use sensorctl_fusion::diagnosis::{Diagnosis, Limits, Observation, Peers};
+use sensorctl_values::reading::fault::Fault;
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::Wall;
 
 /// Length of a window.
 pub(super) const WINDOW_MS: u64 = 300_000;

@@ -1,15 +1,16 @@
 //! Measures with simulated sensors and faults. Their true value is known.
 
 use crate::bench::fusion::{Detection, Point, Tally, Window, member};
-use sensorctl_core::fusion::diagnosis::{Diagnosis, Fault, Limits, Observation, Peers};
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::fusion::partial::Member;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::rng::Rng;
-use sensorctl_core::time::Wall;
+use sensorctl_fusion::diagnosis::{Diagnosis, Limits, Observation, Peers};
+use sensorctl_fusion::params::Rules;
+use sensorctl_fusion::partial::Member;
 use sensorctl_gateway::config::Span;
 use sensorctl_gateway::config::sources::SimulatedSource;
 use sensorctl_gateway::sensors::Simulated;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::reading::fault::Fault;
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::Wall;
 
 /// Standard uncertainty of every simulated sensor.
 const SIGMA: f64 = 0.1;
@@ -179,7 +180,7 @@ fn watch(sensors: usize, kind: Kind, fault: Fault, seed: u64) -> (Option<(f64, b
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::fusion::interval::faults_tolerated;
+    use sensorctl_fusion::interval::faults_tolerated;
 
     /// Up to a third of the sensors may be faulty. With more, fusion must say that the sensors contradict each other.
     #[test]

@@ -13,10 +13,10 @@ use crate::bench::pool::plan::node_id;
 use crate::host::resident_kib;
 use crate::pace;
 use sensorctl_cli::error::CliError;
-use sensorctl_core::id::Channel;
-use sensorctl_core::state::entry::{Entry, Key};
+use sensorctl_core::data::state::entry::{Entry, Key};
 use sensorctl_runtime::clock::machine_micros;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
+use sensorctl_values::id::Channel;
 
 /// Time between two checks whether everything has arrived. No result depends on it.
 const ARRIVAL_POLL: Duration = Duration::from_millis(2);

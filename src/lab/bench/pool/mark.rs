@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::bench::pool::plan;
-use sensorctl_core::id::GroupId;
-use sensorctl_core::message::relay::Carried;
-use sensorctl_core::message::{AgreementMessage, Message, RelayMessage};
-use sensorctl_core::notice::Notice;
-use sensorctl_core::state::entry::{Entry, Key};
-use sensorctl_core::system;
-use sensorctl_core::system::SystemValue;
-use sensorctl_core::view::Activity;
+use sensorctl_core::data::state::entry::{Entry, Key};
+use sensorctl_core::data::system;
+use sensorctl_core::data::system::SystemValue;
+use sensorctl_core::interface::message::relay::Carried;
+use sensorctl_core::interface::message::{AgreementMessage, Message, RelayMessage};
+use sensorctl_core::interface::notice::Notice;
+use sensorctl_core::interface::view::Activity;
+use sensorctl_values::id::GroupId;
 
 /// Name of the top in marks. A region has its own name.
 pub(crate) const TOP: &str = "top";

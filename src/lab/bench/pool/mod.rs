@@ -28,11 +28,11 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use sensorctl_cli::error::CliError;
-use sensorctl_core::roster;
-use sensorctl_core::roster::{Change, Grant, Line};
-use sensorctl_core::time::Wall;
-use sensorctl_core::vec_map::VecMap;
+use sensorctl_core::data::roster;
+use sensorctl_core::data::roster::{Change, Grant, Line};
 use sensorctl_runtime::task;
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecMap;
 
 use mark::Marked;
 use orders::{Bind, Bound, Command, Join, WorkerMessage};

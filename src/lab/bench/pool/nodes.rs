@@ -8,16 +8,16 @@ use crate::bench::pool::orders::HotKeyState;
 use crate::bench::pool::plan::{CHANNEL, Traffic, index_of};
 use crate::pace;
 use sensorctl_cli::error::CliError;
-use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_core::message::Message;
-use sensorctl_core::reading::{NOTE_BYTES_MAX, Reading};
-use sensorctl_core::state::entry::{Entry, Key};
-use sensorctl_core::system;
-use sensorctl_core::time::Wall;
-use sensorctl_core::vec_map::{VecMap, VecSet};
-use sensorctl_core::view::Activity;
+use sensorctl_core::data::state::entry::{Entry, Key};
+use sensorctl_core::data::system;
+use sensorctl_core::interface::message::Message;
+use sensorctl_core::interface::view::Activity;
 use sensorctl_runtime::clock::machine_micros;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
+use sensorctl_values::id::{Channel, NodeId};
+use sensorctl_values::reading::{NOTE_BYTES_MAX, Reading};
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 /// Prefix of the channels that a flood writes.
 const FLOODED: &str = "flood/";

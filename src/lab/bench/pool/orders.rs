@@ -8,8 +8,8 @@ use serde_json::value::RawValue;
 
 use crate::bench::pool::mark::Marked;
 use crate::bench::pool::plan::{NodePlan, PoolPlan, Schedule, Traffic};
-use sensorctl_core::id::Hash;
-use sensorctl_core::roster::Change;
+use sensorctl_core::data::roster::Change;
+use sensorctl_values::id::Hash;
 
 /// How long a flood may take to reach all gateways.
 pub(crate) const FLOOD_TIMEOUT: Duration = Duration::from_secs(60);

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::bench::pool::spreading::Spreading;
-use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::params::CROWD;
-use sensorctl_core::rng::Rng;
+use sensorctl_core::interface::params::CROWD;
+use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::rng::Rng;
 
 /// The channel whose updates are measured.
 pub(crate) const CHANNEL: &str = "bench";

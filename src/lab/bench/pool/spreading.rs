@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use sensorctl_core::params::GossipParams;
+use sensorctl_core::interface::params::GossipParams;
 
 /// Time within which push brings a reading to all gateways, also on an overloaded machine.
 const PUSH_TIMEOUT: Duration = Duration::from_secs(20);

@@ -24,13 +24,10 @@ use crate::bench::pool::starting::{STALLED_AFTER, Starting, stalled};
 use crate::host::resident_kib;
 use crate::pace;
 use sensorctl_cli::error::CliError;
-use sensorctl_core::id::{ChainId, Channel};
+use sensorctl_core::data::roster::Roster;
+use sensorctl_core::interface::params::{LivenessParams, Params};
+use sensorctl_core::interface::view::Liveness;
 use sensorctl_core::node::Node;
-use sensorctl_core::params::{LivenessParams, Params};
-use sensorctl_core::reading::Reading;
-use sensorctl_core::roster::Roster;
-use sensorctl_core::vec_map::VecMap;
-use sensorctl_core::view::Liveness;
 use sensorctl_gateway::machine::process;
 use sensorctl_runtime::access::{Identity, Keyring};
 use sensorctl_runtime::clock::{Clock, machine_micros};
@@ -39,6 +36,9 @@ use sensorctl_runtime::runner::{NodeHandle, Start};
 use sensorctl_runtime::storage::{Depth, Storage};
 use sensorctl_runtime::transport::{Listener, MemoryNet};
 use sensorctl_runtime::{entropy, history, runner, task};
+use sensorctl_values::id::{ChainId, Channel};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::vec_map::VecMap;
 
 /// Time between two checks whether everything has arrived. No latency depends on it.
 const ARRIVAL_POLL: Duration = Duration::from_millis(5);

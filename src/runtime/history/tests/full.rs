@@ -1,7 +1,7 @@
 //! A full history comes to rest, and names the deletions that are a loss.
 
 use super::*;
-use sensorctl_core::fusion::params::{FusionParams, Rules, SensorRule};
+use sensorctl_fusion::params::{FusionParams, Rules, SensorRule};
 
 const SIZE_MAX: u64 = 400_000;
 const ALL_TIMES: std::ops::Range<Wall> = Wall::from_millis(0)..Wall::from_millis(u64::MAX);
@@ -131,7 +131,10 @@ fn readings_that_were_deleted_before_their_rollup_are_named_until_it_comes() {
     keep_block(&history, &Block { payload: None, ..block(&other, 1, 5, &samples) });
     assert_eq!(history.unsummarized(ALL_TIMES)[&other.node].start, Wall::from_millis(5 * HOUR));
     assert!(history.unsummarized(Wall::from_millis(6 * HOUR)..ALL_TIMES.end).is_empty());
-    let rows = samples.iter().map(|(source, all)| (source.clone(), series::rows(all, series::Span::Minute))).collect();
+    let rows = samples
+        .iter()
+        .map(|(source, all)| (source.clone(), sensorctl_series::rows(all, sensorctl_series::Span::Minute)))
+        .collect();
     keep_block(&history, &next(&other, 2, hours(Kind::Minute, 5, 6).seal(&rows)));
     assert!(history.unsummarized(ALL_TIMES).is_empty());
 }

@@ -1,7 +1,7 @@
 //! Rollups count each reading once after pruning, and none that was struck out.
 
 use super::*;
-use sensorctl_core::fusion::params::{FusionParams, Rules, SensorRule};
+use sensorctl_fusion::params::{FusionParams, Rules, SensorRule};
 
 /// The hour of the readings under test.
 const AT: u64 = 30;
@@ -184,7 +184,7 @@ fn a_strike_that_is_pruned_before_its_readings_still_counts() {
 fn retained_readings_count_although_a_stored_row_has_only_part_of_their_minute() {
     let history = Gateway::new(1).history;
     let (source, samples) = readings().pop_first().unwrap();
-    let rows = series::rows(&samples[..3], series::Span::Minute);
+    let rows = sensorctl_series::rows(&samples[..3], sensorctl_series::Span::Minute);
     assert!(!history.summarizes(&source, &rows, &samples[..6]));
     let keep = Some("100y".to_owned().try_into().unwrap());
     let sensors = vec![SensorRule { sensors: "**".into(), keep, ..SensorRule::default() }];

@@ -4,7 +4,7 @@ use std::fs;
 use std::ops::Range;
 
 use super::*;
-use sensorctl_core::rng::Rng;
+use sensorctl_values::rng::Rng;
 
 const FILES: [&str; 2] = ["store.redb", "store.redb.journal"];
 const STORE: usize = 0;

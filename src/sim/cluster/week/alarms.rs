@@ -8,7 +8,7 @@ use super::{CHECK_INTERVAL, CLOCK_ERROR_MAX, MINUTE, SECOND, SETTLED_AFTER};
 use crate::clock::truth;
 use crate::cluster::state::Cluster;
 use crate::oracles::OracleResult;
-use sensorctl_core::alarm::about::{About, Cause};
+use sensorctl_core::data::alarm::about::{About, Cause};
 
 /// An excursion of this length must be notified: twice the rule's delay, and an election.
 const EXCURSION_MIN: u64 = 60 * MINUTE;

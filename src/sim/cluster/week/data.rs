@@ -8,14 +8,13 @@ use crate::cluster::inject::pairs;
 use crate::cluster::state::Cluster;
 use crate::oracles::OracleResult;
 use crate::oracles::history::Times;
-use sensorctl_core::coverage::{Coverage, Inquiry, Source, sources};
+use sensorctl_core::data::roster::Role;
 use sensorctl_core::history::History;
-use sensorctl_core::id::{GroupId, Index, LinkId};
-use sensorctl_core::message::Message;
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::roster::Role;
-use sensorctl_core::series;
-use sensorctl_core::time::Wall;
+use sensorctl_core::interface::message::Message;
+use sensorctl_core::services::coverage::{Coverage, Inquiry, Source, sources};
+use sensorctl_values::id::{GroupId, Index, LinkId};
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::time::Wall;
 
 /// Time between history queries. It is long, since each query reads whole histories.
 const QUERY_INTERVAL: u64 = 3 * HOUR;
@@ -176,7 +175,7 @@ impl Cluster {
 
     /// Whether a reading may be in two chains: its gateway was killed before it had sealed it, so a replica may have
     /// adopted it.
-    pub(in crate::cluster) fn may_be_adopted(&self, reading: &(series::Source, Wall)) -> bool {
+    pub(in crate::cluster) fn may_be_adopted(&self, reading: &(sensorctl_series::Source, Wall)) -> bool {
         let killed = self.week.killed.get(&self.by_name[&reading.0.0]).into_iter().flatten();
         let given = self.oracles.history.given_at(reading);
         killed.into_iter().any(|at| (given..given + SEALED_WITHIN).contains(at))

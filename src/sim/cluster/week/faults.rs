@@ -6,8 +6,8 @@ use crate::cluster::inject::pairs;
 use crate::cluster::state::{Cluster, Undo};
 use crate::fault::Fault;
 use crate::queue::SimEvent;
-use sensorctl_core::event::{Command, Event};
-use sensorctl_core::rng::Rng;
+use sensorctl_core::interface::event::{Command, Event};
+use sensorctl_values::rng::Rng;
 
 const OUTAGE_MIN: u64 = 5 * SECOND;
 const OUTAGE_MAX: u64 = 72 * HOUR;

@@ -7,11 +7,11 @@ use crate::clock::truth;
 use crate::cluster::records::{Alternating, ProbeRun};
 use crate::cluster::state::{Cluster, exponential};
 use crate::oracles::alarm_truth::Measurement;
-use sensorctl_core::event::{Ack, Command};
-use sensorctl_core::id::Channel;
+use sensorctl_core::interface::event::{Ack, Command};
 use sensorctl_core::node::Node;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::rng::Rng;
+use sensorctl_values::id::Channel;
+use sensorctl_values::reading::Reading;
+use sensorctl_values::rng::Rng;
 
 /// Each gateway has a sensor that is too warm at times.
 pub(super) const SENSOR: &str = "temp";

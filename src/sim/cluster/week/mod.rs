@@ -25,11 +25,11 @@ use crate::cluster::state::{Cluster, Phase};
 use crate::oracles::inbox::Inbox;
 use crate::queue::SimEvent;
 use crate::scenario::WEEK_ROUND_US;
-use sensorctl_core::fusion::params::{FusionParams, Rules};
-use sensorctl_core::id::NodeId;
-use sensorctl_core::params::{HistoryParams, Params, UplinkKind};
-use sensorctl_core::roster::{Line, Setting};
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::roster::{Line, Setting};
+use sensorctl_core::interface::params::{HistoryParams, Params, UplinkKind};
+use sensorctl_fusion::params::{FusionParams, Rules};
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Wall;
 
 use receivers::RECEIVERS;
 

@@ -10,9 +10,9 @@ use crate::clock::truth;
 use crate::cluster::state::Cluster;
 use crate::oracles::OracleResult;
 use crate::oracles::alarm_truth::Absence;
-use sensorctl_core::alarm::about::Cause;
-use sensorctl_core::alarm::state::{Alarm, Ending, State};
-use sensorctl_core::id::RegionId;
+use sensorctl_core::data::alarm::about::Cause;
+use sensorctl_core::data::alarm::state::{Alarm, Ending, State};
+use sensorctl_values::id::RegionId;
 
 impl Cluster {
     /// Puts an alarm of `region` into the inbox of the receiver `to`, and checks that it was right to send it.

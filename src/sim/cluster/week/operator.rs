@@ -8,9 +8,9 @@ use crate::clock::truth;
 use crate::cluster::records::RequestedSilence;
 use crate::cluster::state::{Cluster, Undo};
 use crate::queue::SimEvent;
-use sensorctl_core::alarm::silence::Silence;
-use sensorctl_core::event::Command;
-use sensorctl_core::ledger::rules::{ALARM, RuleSet, Table};
+use sensorctl_core::data::alarm::silence::Silence;
+use sensorctl_core::data::ledger::rules::{ALARM, RuleSet, Table};
+use sensorctl_core::interface::event::Command;
 
 /// The chance of each action at each check.
 const CHANCE: f64 = 0.01;

@@ -9,10 +9,10 @@ use crate::clock::truth;
 use crate::cluster::state::Cluster;
 use crate::oracles::inbox::Inbox;
 use crate::queue::SimEvent;
-use sensorctl_core::alarm::about::About;
-use sensorctl_core::alarm::notification::Notification;
-use sensorctl_core::alarm::state::Alarm;
-use sensorctl_core::event::{Command, Event};
+use sensorctl_core::data::alarm::about::About;
+use sensorctl_core::data::alarm::notification::Notification;
+use sensorctl_core::data::alarm::state::Alarm;
+use sensorctl_core::interface::event::{Command, Event};
 
 const OFFICE_HOURS: Range<u64> = 8 * HOUR..18 * HOUR;
 /// Each receiver, and the gateways of the hub that send to it. The only gateway of a hub sends to all.

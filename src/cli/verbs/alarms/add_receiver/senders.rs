@@ -9,8 +9,8 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::verbs::alarms::add_receiver::Receiver;
 use crate::verbs::gateway_file::{API_TIMEOUT, file_here, find_gateway};
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::NodeStatus;
+use sensorctl_api::endpoints;
+use sensorctl_api::model::NodeStatus;
 
 pub(super) const SENDERS_WANTED: usize = 2;
 /// A further gateway that takes longer to answer is passed over.

@@ -7,14 +7,13 @@ use serde_json::{Value, json};
 
 use crate::client::home::LocalCluster;
 use crate::error::CliError;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::time::Wall;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::rfc3339;
+use sensorctl_api::{endpoints, rfc3339};
 use sensorctl_gateway::config::sources::SimulatedSource;
 use sensorctl_gateway::config::{ClusterConfig, SourceConfig, Span};
 use sensorctl_gateway::sensors::Simulated;
 use sensorctl_runtime::clock::Clock;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Wall;
 
 /// Length of the simulated history, in minutes. Each minute has one reading of each sensor.
 const MINUTES: u64 = 24 * 60;

@@ -3,24 +3,25 @@
 use std::time::Duration;
 
 use crate::client::home::{LocalCluster, write_json};
-use crate::error::{CliError, Kind, chain};
+use crate::error::{CliError, Kind};
 use crate::local::partition;
 use crate::local::process::process_ref;
 use crate::open_files;
 use crate::print::output::print_notes;
 use crate::print::progress::{Progress, bar};
 use crate::verbs::cluster::start::{show, wait};
-use sensorctl_core::id::RegionId;
-use sensorctl_core::params::CROWD;
-use sensorctl_core::vec_map::VecMap;
-use sensorctl_core::view::{Liveness, View};
-use sensorctl_gateway::api::model::Status;
+use sensorctl_api::model::Status;
+use sensorctl_api::text::chain;
+use sensorctl_core::interface::params::CROWD;
+use sensorctl_core::interface::view::{Liveness, View};
 use sensorctl_gateway::config::{ClusterConfig, NodeConfig, Overrides};
 use sensorctl_gateway::gateway::{Gateway, SharedProcess};
 use sensorctl_runtime::storage::Depth;
 use sensorctl_runtime::telemetry;
 use sensorctl_runtime::telemetry::LogFormat;
 use sensorctl_runtime::transport::{self, MemoryNet};
+use sensorctl_values::id::RegionId;
+use sensorctl_values::vec_map::VecMap;
 
 /// Open files of a gateway with in-memory links: its store, two listeners, and clients.
 const FILES_PER_GATEWAY: u64 = 8;

@@ -22,7 +22,7 @@ use crate::print::output::print_note;
 use crate::signals::terminated;
 use crate::values;
 use crate::verbs::cluster::start::prepare::Prepared;
-use sensorctl_gateway::api::model::Status;
+use sensorctl_api::model::Status;
 
 #[derive(Args)]
 pub(crate) struct StartArgs {

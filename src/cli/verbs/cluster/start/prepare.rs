@@ -11,7 +11,7 @@ use crate::local::process::Processes;
 use crate::local::{keys, member};
 use crate::print::output::print_note;
 use crate::verbs::cluster::start::{StartArgs, capacity, choose, demo, ports};
-use sensorctl_gateway::api::endpoints;
+use sensorctl_api::endpoints;
 use sensorctl_gateway::config::cluster::BASE_PORT;
 use sensorctl_gateway::config::{ClusterConfig, NodeConfig, Overrides, SourceConfig};
 use sensorctl_runtime::access::seed;

@@ -12,8 +12,8 @@ use crate::local::{partition, process};
 use crate::print::output::print_note;
 use crate::signals::terminated;
 use crate::verbs::cluster::start::{show, wait};
-use sensorctl_gateway::api::model::Status;
-use sensorctl_gateway::text::counted;
+use sensorctl_api::model::Status;
+use sensorctl_api::text::counted;
 
 /// How long killed processes may take to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,9 +11,9 @@ use crate::print::progress::Progress;
 use crate::print::wrap;
 use crate::signals::terminated;
 use crate::verbs::status;
-use sensorctl_gateway::api::kinds::ClusterMode;
-use sensorctl_gateway::api::model::Status;
-use sensorctl_gateway::text::counted;
+use sensorctl_api::kinds::ClusterMode;
+use sensorctl_api::model::Status;
+use sensorctl_api::text::counted;
 
 /// Poll interval while the cluster runs.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -11,9 +11,9 @@ use crate::local::partition;
 use crate::poll::until_every;
 use crate::print::progress::{Progress, bar};
 use crate::verbs::status;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::Status;
-use sensorctl_gateway::api::problem::{Code, Problem};
+use sensorctl_api::endpoints;
+use sensorctl_api::model::Status;
+use sensorctl_api::problem::{Code, Problem};
 
 /// How long a cluster may take to become healthy, and how much longer for each gateway.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

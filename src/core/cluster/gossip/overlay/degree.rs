@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use crate::cluster::gossip::overlay::links::Neighbour;
 use crate::cluster::gossip::overlay::{Overlay, dials};
-use crate::id::{LinkId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::message::GossipMessage;
 use crate::interface::message::gossip::Release;
-use crate::time::Mono;
+use sensorctl_values::id::{LinkId, NodeId};
+use sensorctl_values::time::Mono;
 
 /// How long a neighbour may take to give up a link after RELEASE.
 const REQUESTED_FOR: Duration = Duration::from_secs(5);

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::data::system::Addr;
-use crate::id::{LinkId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
-use crate::rng::Rng;
-use crate::time::Mono;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{LinkId, NodeId};
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecMap;
 
 /// A pending dial counts as a neighbour for this long, so that no substitute is dialed.
 pub(super) const COUNTS_AS_NEIGHBOUR_FOR: Duration = Duration::from_secs(1);

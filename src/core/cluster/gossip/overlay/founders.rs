@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::id::{Hash, NodeId};
 use crate::interface::params::Params;
+use sensorctl_values::id::{Hash, NodeId};
 
 /// With at most this many times `cross_links` other founders, every link stays.
 const KEEP_ALL_FACTOR: usize = 4;
@@ -49,7 +49,7 @@ impl Founders {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::RegionId;
+    use sensorctl_values::id::RegionId;
 
     fn founders(n: usize) -> (Founders, Vec<NodeId>) {
         founders_with(n, 2)

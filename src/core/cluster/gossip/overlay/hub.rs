@@ -4,9 +4,9 @@
 use crate::cluster::gossip::overlay::Overlay;
 use crate::cluster::gossip::overlay::dials::Retry;
 use crate::data::system::Addr;
-use crate::id::{LinkId, NodeId, RegionId};
 use crate::interface::cx::Cx;
-use crate::time::Mono;
+use sensorctl_values::id::{LinkId, NodeId, RegionId};
+use sensorctl_values::time::Mono;
 
 /// The gateways that a metered region may dial.
 #[derive(Debug, Default)]

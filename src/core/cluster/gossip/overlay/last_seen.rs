@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::data::system::Addr;
-use crate::id::NodeId;
-use crate::time::Mono;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Mono;
 
 /// Number of members whose addresses are kept.
 pub(super) const ADDRS_MAX: usize = 32;

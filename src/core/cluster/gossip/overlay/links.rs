@@ -1,9 +1,9 @@
 //! The links in use, found by their number or by the node at the other end.
 
 use crate::data::system::Addr;
-use crate::id::{LinkId, NodeId, RegionId};
-use crate::time::Mono;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{LinkId, NodeId, RegionId};
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecMap;
 
 /// All links in use.
 #[derive(Debug, Default)]

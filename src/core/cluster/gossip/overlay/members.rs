@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use crate::data::system::Addr;
-use crate::id::NodeId;
-use crate::lookup::Lookup;
-use crate::rng::Rng;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::lookup::Lookup;
+use sensorctl_values::rng::Rng;
 
 /// Every other attempt goes to one of this many members that died last, since these come back most often.
 const RECENTLY_DEAD: usize = 16;

@@ -40,13 +40,13 @@ use crate::cluster::gossip::overlay::optional::OptionalNodes;
 use crate::cluster::gossip::overlay::unmentioned::Unmentioned;
 use crate::cluster::session::Peer;
 use crate::data::system::Addr;
-use crate::id::{LinkId, NodeId, RegionId};
 use crate::interface::cx::Cx;
 use crate::interface::params::Params;
 use crate::interface::view::Liveness;
-use crate::rng::Rng;
-use crate::time::Mono;
-use crate::vec_map::{VecMap, VecSet};
+use sensorctl_values::id::{LinkId, NodeId, RegionId};
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 /// Time between rounds that correct the number of neighbours. Others dial us as well, and need this time to do so.
 const SETTLE: Duration = Duration::from_secs(1);

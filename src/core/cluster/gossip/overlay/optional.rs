@@ -10,9 +10,9 @@ use std::time::Duration;
 use crate::cluster::gossip::overlay::dials::Retry;
 use crate::cluster::gossip::overlay::{Overlay, SETTLE};
 use crate::data::system::Addr;
-use crate::id::NodeId;
 use crate::interface::cx::Cx;
-use crate::time::Mono;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Mono;
 
 /// The first wait after a dial to a node that has never answered. It is probably behind NAT.
 const UNANSWERED_WAIT_MIN: Duration = Duration::from_secs(300);

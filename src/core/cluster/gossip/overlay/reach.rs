@@ -4,9 +4,9 @@
 use crate::cluster::gossip::overlay::members::Membership;
 use crate::cluster::gossip::overlay::{Contact, Overlay, SETTLE, WANTED_FOR};
 use crate::data::system::Addr;
-use crate::id::NodeId;
 use crate::interface::cx::Cx;
-use crate::time::Mono;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Mono;
 
 /// A node that founds no cluster dials this many bootstrap addresses at a time (O9).
 pub(super) const FIRST_AT_ONCE: usize = 8;

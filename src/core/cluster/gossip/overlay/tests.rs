@@ -1,10 +1,10 @@
 use super::*;
 use crate::data::hlc::Hlc;
-use crate::id::StoreId;
 use crate::interface::effect::Effect;
 use crate::interface::message::{GossipMessage, Message};
 use crate::interface::writes::Writes;
-use crate::time::{Now, Wall};
+use sensorctl_values::id::StoreId;
+use sensorctl_values::time::{Now, Wall};
 
 struct World {
     overlay: Overlay,

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use crate::cluster::gossip::overlay::dials::Retry;
 use crate::data::system::Addr;
-use crate::id::NodeId;
 use crate::interface::params::Params;
-use crate::rng::Rng;
-use crate::time::Mono;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::Mono;
 
 /// Number of addresses that are dialed at a time. One answer is enough.
 pub(super) const AT_ONCE: usize = 2;

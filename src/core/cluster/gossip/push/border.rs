@@ -1,7 +1,7 @@
 //! What border links do to the trees (B3, B4). `Routes` decides which links those are.
 
 use crate::cluster::gossip::push::Push;
-use crate::id::{LinkId, NodeId};
+use sensorctl_values::id::{LinkId, NodeId};
 
 impl Push {
     /// Sets which of our links are border links.

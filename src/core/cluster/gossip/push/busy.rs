@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-use crate::id::LinkId;
+use sensorctl_values::id::LinkId;
 
 /// A sorted list of links. It changes with every entry that is passed on, and that costs less than in a `BTreeSet`.
 #[derive(Debug, Default)]

@@ -18,8 +18,8 @@ use smallvec::SmallVec;
 
 use crate::cluster::gossip::push::{Offer, Push, SharedEntry};
 use crate::data::state::entry::{Key, Scope};
-use crate::id::{LinkId, NodeId};
-use crate::time::Mono;
+use sensorctl_values::id::{LinkId, NodeId};
+use sensorctl_values::time::Mono;
 
 impl Push {
     /// Sets the voters that put other regions' system entries on the shared tree. An empty set turns P20 off.

@@ -35,14 +35,14 @@ use crate::data::hlc::Hlc;
 use crate::data::replica::Replica;
 use crate::data::state::entry::{Key, Scope, Travel};
 use crate::data::system::has_priority;
-use crate::id::{LinkId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::message::GossipMessage;
 use crate::interface::message::gossip::{Graft, Prune, SensorUpdate};
 use crate::interface::params::Params;
-use crate::lookup::Positions;
-use crate::time::Mono;
-use crate::vec_map::{VecMap, VecSet};
+use sensorctl_values::id::{LinkId, NodeId};
+use sensorctl_values::lookup::Positions;
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 pub(super) use shared::SharedEntry;
 pub(crate) use shared::SharedTreeState;

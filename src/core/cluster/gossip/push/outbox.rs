@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::data::replica::Replica;
 use crate::data::state::entry::{Key, KeyedEntry, Travel};
 use crate::data::system::has_priority;
-use crate::id::{Channel, NodeId};
+use sensorctl_values::id::{Channel, NodeId};
 
 /// Bytes of an entry on the wire besides its names and value, roughly.
 const ENTRY_OVERHEAD: usize = 72;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use crate::cluster::gossip::push::bits::Bits;
 use crate::cluster::gossip::push::outbox::Outbox;
-use crate::id::{LinkId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::message::GossipMessage;
 use crate::interface::message::gossip::{Graft, Prune};
-use crate::time::Mono;
+use sensorctl_values::id::{LinkId, NodeId};
+use sensorctl_values::time::Mono;
 
 /// Minimum number of unwanted origins for the first PRUNE to list the wanted ones instead (`all_but`).
 const ALL_BUT_MIN: usize = 32;

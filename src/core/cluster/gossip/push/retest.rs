@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use crate::cluster::gossip::push::{Origin, Push};
-use crate::id::{LinkId, NodeId};
-use crate::time::Mono;
+use sensorctl_values::id::{LinkId, NodeId};
+use sensorctl_values::time::Mono;
 
 /// An origin's links are retested at most at every so many of its readings, which bounds the share of copies.
 const READINGS_BETWEEN: u8 = 4;

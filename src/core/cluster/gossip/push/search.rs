@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::cluster::gossip::push::push_link::PushLink;
 use crate::cluster::gossip::push::{Origin, Push};
-use crate::id::{LinkId, NodeId};
-use crate::time::Mono;
+use sensorctl_values::id::{LinkId, NodeId};
+use sensorctl_values::time::Mono;
 
 /// Number of neighbours that get a GRAFT when a parent is lost. They are chosen among those that do not depend on us
 /// for the origin. Asking all would bring the next entries of hundreds of origins over every link.

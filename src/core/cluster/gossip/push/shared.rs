@@ -16,8 +16,8 @@ use crate::cluster::gossip::push::push_link::PushLink;
 use crate::cluster::gossip::push::{ENTRIES_ENOUGH, Offer, Origin, Push};
 use crate::data::hlc::Hlc;
 use crate::data::state::entry::{Key, Scope, Travel};
-use crate::id::{LinkId, NodeId};
-use crate::time::Mono;
+use sensorctl_values::id::{LinkId, NodeId};
+use sensorctl_values::time::Mono;
 
 /// The root collects entries for this long after each message. So do links to other regions: each entry that they bring
 /// goes to a root at once, and single ones would cost a fifth more messages while processor time is short. Border links

@@ -8,12 +8,12 @@ mod retests;
 
 use super::*;
 use crate::data::state::entry::{Entry, Value};
-use crate::id::{Channel, RegionId};
 use crate::interface::cx::with_test_cx;
 use crate::interface::effect::Effect;
 use crate::interface::message::Message;
-use crate::reading::Reading;
-use crate::time::{Now, Wall};
+use sensorctl_values::id::{Channel, RegionId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::{Now, Wall};
 
 struct World {
     push: Push,

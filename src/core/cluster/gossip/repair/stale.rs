@@ -10,9 +10,9 @@ use std::time::Duration;
 use crate::data::hlc::Hlc;
 use crate::data::replica::Replica;
 use crate::data::state::entry::{Key, KeyRef};
-use crate::id::{LinkId, NodeId};
-use crate::time::Mono;
-use crate::vec_map::VecMap;
+use sensorctl_values::id::{LinkId, NodeId};
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecMap;
 
 /// Entries that may be stale: one for each origin, since push follows a tree for each origin.
 #[derive(Debug, Default)]

@@ -5,13 +5,13 @@ use crate::data::hlc::Hlc;
 use crate::data::replica::Outcome;
 use crate::data::state::entry::Value;
 use crate::data::system;
-use crate::id::{Channel, RegionId, StoreId};
 use crate::interface::effect::Effect;
 use crate::interface::message::Message;
 use crate::interface::writes::Writes;
-use crate::reading::Reading;
-use crate::rng::Rng;
-use crate::time::Now;
+use sensorctl_values::id::{Channel, RegionId, StoreId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::Now;
 
 const LINK: LinkId = LinkId(1);
 /// The clock of these tests: everything written before it has settled, unless it says otherwise.

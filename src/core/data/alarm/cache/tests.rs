@@ -10,12 +10,12 @@ use crate::data::alarm::losses::{Loss, Losses, NO_LOSSES, RESTART_MAX};
 use crate::data::alarm::rule::{Rule, When};
 use crate::data::alarm::selection::Alarmed;
 use crate::data::alarm::state::Alarms;
-use crate::data::fusion::derived::{DerivedRule, Operation};
-use crate::data::fusion::params::{FusionParams, GroupRule, Rules};
-use crate::id::{Channel, RegionId};
-use crate::reading::Quality;
-use crate::rng::Rng;
-use crate::time::Wall;
+use sensorctl_fusion::derived::{DerivedRule, Operation};
+use sensorctl_fusion::params::{FusionParams, GroupRule, Rules};
+use sensorctl_values::id::{Channel, RegionId};
+use sensorctl_values::reading::Quality;
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::Wall;
 
 const ROOMS: usize = 3;
 const GATEWAYS: usize = 3;

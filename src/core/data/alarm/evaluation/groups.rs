@@ -15,16 +15,16 @@ use crate::data::alarm::rule::{Checked, Condition};
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::selection::{Selected, Selection, Wanted};
 use crate::data::alarm::{gap, queued};
-use crate::data::fusion::derived::Operation;
-use crate::data::fusion::estimate::{Contribution, Estimate, Status};
-use crate::data::fusion::groups::{GroupKey, Groups, LeftOut, Steady, SteadyCache};
-use crate::data::fusion::kind::Kind;
-use crate::data::fusion::partial::Sensor;
-use crate::data::fusion::rejection::Rejection;
 use crate::data::state::entry::Key;
-use crate::id::RegionId;
-use crate::reading::{Quality, Reading};
-use crate::time::Wall;
+use sensorctl_fusion::derived::Operation;
+use sensorctl_fusion::estimate::{Contribution, Estimate, Status};
+use sensorctl_fusion::groups::{GroupKey, Groups, LeftOut, Steady, SteadyCache};
+use sensorctl_fusion::kind::Kind;
+use sensorctl_fusion::partial::Sensor;
+use sensorctl_fusion::rejection::Rejection;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::time::Wall;
 
 /// The findings about one estimate.
 #[derive(Clone, Debug)]

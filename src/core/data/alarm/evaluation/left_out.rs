@@ -13,13 +13,13 @@ use crate::data::alarm::about::{Cause, Detail, Observation};
 use crate::data::alarm::finding::{Finding, IgnoredProbe, Verdict, violation};
 use crate::data::alarm::gap;
 use crate::data::alarm::rule::{Checked, Condition};
-use crate::data::fusion::estimate::{Estimate, Status};
-use crate::data::fusion::groups::LeftOut;
-use crate::data::fusion::rejection::Rejection;
 use crate::data::state::entry::Key;
-use crate::reading::fault::Fault;
-use crate::reading::note::Note;
-use crate::spelling::written;
+use sensorctl_fusion::estimate::{Estimate, Status};
+use sensorctl_fusion::groups::LeftOut;
+use sensorctl_fusion::rejection::Rejection;
+use sensorctl_values::reading::fault::Fault;
+use sensorctl_values::reading::note::Note;
+use sensorctl_values::spelling::written;
 
 /// `disagree` rings for a probe that is further than this many limits from the others, and ends at one limit. Healthy
 /// probes are often left out at a smaller distance: ringing for each would multiply the false alarms.

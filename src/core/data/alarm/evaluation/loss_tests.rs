@@ -3,12 +3,12 @@
 use super::*;
 use crate::data::alarm::losses::{Loss, Losses};
 use crate::data::alarm::rule::{Rule, When};
-use crate::data::fusion::derived::{DerivedRule, Operation};
-use crate::data::fusion::params::{FusionParams, GroupRule, Rules};
-use crate::id::{Channel, RegionId};
-use crate::reading::Quality;
-use crate::rng::Rng;
-use crate::time::Wall;
+use sensorctl_fusion::derived::{DerivedRule, Operation};
+use sensorctl_fusion::params::{FusionParams, GroupRule, Rules};
+use sensorctl_values::id::{Channel, RegionId};
+use sensorctl_values::reading::Quality;
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::Wall;
 
 const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 const LOST_FOR: Duration = Duration::from_secs(50);

@@ -8,11 +8,11 @@ use crate::data::alarm::finding::{Combination, Finding, Member, Members, Verdict
 use crate::data::alarm::queued;
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::scene::Scene;
-use crate::data::fusion::estimate::{Contribution, Estimate, Status};
-use crate::data::fusion::rejection::Rejection;
-use crate::data::fusion::units::{self, Conversion};
 use crate::data::state::entry::Key;
-use crate::reading::Reading;
+use sensorctl_fusion::estimate::{Contribution, Estimate, Status};
+use sensorctl_fusion::rejection::Rejection;
+use sensorctl_fusion::units::{self, Conversion};
+use sensorctl_values::reading::Reading;
 
 /// A group's own estimate, or one from which a value is derived, with its sensors.
 pub(super) struct Input<'a> {

@@ -6,11 +6,11 @@ use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::finding::{Combination, Finding, Verdict};
 use crate::data::alarm::index::IndexedRules;
 use crate::data::alarm::scene::Scene;
-use crate::data::fusion::estimate::Status;
-use crate::data::fusion::groups::Groups;
-use crate::data::fusion::partial::Sensor;
-use crate::data::fusion::rejection::Rejection;
 use crate::data::state::entry::Key;
+use sensorctl_fusion::estimate::Status;
+use sensorctl_fusion::groups::Groups;
+use sensorctl_fusion::partial::Sensor;
+use sensorctl_fusion::rejection::Rejection;
 
 /// For the extremes and the rooms of switches in which a reading counts: the finding of each rule about its member alone.
 /// The subject is the group's, and comes with the member's names.

@@ -10,7 +10,7 @@ use crate::data::alarm::rule::Checked;
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::selection::Selection;
 use crate::data::alarm::{limit_units, queued};
-use crate::data::fusion::units;
+use sensorctl_fusion::units;
 
 /// Gives `selection` the findings about the sensors of a scene.
 pub(super) fn select(rules: IndexedRules<'_>, scene: &Scene<'_>, selection: &mut Selection<'_>) {

@@ -1,10 +1,10 @@
 use super::*;
 use crate::data::alarm::losses::NO_LOSSES;
 use crate::data::alarm::rule::{Rule, When};
-use crate::data::fusion::derived::{DerivedRule, Operation};
-use crate::data::fusion::params::{FusionParams, GroupRule, Rules};
-use crate::id::{Channel, NodeId, RegionId};
-use crate::time::Wall;
+use sensorctl_fusion::derived::{DerivedRule, Operation};
+use sensorctl_fusion::params::{FusionParams, GroupRule, Rules};
+use sensorctl_values::id::{Channel, NodeId, RegionId};
+use sensorctl_values::time::Wall;
 
 const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 

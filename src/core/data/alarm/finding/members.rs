@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use super::{Finding, Verdict};
 use crate::data::alarm::about::{Cause, DETAIL_CHARS_MAX, Observation};
-use crate::data::fusion::derived::Operation;
-use crate::data::fusion::estimate::Estimate;
-use crate::data::fusion::kind::Kind;
-use crate::spelling::written;
+use sensorctl_fusion::derived::Operation;
+use sensorctl_fusion::estimate::Estimate;
+use sensorctl_fusion::kind::Kind;
+use sensorctl_values::spelling::written;
 
 /// How the value of a group depends on its members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,12 +6,12 @@ use crate::data::alarm::losses::NO_LOSSES;
 use crate::data::alarm::rule::{Rule, When};
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::state::Alarms;
-use crate::data::fusion::params::Rules;
 use crate::data::state::entry::Key;
-use crate::id::{Channel, NodeId, RegionId};
-use crate::reading::{Quality, Reading};
-use crate::rng::Rng;
-use crate::time::Wall;
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::id::{Channel, NodeId, RegionId};
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::Wall;
 
 const START: Wall = Wall::from_millis(1_700_000_000_000);
 const SENSORS: usize = 400;

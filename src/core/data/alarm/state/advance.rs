@@ -9,8 +9,8 @@ use crate::data::alarm::rule::Checked;
 use crate::data::alarm::selection::{Discarded, Overflow, RESERVED_PER_RULE};
 use crate::data::alarm::state::transition::{end, fire, step};
 use crate::data::alarm::state::{ALARMS_MAX, Alarm, Alarms, Delivery, Ending, State, is_later};
-use crate::time::Wall;
-use crate::vec_map::{VecMap, VecSet};
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 impl Alarms {
     /// Advances the alarms to `now`, given all findings of the rules.

@@ -14,12 +14,11 @@ use serde::{Deserialize, Serialize};
 use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::finding::{Combination, Finding, Findings, Member, Members, Verdict};
 use crate::data::alarm::rule::Checked;
-use crate::data::alarm::state::flapping;
-use crate::data::alarm::state::{Alarm, Alarms, Ending, is_zero};
+use crate::data::alarm::state::{Alarm, Alarms, Ending, flapping, is_zero};
 use crate::data::state::entry::Key;
-use crate::spelling::written;
-use crate::time::Wall;
-use crate::vec_map::VecMap;
+use sensorctl_values::spelling::written;
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecMap;
 
 /// The most that the names of one basis may take, since each document has all alarms.
 const NAME_BYTES_MAX: usize = 1024;

@@ -17,7 +17,7 @@ use crate::data::alarm::finding::Findings;
 use crate::data::alarm::rule::{Checked, Rule, position_of};
 use crate::data::alarm::selection::Aliases;
 use crate::data::alarm::state::{ALARMS_MAX, Alarm, Alarms, Ending, State, is_zero};
-use crate::time::Wall;
+use sensorctl_values::time::Wall;
 
 /// Messages wait from this many ends within the window on.
 pub(super) const ENDS_MAX: usize = 4;

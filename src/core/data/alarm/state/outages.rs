@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::data::alarm::losses::{Loss, LossState, Losses, RESTART_MAX};
 use crate::data::alarm::state::{Alarm, Alarms};
-use crate::id::NodeId;
-use crate::time::Wall;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Wall;
 
 /// The time of a loss is derived from a monotonic clock, so it varies by less than this without a change.
 const JITTER: Duration = Duration::from_secs(1);

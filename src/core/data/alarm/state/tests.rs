@@ -1,9 +1,8 @@
 use super::*;
 use crate::data::alarm::finding::Findings;
-use crate::data::alarm::rule::Rule;
-use crate::data::alarm::rule::When;
+use crate::data::alarm::rule::{Rule, When};
 use crate::data::alarm::silence::Silence;
-use crate::id::RegionId;
+use sensorctl_values::id::RegionId;
 
 const MINUTE: u64 = 60_000;
 

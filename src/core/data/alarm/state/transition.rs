@@ -7,7 +7,7 @@ use crate::data::alarm::finding::{Finding, Verdict};
 use crate::data::alarm::gap;
 use crate::data::alarm::rule::Checked;
 use crate::data::alarm::state::{Alarm, Delivery, Ending, State};
-use crate::time::Wall;
+use sensorctl_values::time::Wall;
 
 /// The evaluator waits this much longer than `for` until it fires an alarm that the sensor's gateway should have listed.
 const FINDER_GRACE: Duration = Duration::from_secs(10);

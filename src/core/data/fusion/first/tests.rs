@@ -1,12 +1,12 @@
 //! Recomputes the estimates in ledgers that a gateway of edition 1 wrote.
 
 use crate::data::fusion::document::{summarize_again, verify, verify_global};
-use crate::data::fusion::params::Edition;
 use crate::data::ledger::document::{Document, Header};
 use crate::data::state::entry::{Entry, Key, KeyRef, KeyedEntry, Scope, Value};
-use crate::id::{Channel, GroupId, Index, NodeId, RegionId};
-use crate::reading::Reading;
-use crate::time::Wall;
+use sensorctl_fusion::params::Edition;
+use sensorctl_values::id::{Channel, GroupId, Index, NodeId, RegionId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 /// A global document, and that of each of its two regions: with rules, units as people write them, and faulty sensors.
 const DOCUMENTS: &str = include_str!("ledger/documents.jsonl");

@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::*;
-use crate::rng::Rng;
+use sensorctl_values::rng::Rng;
 
 fn sketch<'a>(of: impl IntoIterator<Item = &'a u64>, len: usize) -> Sketch {
     let mut sketch = Sketch::default();

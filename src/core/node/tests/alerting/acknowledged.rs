@@ -1,7 +1,7 @@
 //! An acknowledgement stops the repetitions and the escalation that are due, and nothing else.
 
 use super::*;
-use crate::reading::Quality;
+use sensorctl_values::reading::Quality;
 
 const NOTHING: [&str; 0] = [];
 

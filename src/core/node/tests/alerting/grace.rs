@@ -1,7 +1,7 @@
 //! A fault of seconds wakes nobody, and a lasting one or a crossed limit does.
 
 use super::*;
-use crate::reading::Quality;
+use sensorctl_values::reading::Quality;
 
 fn report(fleet: &mut Fleet, problems: &[&str]) {
     fleet.world.queue.push_back(("gw-1".into(), problems_event(problems)));

@@ -1,8 +1,8 @@
 //! Late and queued readings of extremes and of rooms of switches are judged for each member.
 
 use super::*;
-use crate::data::fusion::params::GroupRule;
-use crate::reading::Quality;
+use sensorctl_fusion::params::GroupRule;
+use sensorctl_values::reading::Quality;
 
 const NOTHING: [&str; 0] = [];
 

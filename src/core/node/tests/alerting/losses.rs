@@ -1,8 +1,8 @@
 //! The sensors of a lost gateway (W17). A room has one probe at `gw-1` and two at `gw-3`, whose values last for two hours.
 
 use super::*;
-use crate::data::fusion::params::GroupRule;
-use crate::reading::Quality;
+use sensorctl_fusion::params::GroupRule;
+use sensorctl_values::reading::Quality;
 
 const CANNOT_TELL: (Option<Cause>, Option<Ending>) = (Some(Cause::CannotTell), None);
 const ABOVE: (Option<Cause>, Option<Ending>) = (Some(Cause::Above), None);

@@ -1,9 +1,9 @@
 //! Rooms whose members fail, expire, are left out, or come from a bridge's cache.
 
 use super::*;
-use crate::data::fusion::params::{GroupRule, SensorRule};
-use crate::reading::Quality;
-use crate::reading::note::CACHED;
+use sensorctl_fusion::params::{GroupRule, SensorRule};
+use sensorctl_values::reading::Quality;
+use sensorctl_values::reading::note::CACHED;
 
 /// Long enough for a reading to become stale, and for the grace of a missing value.
 const NOTICED_S: u64 = 75;
@@ -138,7 +138,7 @@ impl Room {
     }
 
     fn channel(&self, sensor: &str) -> Channel {
-        Channel::new(&crate::spelling::spelled(&format!("{sensor}/{}", self.quantity))).unwrap()
+        Channel::new(&sensorctl_values::spelling::spelled(&format!("{sensor}/{}", self.quantity))).unwrap()
     }
 
     fn forget(&mut self, sensor: &str) {

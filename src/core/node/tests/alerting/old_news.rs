@@ -2,9 +2,9 @@
 
 use super::readers::{READERS, dequeue, led_by_first, of_probe, report};
 use super::*;
-use crate::reading::Quality;
-use crate::reading::note::CACHED;
 use State::{Over, Ringing};
+use sensorctl_values::reading::Quality;
+use sensorctl_values::reading::note::CACHED;
 
 fn send_cache(fleet: &mut Fleet, nodes: &[&str], value: f64) {
     for node in nodes {

@@ -1,7 +1,7 @@
 //! A pair of thermometers that report every 14 s: one spike wakes nobody, and a lasting contradiction does.
 
 use super::*;
-use crate::reading::Quality;
+use sensorctl_values::reading::Quality;
 
 fn pair(rule: Rule) -> Fleet {
     let rule = Rule { sensor: None, group: Some("main".into()), quantity: Some("temp".into()), ..rule };

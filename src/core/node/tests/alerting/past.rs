@@ -1,7 +1,7 @@
 //! Late readings of a room are judged together with its other probes.
 
 use super::*;
-use crate::data::fusion::params::GroupRule;
+use sensorctl_fusion::params::GroupRule;
 
 const PAST: [(Option<Cause>, Option<Ending>); 1] = [(Some(Cause::Above), Some(Ending::Past))];
 

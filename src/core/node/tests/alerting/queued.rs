@@ -2,8 +2,8 @@
 
 use super::past::{ONE_GATEWAY, THREE_GATEWAYS, celsius, room};
 use super::*;
-use crate::reading::Quality;
 use State::{Over, Ringing};
+use sensorctl_values::reading::Quality;
 
 /// Longer than the default `ttl`.
 const LONG_S: u32 = 400;

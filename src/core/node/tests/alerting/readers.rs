@@ -1,8 +1,8 @@
 //! Property: the number of gateways that read a sensor does not change what receivers get.
 
 use super::*;
-use crate::reading::Quality;
 use State::{Over, Ringing};
+use sensorctl_values::reading::Quality;
 
 /// The time between two readings of a timeline. No `for` ends near a reading.
 const INTERVAL_S: u64 = 8;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::*;
-use crate::reading::Quality;
+use sensorctl_values::reading::Quality;
 
 const BOTH: [State; 2] = [State::Ringing, State::Over];
 

@@ -5,10 +5,10 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::data::hlc::Hlc;
-use crate::id::{ChainId, Hash, StoreId};
 use crate::interface::keeping::{Block, MemoryHistory, Segment, TailPosition};
-use crate::reading::Reading;
-use crate::series::{Header, Kind, Sample};
+use sensorctl_series::{Header, Kind, Sample};
+use sensorctl_values::id::{ChainId, Hash, StoreId};
+use sensorctl_values::reading::Reading;
 
 /// Readings of this many milliseconds share a block.
 const BLOCK_MS: u64 = 100;
@@ -127,7 +127,10 @@ impl Sender {
 
     fn pack(&self, times: impl IntoIterator<Item = u64>) -> Vec<u8> {
         let samples = times.into_iter().map(|time| Sample::from(&Reading::new(1.0, Wall::from_millis(time))));
-        series::pack(&Series::from([((self.progress.node.clone(), "temp".parse().unwrap()), samples.collect())]))
+        sensorctl_series::pack(&Series::from([(
+            (self.progress.node.clone(), "temp".parse().unwrap()),
+            samples.collect(),
+        )]))
     }
 
     fn measure(&mut self, times: impl IntoIterator<Item = u64>) {
@@ -138,7 +141,7 @@ impl Sender {
     fn seal(&mut self) {
         let mut blocks = BTreeMap::<u64, Vec<u64>>::new();
         for segment in &self.tail {
-            for sample in series::unpack(&segment.samples, |_, _| true).unwrap().into_values().flatten() {
+            for sample in sensorctl_series::unpack(&segment.samples, |_, _| true).unwrap().into_values().flatten() {
                 blocks.entry(sample.time.as_millis() / BLOCK_MS).or_default().push(sample.time.as_millis());
             }
         }

@@ -16,11 +16,6 @@ use flate2::bufread::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use futures_util::StreamExt as _;
 
-use crate::api::Time;
-use crate::api::estimate_parts::{Part, Reader};
-use crate::api::model::PastEstimate;
-use crate::api::request::Request;
-use crate::api::{endpoints, rfc3339};
 use crate::fusion::EstimateFilter;
 use crate::http::error::Failure;
 use crate::http::history::past::Completeness;
@@ -28,8 +23,12 @@ use crate::http::remote::{self, RemoteError, regions};
 use crate::http::routes::fuse::{is_wanted, of_region};
 use crate::http::state::Api;
 use crate::spans::Spans;
-use sensorctl_core::id::NodeId;
-use sensorctl_core::time::Wall;
+use sensorctl_api::estimate_parts::{Part, Reader};
+use sensorctl_api::model::PastEstimate;
+use sensorctl_api::request::Request;
+use sensorctl_api::{Time, endpoints, rfc3339};
+use sensorctl_values::id::NodeId;
+use sensorctl_values::time::Wall;
 
 /// How long a region may take to begin its answer.
 const TIMEOUT: Duration = Duration::from_secs(15);

@@ -11,10 +11,10 @@ use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use serde_json::ser::CompactFormatter;
 use tokio::sync::mpsc;
 
-use crate::api::estimate_parts::{Part, Writer};
-use crate::api::history_csv;
 use crate::http::error::Failure;
 use crate::offload::offload;
+use sensorctl_api::estimate_parts::{Part, Writer};
+use sensorctl_api::history_csv;
 
 /// The longest answer that is sent whole.
 const WHOLE_BYTES_MAX: usize = 8 << 20;

@@ -7,7 +7,7 @@ use reqwest::{Client, Response};
 use super::*;
 use crate::testing::{Closed, closed};
 use crate::tls::by_key;
-use sensorctl_core::roster::Role;
+use sensorctl_core::data::roster::Role;
 
 fn client() -> Client {
     by_key::client(|_| true).build().unwrap()

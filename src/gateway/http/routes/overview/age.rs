@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::rooms::SENSORS_MAX;
-use crate::api::model::Stopped;
-use crate::api::overview::{OfflineRow, OldValue, RoomRow};
-use crate::api::rfc3339;
 use crate::fusion::EstimateView;
 use crate::status::currency::Currency;
 use crate::status::rooms::{by_region, rounded};
-use sensorctl_core::fusion::estimate::{Contribution, Estimate, Subject};
-use sensorctl_core::fusion::groups::{GroupKey, Groups};
-use sensorctl_core::fusion::rejection::Rejection;
-use sensorctl_core::id::RegionId;
-use sensorctl_core::time::Wall;
+use sensorctl_api::model::Stopped;
+use sensorctl_api::overview::{OfflineRow, OldValue, RoomRow};
+use sensorctl_api::rfc3339;
+use sensorctl_fusion::estimate::{Contribution, Estimate, Subject};
+use sensorctl_fusion::groups::{GroupKey, Groups};
+use sensorctl_fusion::rejection::Rejection;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::time::Wall;
 
 /// What is not current in a room.
 #[derive(Default)]
@@ -116,12 +116,12 @@ pub(super) fn mark_if_region_is_lost(row: &mut RoomRow, currency: &Currency, at:
 mod tests {
     use super::*;
     use crate::http::routes::overview::rooms;
-    use sensorctl_core::alarm::losses::{Loss, Losses, RESTART_MAX};
-    use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules};
-    use sensorctl_core::id::{Channel, NodeId};
-    use sensorctl_core::reading::Reading;
-    use sensorctl_core::state::entry::Key;
-    use sensorctl_core::view::MemberView;
+    use sensorctl_core::data::alarm::losses::{Loss, Losses, RESTART_MAX};
+    use sensorctl_core::data::state::entry::Key;
+    use sensorctl_core::interface::view::MemberView;
+    use sensorctl_fusion::params::{FusionParams, GroupRule, Rules};
+    use sensorctl_values::id::{Channel, NodeId};
+    use sensorctl_values::reading::Reading;
 
     const NOW: Wall = Wall::from_millis(1_700_000_000_000);
     const TTL_S: u64 = 30;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::overview::Overview;
-use crate::api::request::Call;
+use sensorctl_api::overview::Overview;
+use sensorctl_api::request::Call;
 
 /// An absent field matches everything.
 #[derive(Default)]

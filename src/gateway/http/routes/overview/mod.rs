@@ -22,12 +22,6 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::alarms::AlarmList;
-use crate::api::events::Event;
-use crate::api::kinds::RegionState;
-use crate::api::model::ClusterRef;
-use crate::api::problem::{self, Problem};
-use crate::api::{endpoints, rfc3339};
 use crate::config::Span;
 use crate::fusion::EstimateView;
 use crate::http::error::Failure;
@@ -38,14 +32,19 @@ use crate::http::routes::history::moment;
 use crate::http::state::Api;
 use crate::status::currency::CurrencyInput;
 use crate::status::reasons;
-use sensorctl_core::fusion::estimate::Subject;
-use sensorctl_core::id::NodeId;
+use sensorctl_api::alarms::AlarmList;
+use sensorctl_api::events::Event;
+use sensorctl_api::kinds::RegionState;
+use sensorctl_api::model::ClusterRef;
+use sensorctl_api::problem::{self, Problem};
+use sensorctl_api::{endpoints, rfc3339};
+use sensorctl_core::interface::view::{Liveness, MemberView, RegionView, Role, View};
 use sensorctl_core::node::Node;
-use sensorctl_core::spelling::written;
-use sensorctl_core::time::Wall;
-use sensorctl_core::view::{Liveness, MemberView, RegionView, Role, View};
+use sensorctl_fusion::estimate::Subject;
+use sensorctl_values::id::NodeId;
+use sensorctl_values::spelling::written;
+use sensorctl_values::time::Wall;
 
-use crate::api::overview::{GatewayRow, Overview, RegionRow, RoomRow};
 use crate::http::remote::{self, regions};
 use crate::status;
 use crate::status::regions::{region_state, voters_alive};
@@ -54,6 +53,7 @@ use past::Window;
 pub(super) use past_readings::readings;
 use rewind::Log;
 use rooms::RulesByRegion;
+use sensorctl_api::overview::{GatewayRow, Overview, RegionRow, RoomRow};
 
 /// Default, minimum and maximum time span of the charts.
 const SPAN: Duration = Duration::from_secs(15 * 60);

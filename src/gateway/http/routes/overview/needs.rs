@@ -2,11 +2,11 @@
 //!
 //! The present and the past go through the same code. The page only words the entries.
 
-use crate::api::alarms::{AlarmList, AlarmRow};
-use crate::api::kinds::{EstimateStatus, GatewayState, RegionState};
-use crate::api::overview::{Need, NeedKind, Overview, RoomRef};
-use sensorctl_core::alarm::state::State;
-use sensorctl_core::spelling::written;
+use sensorctl_api::alarms::{AlarmList, AlarmRow};
+use sensorctl_api::kinds::{EstimateStatus, GatewayState, RegionState};
+use sensorctl_api::overview::{Need, NeedKind, Overview, RoomRef};
+use sensorctl_core::data::alarm::state::State;
+use sensorctl_values::spelling::written;
 
 /// More unreachable regions than this are one entry, since they usually have one cause.
 const REGIONS_IN_FULL: usize = 3;

@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::filter::RoomFilter;
-use crate::api::overview::{GatewayRow, Overview, RoomRow};
-use crate::api::problem::{Code, Problem};
-use crate::api::request::Call;
-use crate::api::{endpoints, rfc3339};
 use crate::http::remote::RemoteError;
 use crate::http::remote::polling::{self, Poll};
 use crate::http::remote::regions::{self, Region, Survey};
 use crate::http::state::Api;
-use sensorctl_core::fusion::estimate::Subject;
-use sensorctl_core::id::RegionId;
-use sensorctl_core::time::Wall;
-use sensorctl_core::view::{RegionView, View};
+use sensorctl_api::overview::{GatewayRow, Overview, RoomRow};
+use sensorctl_api::problem::{Code, Problem};
+use sensorctl_api::request::Call;
+use sensorctl_api::{endpoints, rfc3339};
+use sensorctl_core::interface::view::{RegionView, View};
+use sensorctl_fusion::estimate::Subject;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::time::Wall;
 
 /// How long another region may take. The page gives up after a few seconds.
 pub(super) const TIMEOUT: Duration = Duration::from_millis(1500);

@@ -8,8 +8,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::overview::Line;
-use crate::api::rfc3339;
 use crate::http::chart_cache::{ChartCache, Lines, Point};
 use crate::http::error::Failure;
 use crate::http::history::past::load_all;
@@ -17,12 +15,14 @@ use crate::http::state::Api;
 use crate::offload::offload;
 use crate::spans::Spans;
 use crate::status::rooms::rounded;
-use sensorctl_core::fusion::estimate::{Estimate, Status, Subject};
+use sensorctl_api::overview::Line;
+use sensorctl_api::rfc3339;
+use sensorctl_core::data::system;
 use sensorctl_core::node::Node;
-use sensorctl_core::system;
-use sensorctl_core::time::Wall;
-use sensorctl_core::vec_map::VecSet;
+use sensorctl_fusion::estimate::{Estimate, Status, Subject};
 use sensorctl_runtime::task;
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecSet;
 
 /// Points per chart.
 const POINTS: u64 = 90;

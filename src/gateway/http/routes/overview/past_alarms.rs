@@ -3,21 +3,21 @@
 use std::time::Duration;
 
 use super::other_regions;
-use crate::api::alarms::{AlarmList, AlarmRow};
-use crate::api::events::Event;
-use crate::api::kinds::EventKind;
-use crate::api::problem::{Code, Problem};
-use crate::api::{endpoints, rfc3339};
 use crate::events::ringing;
 use crate::http::error::Failure;
 use crate::http::remote::regions;
 use crate::http::routes::events;
 use crate::http::state::Api;
-use sensorctl_core::alarm::about::{About, Observation};
-use sensorctl_core::alarm::rule::Severity;
-use sensorctl_core::alarm::state::{Alarms, State};
-use sensorctl_core::id::RegionId;
-use sensorctl_core::time::Wall;
+use sensorctl_api::alarms::{AlarmList, AlarmRow};
+use sensorctl_api::events::Event;
+use sensorctl_api::kinds::EventKind;
+use sensorctl_api::problem::{Code, Problem};
+use sensorctl_api::{endpoints, rfc3339};
+use sensorctl_core::data::alarm::about::{About, Observation};
+use sensorctl_core::data::alarm::rule::Severity;
+use sensorctl_core::data::alarm::state::{Alarms, State};
+use sensorctl_values::id::RegionId;
+use sensorctl_values::time::Wall;
 
 /// The alarms of a time as a list, and as the problems of an overview. `own` are this gateway's events until then, and
 /// `agreed` the alarms in its region's checkpoint of that time.

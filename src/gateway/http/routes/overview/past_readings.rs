@@ -7,15 +7,15 @@ use serde::Deserialize;
 
 use super::rewind::Log;
 use super::then;
-use crate::api::model::{Forwarded, ReadingRow, Readings};
-use crate::api::rfc3339;
 use crate::history::Record;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::routes::readings::answer_with;
 use crate::http::state::Api;
 use crate::status::members;
-use sensorctl_core::state::entry::Key;
+use sensorctl_api::model::{Forwarded, ReadingRow, Readings};
+use sensorctl_api::rfc3339;
+use sensorctl_core::data::state::entry::Key;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

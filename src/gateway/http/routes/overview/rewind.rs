@@ -4,13 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::events::Event;
-use crate::api::kinds::EventKind;
 use crate::events::standing;
-use sensorctl_core::id::{NodeId, RegionId, Voter};
-use sensorctl_core::roster::Roster;
-use sensorctl_core::time::Wall;
-use sensorctl_core::view::{Liveness, MemberView, View};
+use sensorctl_api::events::Event;
+use sensorctl_api::kinds::EventKind;
+use sensorctl_core::data::roster::Roster;
+use sensorctl_core::interface::view::{Liveness, MemberView, View};
+use sensorctl_values::id::{NodeId, RegionId, Voter};
+use sensorctl_values::time::Wall;
 
 /// A time in which the events have a gateway as lost or stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -162,9 +162,9 @@ fn time_of(event: &Event) -> Wall {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::rfc3339;
-    use sensorctl_core::id::Hash;
-    use sensorctl_core::roster::{Assignment, Grant, Line};
+    use sensorctl_api::rfc3339;
+    use sensorctl_core::data::roster::{Assignment, Grant, Line};
+    use sensorctl_values::id::Hash;
 
     fn at(second: u64) -> Wall {
         Wall::from_millis(1_700_000_000_000 + second * 1000)

@@ -6,19 +6,19 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::kinds::EstimateStatus;
-use crate::api::overview::{DoubtedRow, LimitRow, Line, PartRow, RoomRow};
 use crate::fusion::EstimateView;
 use crate::http::ringing_groups::RingingGroups;
 use crate::status::rooms::rounded;
-use sensorctl_core::alarm::rule::Checked;
-use sensorctl_core::fusion::estimate::{Contribution, Estimate, Status};
-use sensorctl_core::fusion::partial::Sensor;
-use sensorctl_core::fusion::rejection::Rejection;
-use sensorctl_core::id::RegionId;
+use sensorctl_api::kinds::EstimateStatus;
+use sensorctl_api::overview::{DoubtedRow, LimitRow, Line, PartRow, RoomRow};
+use sensorctl_core::data::alarm::rule::Checked;
 use sensorctl_core::node::Node;
-use sensorctl_core::spelling::written;
-use sensorctl_core::time::Wall;
+use sensorctl_fusion::estimate::{Contribution, Estimate, Status};
+use sensorctl_fusion::partial::Sensor;
+use sensorctl_fusion::rejection::Rejection;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::spelling::written;
+use sensorctl_values::time::Wall;
 
 /// Maximum estimates per response.
 const ROOMS_MAX: usize = 200;
@@ -184,12 +184,12 @@ fn is_outside_limits(value: Option<f64>, limits: &[LimitRow]) -> bool {
 mod tests {
     use super::*;
     use crate::status::rooms::{by_region, candidates};
-    use sensorctl_core::alarm::rule::Rule;
-    use sensorctl_core::fusion::estimate::Subject;
-    use sensorctl_core::fusion::groups::Groups;
-    use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules};
-    use sensorctl_core::id::{Channel, NodeId};
-    use sensorctl_core::reading::Reading;
+    use sensorctl_core::data::alarm::rule::Rule;
+    use sensorctl_fusion::estimate::Subject;
+    use sensorctl_fusion::groups::Groups;
+    use sensorctl_fusion::params::{FusionParams, GroupRule, Rules};
+    use sensorctl_values::id::{Channel, NodeId};
+    use sensorctl_values::reading::Reading;
 
     const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 

@@ -5,9 +5,6 @@ use std::time::Duration;
 
 use super::age::{self, Age};
 use super::rewind::{Log, Outage};
-use crate::api::events::Event;
-use crate::api::kinds::EventKind;
-use crate::api::problem::{Code, Problem};
 use crate::events::standing;
 use crate::fusion::EstimateView;
 use crate::history::{Record, latest};
@@ -16,15 +13,18 @@ use crate::http::history::past::{ClusterHistory, known_sensors};
 use crate::http::state::Api;
 use crate::status::currency::Currency;
 use crate::status::rooms::candidates;
-use sensorctl_core::alarm::losses::Loss;
-use sensorctl_core::fusion::estimate::Subject;
-use sensorctl_core::fusion::groups::Groups;
-use sensorctl_core::id::{GroupId, Index, NodeId, RegionId};
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::state::entry::Key;
-use sensorctl_core::time::Wall;
-use sensorctl_core::view::View;
+use sensorctl_api::events::Event;
+use sensorctl_api::kinds::EventKind;
+use sensorctl_api::problem::{Code, Problem};
+use sensorctl_core::data::alarm::losses::Loss;
+use sensorctl_core::data::ledger::document::Document;
+use sensorctl_core::data::state::entry::Key;
+use sensorctl_core::interface::view::View;
+use sensorctl_fusion::estimate::Subject;
+use sensorctl_fusion::groups::Groups;
 use sensorctl_runtime::task;
+use sensorctl_values::id::{GroupId, Index, NodeId, RegionId};
+use sensorctl_values::time::Wall;
 
 /// A gateway that starts takes its first readings this long before the others see it again.
 const RETURN_DELAY: Duration = Duration::from_secs(10);
@@ -186,8 +186,8 @@ pub(super) fn checkpoint(api: &Api, group: &GroupId, at: Wall) -> Result<Option<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::rfc3339;
     use crate::events::{Events, LastRun};
+    use sensorctl_api::rfc3339;
 
     fn at(second: u64) -> Wall {
         Wall::from_millis(1_700_000_000_000 + second * 1000)

@@ -1,19 +1,19 @@
 use std::time::Duration;
 
 use super::*;
-use crate::formats::announced::Announced;
 use crate::membership::regions::Regions;
 use crate::outputs::mqtt::latest::{LatestReadings, Snapshot};
-use sensorctl_core::fusion::groups::{Groups, SteadyCache};
-use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules};
-use sensorctl_core::fusion::partial::Sensor;
-use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::RegionId;
-use sensorctl_core::pattern::Pattern;
-use sensorctl_core::reading::{Meaning, Reading};
-use sensorctl_core::rng::Rng;
-use sensorctl_core::state::entry::{Entry, Scope, Value};
-use sensorctl_core::time::Wall;
+use sensorctl_core::data::hlc::Hlc;
+use sensorctl_core::data::state::entry::{Entry, Scope, Value};
+use sensorctl_formats::announced::Announced;
+use sensorctl_fusion::groups::{Groups, SteadyCache};
+use sensorctl_fusion::params::{FusionParams, GroupRule, Rules};
+use sensorctl_fusion::partial::Sensor;
+use sensorctl_values::id::RegionId;
+use sensorctl_values::pattern::Pattern;
+use sensorctl_values::reading::{Meaning, Reading};
+use sensorctl_values::rng::Rng;
+use sensorctl_values::time::Wall;
 
 const DEVICE: Device<'_> = Device { prefix: "p", cluster: "lab", discovery: "homeassistant" };
 const CHANNELS: [&str; 7] =

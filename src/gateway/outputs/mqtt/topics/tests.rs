@@ -1,9 +1,9 @@
 use super::*;
 use crate::outputs::mqtt::layout::StoredLayout;
-use sensorctl_core::fusion::groups::Groups;
-use sensorctl_core::fusion::params::{FusionParams, GroupRule};
-use sensorctl_core::reading::Reading;
-use sensorctl_core::time::Wall;
+use sensorctl_fusion::groups::Groups;
+use sensorctl_fusion::params::{FusionParams, GroupRule};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
 
 const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 

@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::*;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::reading::{Meaning, Reading};
+use sensorctl_fusion::params::Rules;
+use sensorctl_values::reading::{Meaning, Reading};
 
 impl Reader {
     async fn first(&mut self, topic: &str, payload: &str) -> Reading {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::config::sources::TimeSource;
-use sensorctl_core::reading::Reading;
+use sensorctl_values::reading::Reading;
 
 const HOUR: Duration = Duration::from_secs(3600);
 

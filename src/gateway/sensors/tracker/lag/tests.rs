@@ -118,7 +118,7 @@ fn one_failure_among_delayed_readings_is_no_clock_that_is_behind_and_hides_no_st
     for (lag_after, expected) in [(120, &[][..]), (240, &[50])] {
         let mut source = Source::default();
         source.failures("kühl/t", [(0, 120)]);
-        let failure = vec![(Channel::new("kühl/t").unwrap(), crate::formats::description::bad("no answer", at(10)))];
+        let failure = vec![(Channel::new("kühl/t").unwrap(), sensorctl_formats::description::bad("no answer", at(10)))];
         source.0.record_stated(&failure, TimesOf::Device, &ttl, at(10));
 
         assert_eq!(source.failures("kühl/t", every(10, 20..=100, lag_after)), expected);

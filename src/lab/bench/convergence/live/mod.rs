@@ -10,12 +10,12 @@ use tokio::time::MissedTickBehavior;
 
 use crate::bench::convergence::result::Run;
 use crate::bench::driver::Driver;
+use sensorctl_api::endpoints;
+use sensorctl_api::test_entries::{TargetState, TestEntryRequest, TestEntryResult};
 use sensorctl_cli::client::Client;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output::{duration_ms, print_note};
-use sensorctl_core::test_entries::TIMEOUT_MAX;
-use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::test_entries::{TargetState, TestEntryRequest, TestEntryResult};
+use sensorctl_core::cluster::test_entries::TIMEOUT_MAX;
 
 use tally::Tally;
 #[cfg(test)]

@@ -2,10 +2,10 @@
 
 use crate::bench::convergence::result::{Live, Missing, RegionTimes, Run};
 use crate::stats::Percentiles;
+use sensorctl_api::test_entries::TargetState;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output::{Column, NONE, duration_ms, duration_us, number, text, wide};
-use sensorctl_core::vec_map::VecMap;
-use sensorctl_gateway::api::test_entries::TargetState;
+use sensorctl_values::vec_map::VecMap;
 
 /// Maximum gateways listed per line.
 const NAMES_MAX: usize = 20;

@@ -9,8 +9,8 @@ use crate::bench::convergence::result::{Live, Missing, RegionTimes, Repaired, Re
 use crate::bench::convergence::setting::{Setting, Transport};
 use crate::bench::convergence::times::Times;
 use crate::stats::{Percentiles, histogram, record};
-use sensorctl_core::vec_map::VecMap;
-use sensorctl_gateway::api::test_entries::{TargetState, TestEntryArrival, TestEntryTargets};
+use sensorctl_api::test_entries::{TargetState, TestEntryArrival, TestEntryTargets};
+use sensorctl_values::vec_map::VecMap;
 
 /// Times are capped at an hour, far beyond any timeout.
 const US_MAX: u64 = 3_600_000_000;
@@ -240,7 +240,7 @@ fn record_any(times: &mut Histogram<u64>, us: Option<u64>) {
 #[cfg(test)]
 pub(in crate::bench::convergence) mod tests {
     use super::*;
-    use sensorctl_gateway::api::test_entries::TestEntryTarget;
+    use sensorctl_api::test_entries::TestEntryTarget;
 
     fn arrival(node: &str, from: Option<&str>, after_us: u64, error_us: u64) -> TestEntryArrival {
         let region = node[..1].to_owned();

@@ -1,11 +1,11 @@
 //! How often `when = "disagree"` rings in rooms of healthy sensors. Each of these alarms is a false one.
 
 use super::*;
-use sensorctl_core::alarm::evaluation::evaluate;
-use sensorctl_core::alarm::finding::Verdict;
-use sensorctl_core::alarm::losses::NO_LOSSES;
-use sensorctl_core::alarm::rule::{Rule, When};
-use sensorctl_core::alarm::scene::Scene;
+use sensorctl_core::data::alarm::evaluation::evaluate;
+use sensorctl_core::data::alarm::finding::Verdict;
+use sensorctl_core::data::alarm::losses::NO_LOSSES;
+use sensorctl_core::data::alarm::rule::{Rule, When};
+use sensorctl_core::data::alarm::scene::Scene;
 
 /// The baseline is the rule of version 0.1.6, which rings only while the estimate is inconsistent.
 #[test]

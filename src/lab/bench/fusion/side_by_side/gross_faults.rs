@@ -3,7 +3,7 @@
 //! No sensor is diagnosed here. A `drift` mark comes after hours, and would hide what the estimate does until then.
 
 use super::*;
-use sensorctl_core::fusion::robust::median;
+use sensorctl_fusion::robust::median;
 
 /// The table and the offset of its faulty sensor. An offset is about twice the limit; no concentration can read that much
 /// too low. Then the bounds for each size of group: the percentage of rows that use that sensor as `ok`, without and with

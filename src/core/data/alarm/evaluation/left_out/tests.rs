@@ -9,10 +9,10 @@ use crate::data::alarm::rule::{Rule, When};
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::state::flapping::Before;
 use crate::data::alarm::state::{Alarm, Alarms, State};
-use crate::data::fusion::params::{FusionParams, GroupRule, Rules, SensorRule};
-use crate::id::{Channel, NodeId, RegionId};
-use crate::reading::{Quality, Reading};
-use crate::time::Wall;
+use sensorctl_fusion::params::{FusionParams, GroupRule, Rules, SensorRule};
+use sensorctl_values::id::{Channel, NodeId, RegionId};
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::time::Wall;
 
 /// A room with one rule, whose probes are named by their position.
 struct Room {
