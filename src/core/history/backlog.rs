@@ -26,16 +26,16 @@ impl History {
     }
 
     /// Returns false if there is no room for these readings of local sensors, and counts them as dropped.
-    pub(crate) fn admit_sensed(&mut self, now: Mono, readings: usize) -> bool {
+    pub(crate) fn admit_sensor_readings(&mut self, now: Mono, readings: usize) -> bool {
         let has_room = self.tail_bytes < DROP_BYTES;
         if !has_room {
-            self.dropped = (self.dropped(now) + readings as u64, now);
+            self.dropped = (self.dropped_readings(now) + readings as u64, now);
         }
         has_room
     }
 
     /// The number of readings of local sensors that were dropped lately.
-    pub(crate) fn dropped(&self, now: Mono) -> u64 {
+    pub(crate) fn dropped_readings(&self, now: Mono) -> u64 {
         let (count, last) = self.dropped;
         if now.since(last) < DROPS_REPORTED_FOR { count } else { 0 }
     }

@@ -12,7 +12,7 @@ use sensorctl_values::time::Mono;
 pub(super) const BLOCKS_MAX: usize = 512;
 pub(super) const BYTES_MAX: u64 = 4 << 20;
 /// A batch takes further blocks for this long, so that a copy over a slow link reaches the disk too.
-pub(super) const OPEN_FOR: Duration = Duration::from_secs(2);
+pub(super) const OPEN_TIME_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(super) struct Batch {
@@ -34,7 +34,7 @@ impl Batch {
     }
 
     pub(super) fn is_full(&self, now: Mono) -> bool {
-        let is_old = self.opened.is_some_and(|opened| now.since(opened) >= OPEN_FOR);
+        let is_old = self.opened.is_some_and(|opened| now.since(opened) >= OPEN_TIME_MAX);
         is_old || self.blocks.len() >= BLOCKS_MAX || self.bytes >= BYTES_MAX
     }
 

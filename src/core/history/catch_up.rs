@@ -12,18 +12,18 @@ use crate::interface::message::history::{HistoryFetch, Part};
 use sensorctl_values::id::{ChainId, NodeId};
 
 /// Time between two requests to the other replica.
-const INTERVAL: Duration = Duration::from_secs(2);
+const REQUEST_INTERVAL: Duration = Duration::from_secs(2);
 
 impl History {
     /// True if we are a replica of this gateway, and it has died a short time ago.
     fn replicates_dead(&self, node: &NodeId) -> bool {
-        !self.ring.has(node)
-            && self.steady.has(node)
-            && self.steady.replicas_of(node).any(|replica| *replica == self.me.node)
+        !self.live_ring.has(node)
+            && self.recent_ring.has(node)
+            && self.recent_ring.replicas_of(node).any(|replica| *replica == self.me.node)
     }
 
     /// The position of the newest segment that we have of a chain, in a block or in our copy of its tail.
-    fn newest_stored(&self, chain: &ChainId) -> TailPosition {
+    fn newest_stored_position(&self, chain: &ChainId) -> TailPosition {
         let covered = self.covered_by_blocks(chain);
         self.segments_after(chain, covered).last().map_or(covered, |segment| segment.position)
     }
@@ -35,12 +35,13 @@ impl History {
             return;
         }
 
-        self.catch_up_asked.retain(|(chain, _), _| !self.ring.has(&chain.node) && self.steady.has(&chain.node));
+        self.catch_up_asked
+            .retain(|(chain, _), _| !self.live_ring.has(&chain.node) && self.recent_ring.has(&chain.node));
         let chains: Vec<ChainId> =
-            self.held().into_iter().filter(|chain| self.replicates_dead(&chain.node)).cloned().collect();
+            self.held_chains().into_iter().filter(|chain| self.replicates_dead(&chain.node)).cloned().collect();
         for chain in chains {
-            let part = Part::After(self.newest_stored(&chain));
-            for to in self.ring.replicas_of(&chain.node).filter(|replica| **replica != self.me.node) {
+            let part = Part::After(self.newest_stored_position(&chain));
+            for to in self.live_ring.replicas_of(&chain.node).filter(|replica| **replica != self.me.node) {
                 // The answer to the last request may still be on its way.
                 let request = (chain.clone(), to.clone());
                 if self.catch_up_asked.get(&request).is_some_and(|asked| cx.congestion.delays(now, to, *asked)) {
@@ -50,7 +51,7 @@ impl History {
                 self.catch_up_asked.insert(request, now);
                 let message = HistoryMessage::HistoryFetch(HistoryFetch { chain: chain.clone(), part });
                 self.facts.push(Fact::Send { to: to.clone(), message });
-                self.catch_up_due = now + INTERVAL;
+                self.catch_up_due = now + REQUEST_INTERVAL;
             }
         }
     }
@@ -68,18 +69,18 @@ impl History {
             fits
         });
 
-        if !segments.is_empty() && self.ring.has(from) {
+        if !segments.is_empty() && self.live_ring.has(from) {
             self.send_tail(from.clone(), chain, segments);
         }
     }
 
     /// Another replica sends segments of its copy.
     pub(super) fn on_copy(&mut self, cx: &Cx<'_>, from: &NodeId, chain: &ChainId, mut segments: Vec<Arc<Segment>>) {
-        let newest = self.newest_stored(chain);
+        let newest = self.newest_stored_position(chain);
         segments.retain(|segment| segment.position > newest);
 
         // The gateway may have come back since we asked. Then it sends its segments itself.
-        if !segments.is_empty() && self.ring.has(from) && self.replicates_dead(&chain.node) {
+        if !segments.is_empty() && self.live_ring.has(from) && self.replicates_dead(&chain.node) {
             self.extend_copy(chain, segments);
             self.schedule_store(cx);
         }

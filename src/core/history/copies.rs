@@ -177,7 +177,7 @@ impl TailCopy {
 
 impl History {
     /// The chains with data stored here.
-    pub fn held(&self) -> BTreeSet<&ChainId> {
+    pub fn held_chains(&self) -> BTreeSet<&ChainId> {
         [&self.me].into_iter().chain(self.heads.keys()).chain(self.copies.keys()).collect()
     }
 
@@ -190,14 +190,16 @@ impl History {
 
     /// All unsealed data, by chain. The newest own samples are a segment that is numbered 0.
     pub fn tails(&self) -> Vec<HistoryReturn> {
-        let mut chains = self.held();
+        let mut chains = self.held_chains();
         chains.extend(self.returns.segments().map(|(chain, _)| chain));
         chains.into_iter().map(|chain| self.tail_of(chain)).filter(|tail| !tail.segments.is_empty()).collect()
     }
 
     fn tail_of(&self, chain: &ChainId) -> HistoryReturn {
         let mut segments = self.segments_after(chain, TailPosition::default());
-        segments.extend(self.returns.segments().filter(|(of, _)| *of == chain).map(|(_, segment)| Arc::clone(segment)));
+        segments.extend(
+            self.returns.segments().filter(|(other, _)| *other == chain).map(|(_, segment)| Arc::clone(segment)),
+        );
         segments.sort_by_key(|segment| segment.position);
         segments.dedup_by_key(|segment| segment.position);
 
@@ -252,7 +254,7 @@ impl History {
         if let Some(filling) = &mut self.filling {
             filling.on_peer_up(node);
         }
-        if self.held().iter().any(|chain| chain.node == *node) {
+        if self.held_chains().iter().any(|chain| chain.node == *node) {
             self.reconnected.insert(node.clone());
         }
     }
@@ -291,9 +293,9 @@ impl History {
         self.reconnected.remove(from);
         let is_complete = copy.is_complete;
         if is_complete {
-            self.synced.insert(from.clone(), cx.now.wall);
+            self.sync_times.insert(from.clone(), cx.now.wall);
         } else {
-            self.synced.remove(from);
+            self.sync_times.remove(from);
         }
 
         // Ask for what follows the first gap.
@@ -346,7 +348,7 @@ impl History {
         }
         self.store_returning(cx, chain, unwritten);
         self.returns.add(cx.now.mono, chain, &possibly_lost);
-        self.release(cx, chain, positions);
+        self.schedule_release(cx, chain, positions);
     }
 
     /// A replica asks for the tail after this segment.
@@ -371,9 +373,9 @@ impl History {
     /// since we do not fetch those.
     pub(super) fn query_former_origins(&mut self, now: Mono) {
         for (chain, copy) in &mut self.copies {
-            let is_replica = self.ring.replicas_of(&chain.node).any(|replica| *replica == self.me.node);
-            let is_former = !is_replica && self.ring.has(&chain.node);
-            if !is_former {
+            let is_replica = self.live_ring.replicas_of(&chain.node).any(|replica| *replica == self.me.node);
+            let is_former_replica = !is_replica && self.live_ring.has(&chain.node);
+            if !is_former_replica {
                 continue;
             }
             let Some((last, _)) = copy.segments.last_key_value() else { continue };
@@ -386,7 +388,7 @@ impl History {
                 ask(Part::after_restart(*last));
             }
             if let Some(number) =
-                self.fetching.newest_with(chain, 1 + COPIES).filter(|number| *number > copy.compared_block)
+                self.fetching.newest_block_held_by(chain, 1 + COPIES).filter(|number| *number > copy.compared_block)
             {
                 copy.compared_block = number;
                 ask(Part::header(number));
@@ -402,12 +404,12 @@ impl History {
         is_lost: impl Fn(&ChainId) -> bool,
         has_left: impl Fn(&NodeId) -> bool,
     ) {
-        let is_starting = cx.now.mono.since(*self.started.get_or_insert(cx.now.mono)) < REPLACED_AFTER;
+        let is_starting = cx.now.mono.since(*self.first_member_check.get_or_insert(cx.now.mono)) < REPLACED_AFTER;
         let lost = self.copies.iter().filter(|(chain, copy)| {
             // Until it is adopted, the tail of a gateway's former store would override the corrections of its present one.
-            let is_present = self.steady.has(&chain.node) || self.is_guest(&chain.node);
-            let is_sure = !copy.is_from_disk || !is_starting || is_present;
-            self.has_begun && is_lost(chain) && (is_sure || has_left(&chain.node))
+            let is_present = self.recent_ring.has(&chain.node) || self.is_guest(&chain.node);
+            let is_loss_certain = !copy.is_from_disk || !is_starting || is_present;
+            self.has_begun && is_lost(chain) && (is_loss_certain || has_left(&chain.node))
         });
 
         for chain in lost.map(|(chain, _)| chain.clone()).collect::<Vec<_>>() {
@@ -417,7 +419,7 @@ impl History {
             self.on_copy_adopted(cx.now.mono, &chain);
             let segments: Vec<_> = copy.segments.into_values().collect();
             self.returns.add(cx.now.mono, &chain, &segments);
-            self.release(cx, &chain, segments.iter().map(|segment| segment.position).collect());
+            self.schedule_release(cx, &chain, segments.iter().map(|segment| segment.position).collect());
         }
     }
 }

@@ -30,7 +30,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// Longest payload. A tail is sealed at a sixteenth of it.
 const PAYLOAD_BYTES_MAX: u64 = 16 << 20;
 /// After this time without an answer another holder is asked.
-pub(super) const ANSWER_MAX: Duration = Duration::from_secs(10);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of requests waiting for our disk.
 const REQUESTS_MAX: usize = 64;
 
@@ -39,14 +39,14 @@ const REQUESTS_MAX: usize = 64;
 pub(super) struct Fetching {
     /// The length of each chain at each gateway that stores it.
     holders: BTreeMap<ChainId, BTreeMap<NodeId, u64>>,
-    in_flight: Option<InFlight>,
+    in_flight: Option<BlockDownload>,
     batch: Batch,
-    writing: Writing,
+    write_state: WriteState,
     due: Mono,
     /// When the present chunk was asked for.
-    asked: Mono,
+    chunk_requested_at: Mono,
     /// Holders that have left a request unanswered since this gateway last had nothing to fetch.
-    pub(super) silent: BTreeSet<NodeId>,
+    pub(super) silent_holders: BTreeSet<NodeId>,
     /// Blocks whose payload our disk has lost.
     damaged: BTreeMap<(ChainId, u64), Hash>,
     /// Blocks whose payload may exist only on a gateway that has just died.
@@ -58,9 +58,9 @@ pub(super) struct Fetching {
     /// The chains in which a block was left out since the start, or fetched without its damaged payload.
     incomplete: BTreeSet<ChainId>,
     /// Requests waiting for our disk: requester, block and byte offset.
-    requested: Vec<(NodeId, ChainId, u64, u64)>,
+    pending_reads: Vec<(NodeId, ChainId, u64, u64)>,
     /// The block that was last read for others.
-    served: Option<(ChainId, u64, Arc<Block>)>,
+    last_read_block: Option<(ChainId, u64, Arc<Block>)>,
 }
 
 impl Default for Fetching {
@@ -71,34 +71,34 @@ impl Default for Fetching {
             holders,
             in_flight: None,
             batch: Batch::default(),
-            writing: Writing::Idle,
+            write_state: WriteState::Idle,
             due: Mono::NEVER,
-            asked: Mono::ZERO,
-            silent: BTreeSet::new(),
+            chunk_requested_at: Mono::ZERO,
+            silent_holders: BTreeSet::new(),
             damaged,
             postponed: BTreeSet::new(),
             skipped: BTreeMap::new(),
             damaged_in_batch: Vec::new(),
             incomplete: BTreeSet::new(),
-            requested: Vec::new(),
-            served: None,
+            pending_reads: Vec::new(),
+            last_read_block: None,
         }
     }
 }
 
 /// A block that is being fetched.
 #[derive(Debug)]
-struct InFlight {
+struct BlockDownload {
     chain: ChainId,
     number: u64,
     from: NodeId,
-    lacking: Lacking,
+    missing: MissingPayload,
     payload: Vec<u8>,
 }
 
 /// The answers of the holders that lack a block's payload.
 #[derive(Debug, Default)]
-struct Lacking {
+struct MissingPayload {
     holders: BTreeSet<NodeId>,
     /// The block without its payload, if one of them has its header.
     header: Option<Box<Block>>,
@@ -108,7 +108,7 @@ struct Lacking {
 
 /// The write of fetched blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Writing {
+enum WriteState {
     Idle,
     /// The driver has not answered the write with this number.
     Pending(u64),
@@ -124,18 +124,18 @@ impl Fetching {
     /// The link to `peer` is congested: its chunk is late, but on its way.
     pub(super) fn on_congested(&mut self, now: Mono, peer: &NodeId) {
         if self.in_flight.as_ref().is_some_and(|in_flight| in_flight.from == *peer) {
-            self.due = postponed(self.due, self.asked, now);
+            self.due = postponed(self.due, self.chunk_requested_at, now);
         }
     }
 
     /// A random one of `holders`, but a silent one only if all are. A holder may be alive and yet have no link to this
     /// gateway, and each request to it would cost a timeout.
     fn pick_holder(&mut self, cx: &mut Cx<'_>, holders: &[NodeId]) -> Option<NodeId> {
-        if holders.iter().all(|holder| self.silent.contains(holder)) {
-            self.silent.retain(|silent| !holders.contains(silent));
+        if holders.iter().all(|holder| self.silent_holders.contains(holder)) {
+            self.silent_holders.retain(|silent| !holders.contains(silent));
         }
 
-        let answering: Vec<&NodeId> = holders.iter().filter(|holder| !self.silent.contains(*holder)).collect();
+        let answering: Vec<&NodeId> = holders.iter().filter(|holder| !self.silent_holders.contains(*holder)).collect();
         cx.rng.pick(&answering).map(|holder| (*holder).clone())
     }
 
@@ -149,19 +149,19 @@ impl Fetching {
     }
 
     /// The length of a chain at one gateway.
-    fn number_at(&self, chain: &ChainId, holder: &NodeId) -> u64 {
+    fn length_at(&self, chain: &ChainId, holder: &NodeId) -> u64 {
         self.holders.get(chain).and_then(|holders| holders.get(holder)).copied().unwrap_or(0)
     }
 
     /// The greatest length of a chain at any holder.
-    pub(super) fn newest_of(&self, chain: &ChainId) -> Option<u64> {
+    pub(super) fn greatest_length(&self, chain: &ChainId) -> Option<u64> {
         self.holders.get(chain)?.values().max().copied()
     }
 
-    /// The greatest length of a chain at the holders that `counts` accepts; 0 if there is none.
-    pub(super) fn newest_among(&self, chain: &ChainId, counts: impl Fn(&NodeId) -> bool) -> u64 {
+    /// The greatest length of a chain at the holders that `is_counted` accepts; 0 if there is none.
+    pub(super) fn greatest_length_among(&self, chain: &ChainId, is_counted: impl Fn(&NodeId) -> bool) -> u64 {
         let holders = self.holders.get(chain).into_iter().flatten();
-        holders.filter(|(holder, _)| counts(holder)).map(|(_, number)| *number).max().unwrap_or(0)
+        holders.filter(|(holder, _)| is_counted(holder)).map(|(_, number)| *number).max().unwrap_or(0)
     }
 
     /// The chains that other gateways hold.
@@ -192,26 +192,26 @@ impl Fetching {
 
     /// The driver has answered a write.
     pub(super) fn on_written(&mut self, now: Mono, seq: u64, is_durable: bool) {
-        if self.writing != Writing::Pending(seq) {
+        if self.write_state != WriteState::Pending(seq) {
             return;
         }
         if is_durable {
-            self.writing = Writing::Idle;
+            self.write_state = WriteState::Idle;
         } else {
-            self.writing = Writing::Failed;
-            self.due = now + ANSWER_MAX;
+            self.write_state = WriteState::Failed;
+            self.due = now + ANSWER_TIMEOUT;
         }
     }
 
     /// The newest block of a chain that this many gateways hold.
-    pub(crate) fn newest_with(&self, chain: &ChainId, holders: usize) -> Option<u64> {
+    pub(crate) fn newest_block_held_by(&self, chain: &ChainId, holders: usize) -> Option<u64> {
         let mut numbers: Vec<u64> = self.holders.get(chain)?.values().copied().collect();
         numbers.sort_unstable();
         numbers.into_iter().nth_back(holders.checked_sub(1)?)
     }
 
     /// The gateways that hold a chain at least up to here.
-    pub(super) fn with(&self, chain: &ChainId, number: u64) -> Vec<NodeId> {
+    pub(super) fn holders_with_block(&self, chain: &ChainId, number: u64) -> Vec<NodeId> {
         let holders = self.holders.get(chain).into_iter().flatten();
         holders.filter(|(_, newest)| **newest >= number).map(|(node, _)| node.clone()).collect()
     }
@@ -219,27 +219,27 @@ impl Fetching {
 
 impl History {
     /// A gateway announces its chains.
-    pub(crate) fn on_chains(&mut self, cx: &mut Cx<'_>, by: &NodeId, announced: &Chains) {
-        if *by == self.me.node {
+    pub(crate) fn on_chains(&mut self, cx: &mut Cx<'_>, holder: &NodeId, announced: &Chains) {
+        if *holder == self.me.node {
             return;
         }
-        if !self.ring.has(by) {
+        if !self.live_ring.has(holder) {
             self.members_due = self.members_due.min(cx.now.mono + MEMBERS_DELAY);
         }
 
         let skipped = self.fetching.skipped.keys();
-        let before: Vec<_> = skipped.map(|chain| (chain.clone(), self.fetching.number_at(chain, by))).collect();
-        self.forget_holder(by);
-        self.fetching.add_chains(by, &announced.chains);
+        let before: Vec<_> = skipped.map(|chain| (chain.clone(), self.fetching.length_at(chain, holder))).collect();
+        self.forget_holder(holder);
+        self.fetching.add_chains(holder, &announced.chains);
 
         if let Some(filling) = &self.filling {
             // Its answer to an inquiry may be newer than this announcement.
-            self.fetching.add_chains(by, filling.holdings_of(by).map_or(&[], |holdings| &holdings.chains));
+            self.fetching.add_chains(holder, filling.holdings_of(holder).map_or(&[], |holdings| &holdings.chains));
         }
 
         // It may now have a block that was skipped.
         for (chain, number) in before {
-            if self.fetching.number_at(&chain, by) != number {
+            if self.fetching.length_at(&chain, holder) != number {
                 self.fetching.skipped.remove(&chain);
             }
         }
@@ -264,7 +264,7 @@ impl History {
     }
 
     pub(super) fn is_reachable(&self, holder: &NodeId) -> bool {
-        self.ring.has(holder) || self.is_guest(holder) || self.host() == Some(holder)
+        self.live_ring.has(holder) || self.is_guest(holder) || self.host() == Some(holder)
     }
 
     /// The gateways that can be asked for a block now.
@@ -272,22 +272,22 @@ impl History {
         if self.fetching.postponed.contains(&(chain.clone(), number)) {
             return Vec::new();
         }
-        self.fetching.with(chain, number).into_iter().filter(|holder| self.is_reachable(holder)).collect()
+        self.fetching.holders_with_block(chain, number).into_iter().filter(|holder| self.is_reachable(holder)).collect()
     }
 
     /// The newest block of a chain that is stored here, or was skipped.
     pub(super) fn fetched_up_to(&self, chain: &ChainId) -> u64 {
-        let head = self.number_of(chain);
+        let head = self.chain_length(chain);
         self.fetching.skipped.get(chain).filter(|skipped| *skipped.start() == head + 1).map_or(head, |it| *it.end())
     }
 
     /// True if a gateway has announced a block that is to be held here, and is missing or may be damaged here.
     pub(super) fn may_hold_more(&self, holder: &NodeId) -> bool {
         self.fetching.chains().filter(|chain| self.replicates_chain(chain)).any(|chain| {
-            let theirs = self.fetching.number_at(chain, holder);
+            let theirs = self.fetching.length_at(chain, holder);
             let mut damaged = self.fetching.damaged.range((chain.clone(), 0)..=(chain.clone(), theirs));
             let is_incomplete = theirs > 0 && self.fetching.incomplete.contains(chain);
-            theirs > self.number_of(chain) || is_incomplete || damaged.next().is_some()
+            theirs > self.chain_length(chain) || is_incomplete || damaged.next().is_some()
         })
     }
 
@@ -310,8 +310,8 @@ impl History {
     pub(super) fn tick_fetch(&mut self, cx: &mut Cx<'_>) {
         if self.fetching.due <= cx.now.mono {
             let unanswered = self.fetching.in_flight.take();
-            self.fetching.silent.extend(unanswered.map(|in_flight| in_flight.from));
-            self.fetching.writing = Writing::Idle;
+            self.fetching.silent_holders.extend(unanswered.map(|in_flight| in_flight.from));
+            self.fetching.write_state = WriteState::Idle;
             self.fetch_next(cx);
         }
     }
@@ -324,7 +324,7 @@ impl History {
 
     /// Asks for the next block that is missing, if none is under way.
     pub(super) fn fetch_next(&mut self, cx: &mut Cx<'_>) {
-        if self.fetching.in_flight.is_some() || self.fetching.writing != Writing::Idle {
+        if self.fetching.in_flight.is_some() || self.fetching.write_state != WriteState::Idle {
             return;
         }
         self.fetching.due = Mono::NEVER;
@@ -336,7 +336,7 @@ impl History {
             if holders.is_empty() || self.fetching.batch.is_full(cx.now.mono) {
                 return self.write_batch(cx);
             }
-            return self.ask_for(cx, chain, number, holders, Lacking::default());
+            return self.request_block(cx, chain, number, holders, MissingPayload::default());
         }
 
         let chains = self.fetching.holders.keys().filter(|chain| self.replicates_chain(chain));
@@ -345,27 +345,34 @@ impl History {
         let mut next =
             missing.chain(damaged).map(|(chain, number)| (chain.clone(), number, self.sources_of(chain, number)));
         let Some((chain, number, holders)) = next.find(|(.., holders)| !holders.is_empty()) else {
-            return self.fetching.silent.clear();
+            return self.fetching.silent_holders.clear();
         };
-        self.ask_for(cx, chain, number, holders, Lacking::default());
+        self.request_block(cx, chain, number, holders, MissingPayload::default());
     }
 
-    fn ask_for(&mut self, cx: &mut Cx<'_>, chain: ChainId, number: u64, holders: Vec<NodeId>, lacking: Lacking) {
+    fn request_block(
+        &mut self,
+        cx: &mut Cx<'_>,
+        chain: ChainId,
+        number: u64,
+        holders: Vec<NodeId>,
+        missing: MissingPayload,
+    ) {
         // A metered link is the last choice.
-        let is_near = |holder: &&NodeId| !self.is_guest(holder) && !self.fetching.silent.contains(*holder);
+        let is_near = |holder: &&NodeId| !self.is_guest(holder) && !self.fetching.silent_holders.contains(*holder);
         let near: Vec<NodeId> = holders.iter().filter(is_near).cloned().collect();
         let Some(from) = self.fetching.pick_holder(cx, if near.is_empty() { &holders } else { &near }) else { return };
-        self.fetching.in_flight = Some(InFlight { chain, number, from, lacking, payload: Vec::new() });
-        self.ask_chunk(cx);
+        self.fetching.in_flight = Some(BlockDownload { chain, number, from, missing, payload: Vec::new() });
+        self.request_chunk(cx);
     }
 
-    fn ask_chunk(&mut self, cx: &mut Cx<'_>) {
+    fn request_chunk(&mut self, cx: &mut Cx<'_>) {
         let Some(in_flight) = &self.fetching.in_flight else { return };
         let part = Part::Block(in_flight.number, in_flight.payload.len() as u64);
         let message = HistoryMessage::HistoryFetch(HistoryFetch { chain: in_flight.chain.clone(), part });
         self.facts.push(Fact::Send { to: in_flight.from.clone(), message });
-        self.fetching.asked = cx.now.mono;
-        self.fetching.due = cx.now.mono + ANSWER_MAX;
+        self.fetching.chunk_requested_at = cx.now.mono;
+        self.fetching.due = cx.now.mono + ANSWER_TIMEOUT;
     }
 
     /// A chunk has come.
@@ -384,20 +391,20 @@ impl History {
         };
 
         let Some(block) = chunk.block else {
-            in_flight.lacking.holders.insert(from.clone());
+            in_flight.missing.holders.insert(from.clone());
             return self.on_payload_missing(cx, in_flight);
         };
 
         let chain = in_flight.chain.clone();
-        if !self.is_wanted(&block, &chain, in_flight.number) {
+        if !self.is_expected_block(&block, &chain, in_flight.number) {
             // It holds another chain of the same name.
             return self.skip_holder(cx, &chain, from);
         }
 
         if chunk.pruned {
-            in_flight.lacking.holders.insert(from.clone());
-            in_flight.lacking.header = Some(block);
-            in_flight.lacking.is_pruned |= !chunk.damaged;
+            in_flight.missing.holders.insert(from.clone());
+            in_flight.missing.header = Some(block);
+            in_flight.missing.is_pruned |= !chunk.damaged;
             return self.on_payload_missing(cx, in_flight);
         }
 
@@ -405,7 +412,7 @@ impl History {
         let length = in_flight.payload.len() as u64;
         if length < block.header.len && !chunk.data.is_empty() {
             self.fetching.in_flight = Some(in_flight);
-            return self.ask_chunk(cx);
+            return self.request_chunk(cx);
         }
         if !block.header.holds(&in_flight.payload) {
             return self.skip_holder(cx, &chain, from);
@@ -423,7 +430,7 @@ impl History {
     }
 
     /// True if this is the block with that number: the one that is damaged here, or the next of the chain.
-    fn is_wanted(&self, block: &Block, chain: &ChainId, number: u64) -> bool {
+    fn is_expected_block(&self, block: &Block, chain: &ChainId, number: u64) -> bool {
         let header = &block.header;
         if let Some(id) = self.fetching.damaged.get(&(chain.clone(), number)) {
             return header.id() == *id;
@@ -439,29 +446,30 @@ impl History {
     /// True if a block is the next after the head of its chain, or after skipped ones, whose ids are unknown.
     fn follows_head(&self, block: &Block) -> bool {
         let chain = block.chain();
-        block.header.parent == self.head_id(&chain) || block.header.number > self.number_of(&chain) + 1
+        block.header.parent == self.head_id(&chain) || block.header.number > self.chain_length(&chain) + 1
     }
 
     /// A holder lacks the payload of a block, or all of it. Asks another one, waits for one, or goes on without it.
-    fn on_payload_missing(&mut self, cx: &mut Cx<'_>, InFlight { chain, number, lacking, .. }: InFlight) {
-        let others = self.fetching.with(&chain, number).into_iter().filter(|node| !lacking.holders.contains(node));
+    fn on_payload_missing(&mut self, cx: &mut Cx<'_>, BlockDownload { chain, number, missing, .. }: BlockDownload) {
+        let others =
+            self.fetching.holders_with_block(&chain, number).into_iter().filter(|node| !missing.holders.contains(node));
         let (alive, dead): (Vec<_>, Vec<_>) = others.partition(|node| self.is_reachable(node));
         if !alive.is_empty() {
-            return self.ask_for(cx, chain, number, alive, lacking);
+            return self.request_block(cx, chain, number, alive, missing);
         }
 
         // Later blocks do not depend on a repair, so the repair can wait indefinitely. A block that is damaged on all
         // its holders stays damaged, so that answers name it.
         let is_repair = self.fetching.is_damaged(&chain, number);
-        let is_lost = is_repair && !lacking.is_pruned;
-        let awaits_holder = dead.iter().any(|node| is_repair || self.steady.has(node));
+        let is_lost = is_repair && !missing.is_pruned;
+        let awaits_holder = dead.iter().any(|node| is_repair || self.recent_ring.has(node));
         if is_lost || awaits_holder {
             self.fetching.postponed.insert((chain, number));
             return self.fetch_next(cx);
         }
 
-        let Some(block) = lacking.header else { return self.skip_block(cx, chain, number) };
-        if !lacking.is_pruned {
+        let Some(block) = missing.header else { return self.skip_block(cx, chain, number) };
+        if !missing.is_pruned {
             self.fetching.damaged_in_batch.push(number);
             self.fetching.incomplete.insert(chain);
         }
@@ -476,7 +484,7 @@ impl History {
         }
 
         if number == self.fetched_up_to(&chain) + 1 {
-            self.fetching.skipped.insert(chain.clone(), self.number_of(&chain) + 1..=number);
+            self.fetching.skipped.insert(chain.clone(), self.chain_length(&chain) + 1..=number);
             self.fetching.incomplete.insert(chain);
         }
         self.fetch_next(cx);
@@ -503,7 +511,7 @@ impl History {
     /// There is no timeout: the driver answers each write, and a second one would only queue up behind a slow disk.
     fn write_fetched(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>], damaged: Option<Keep>) {
         self.store_blocks(cx, blocks, damaged);
-        self.fetching.writing = Writing::Pending(self.seq);
+        self.fetching.write_state = WriteState::Pending(self.seq);
         self.fetching.due = Mono::NEVER;
     }
 
@@ -516,16 +524,20 @@ impl History {
         number: u64,
         offset: u64,
     ) {
-        if let Some((cached, of, block)) = &self.fetching.served
-            && (cached, *of) == (&chain, number)
+        if let Some((cached, other_number, block)) = &self.fetching.last_read_block
+            && (cached, *other_number) == (&chain, number)
         {
             let message = chunk(&chain, number, offset, Some(block), self.fetching.is_damaged(&chain, number));
             return self.facts.push(Fact::Send { to: from.clone(), message });
         }
-        if self.fetching.requested.len() < REQUESTS_MAX {
-            let is_read = self.fetching.requested.iter().any(|(_, other, of, _)| (other, *of) == (&chain, number));
-            self.fetching.requested.push((from.clone(), chain.clone(), number, offset));
-            if !is_read {
+        if self.fetching.pending_reads.len() < REQUESTS_MAX {
+            let is_being_read = self
+                .fetching
+                .pending_reads
+                .iter()
+                .any(|(_, other, other_number, _)| (other, *other_number) == (&chain, number));
+            self.fetching.pending_reads.push((from.clone(), chain.clone(), number, offset));
+            if !is_being_read {
                 cx.fx.push(Effect::ReadBlock { chain, number });
             }
         }
@@ -534,11 +546,14 @@ impl History {
     /// The driver has read a block for those that asked.
     pub(crate) fn on_block_read(&mut self, chain: ChainId, number: u64, block: Option<Arc<Block>>) {
         let is_damaged = self.fetching.is_damaged(&chain, number);
-        let requested = self.fetching.requested.extract_if(.., |(_, other, of, _)| (&*other, *of) == (&chain, number));
+        let requested = self
+            .fetching
+            .pending_reads
+            .extract_if(.., |(_, other, other_number, _)| (&*other, *other_number) == (&chain, number));
         for (to, _, _, offset) in requested {
             self.facts.push(Fact::Send { to, message: chunk(&chain, number, offset, block.as_deref(), is_damaged) });
         }
-        self.fetching.served = block.map(|block| (chain, number, block));
+        self.fetching.last_read_block = block.map(|block| (chain, number, block));
     }
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::data::hlc::Hlc;
 use crate::data::system::HistoryLag;
-use crate::history::fetch::ANSWER_MAX;
+use crate::history::fetch::ANSWER_TIMEOUT;
 use crate::history::replicas::Ring;
 use crate::history::{Fact, History, MEMBERS_DELAY};
 use crate::interface::cx::Cx;
@@ -22,13 +22,13 @@ use sensorctl_values::id::{ChainId, NodeId, StoreId};
 use sensorctl_values::time::Mono;
 
 /// For this long after a start, progress is checked more often than each second, and nobody is named as awaited.
-const STARTUP: Duration = Duration::from_secs(3);
+const STARTUP_TIME: Duration = Duration::from_secs(3);
 /// When a neighbour that has segments to hand over is asked again.
 const NEIGHBOUR_INTERVAL: Duration = Duration::from_millis(200);
 /// When a host that is still fetching is asked again. Its link may be metered.
 const HOST_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum names in a report.
-const AWAITED_MAX: usize = 8;
+const AWAITED_NAMES_MAX: usize = 8;
 
 /// One run of a gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,14 +55,14 @@ pub(super) struct Filling {
     sources: Sources,
     inquiries: BTreeMap<NodeId, Inquiry>,
     /// The write after which all that has arrived is on disk.
-    flush: Option<u64>,
+    final_write: Option<u64>,
 }
 
 /// What one gateway was asked, and has answered.
 #[derive(Debug, Default)]
 struct Inquiry {
     /// `None` for the host.
-    of: Option<Incarnation>,
+    incarnation: Option<Incarnation>,
     request: Option<Request>,
     answer: Option<(Holdings, Mono)>,
     /// True once its tail has arrived.
@@ -90,7 +90,7 @@ impl Filling {
     }
 
     pub(super) fn on_write_failed(&mut self) {
-        self.flush = None;
+        self.final_write = None;
     }
 
     /// What a gateway has answered last.
@@ -117,15 +117,15 @@ impl History {
     pub(crate) fn advance_filling(&mut self, cx: &mut Cx<'_>, sources: Sources) {
         let Some(mut filling) = self.filling.take() else { return };
         filling.sources = sources;
-        self.inquire(cx, &mut filling);
+        self.send_inquiries(cx, &mut filling);
 
         if !self.has_everything(&filling) {
-            filling.flush = None;
-        } else if filling.flush.is_none() {
-            filling.flush = Some(self.keep_tail(cx));
+            filling.final_write = None;
+        } else if filling.final_write.is_none() {
+            filling.final_write = Some(self.store_unwritten(cx));
         }
 
-        if filling.flush.is_some_and(|seq| self.storing.is_written(seq)) {
+        if filling.final_write.is_some_and(|seq| self.storing.is_written(seq)) {
             self.store_filled(cx);
         } else {
             self.filling = Some(filling);
@@ -138,7 +138,8 @@ impl History {
 
     /// A write is durable, which may be the last one that the filling needs.
     pub(super) fn on_filling_written(&mut self, now: Mono) {
-        if self.filling.as_ref().and_then(|filling| filling.flush).is_some_and(|seq| self.storing.is_written(seq)) {
+        if self.filling.as_ref().and_then(|filling| filling.final_write).is_some_and(|seq| self.storing.is_written(seq))
+        {
             self.members_due = now;
         }
     }
@@ -149,14 +150,14 @@ impl History {
         let count = self.count_blocks(|holder| self.is_source(filling, holder));
         let mut lag = HistoryLag { blocks: count.stored, blocks_total: count.total, ..HistoryLag::filling() };
         if !self.is_starting_up(now) {
-            lag.waits_for = self.awaited_members(filling).into_iter().take(AWAITED_MAX).cloned().collect();
+            lag.waits_for = self.awaited_members(filling).into_iter().take(AWAITED_NAMES_MAX).cloned().collect();
             lag.waits_for_hub = self.awaits_hub(filling);
         }
         Some(lag)
     }
 
     fn is_starting_up(&self, now: Mono) -> bool {
-        self.started.is_none_or(|started| now.since(started) < STARTUP)
+        self.first_member_check.is_none_or(|started| now.since(started) < STARTUP_TIME)
     }
 
     fn is_source(&self, filling: &Filling, holder: &NodeId) -> bool {
@@ -165,7 +166,7 @@ impl History {
 
     fn has_everything(&self, filling: &Filling) -> bool {
         filling.sources.is_known
-            && self.ring.has(&self.me.node)
+            && self.live_ring.has(&self.me.node)
             && !self.awaits_hub(filling)
             && !self.count_blocks(|holder| self.is_source(filling, holder)).is_behind()
             && !self.has_repairs()
@@ -180,10 +181,10 @@ impl History {
     /// The members whose answer or tail is missing, and those that are away with blocks that are missing here.
     fn awaited_members<'a>(&self, filling: &'a Filling) -> BTreeSet<&'a NodeId> {
         let origins = self.origins(&filling.sources);
-        let is_handed_over = self.is_handed_over(filling);
+        let is_handover_complete = self.is_handover_complete(filling);
         let members = filling.sources.members.iter().filter(|(node, incarnation)| {
             let is_open = filling.inquiries.get(*node).is_some_and(|inquiry| {
-                let lacks_tail = is_handed_over && origins.contains(*node) && !inquiry.has_tail;
+                let lacks_tail = is_handover_complete && origins.contains(*node) && !inquiry.has_tail;
                 lacks_tail || !self.is_settled(&filling.sources, inquiry)
             });
             incarnation.is_none() || is_open || (!self.is_reachable(node) && self.may_hold_more(node))
@@ -200,7 +201,7 @@ impl History {
     fn origins(&self, sources: &Sources) -> BTreeSet<NodeId> {
         let whole = self.whole_ring(sources);
         let origins = sources.members.keys().filter(|node| {
-            whole.replicas_of(node).chain(self.steady.replicas_of(node)).any(|replica| *replica == self.me.node)
+            whole.replicas_of(node).chain(self.recent_ring.replicas_of(node)).any(|replica| *replica == self.me.node)
         });
         origins.cloned().collect()
     }
@@ -208,7 +209,7 @@ impl History {
     /// True if a gateway has answered, and has nothing more to fetch, return or adopt that is to be held here.
     fn is_settled(&self, sources: &Sources, inquiry: &Inquiry) -> bool {
         let Some((holdings, _)) = &inquiry.answer else { return false };
-        if inquiry.of.is_none() {
+        if inquiry.incarnation.is_none() {
             return !holdings.is_fetching;
         }
 
@@ -222,30 +223,30 @@ impl History {
     }
 
     /// True if the tails of the running members have all segments that any of them holds.
-    fn is_handed_over(&self, filling: &Filling) -> bool {
-        let mut running = filling.inquiries.iter().filter(|(node, _)| self.ring.has(node));
+    fn is_handover_complete(&self, filling: &Filling) -> bool {
+        let mut running = filling.inquiries.iter().filter(|(node, _)| self.live_ring.has(node));
         running.all(|(_, inquiry)| self.is_settled(&filling.sources, inquiry))
     }
 
     /// Sends the inquiries that are due.
-    fn inquire(&mut self, cx: &mut Cx<'_>, filling: &mut Filling) {
+    fn send_inquiries(&mut self, cx: &mut Cx<'_>, filling: &mut Filling) {
         let origins = self.origins(&filling.sources);
-        self.choose_inquired(filling, &origins);
-        let is_handed_over = self.is_handed_over(filling);
+        self.choose_inquiry_targets(filling, &origins);
+        let is_handover_complete = self.is_handover_complete(filling);
 
         let now = cx.now.mono;
         for (node, inquiry) in &mut filling.inquiries {
-            if !is_handed_over {
+            if !is_handover_complete {
                 // Its tail may yet get older readings.
                 inquiry.has_tail = false;
                 inquiry.request.take_if(|request| request.follows_tail);
             }
 
-            let wants_tail = is_handed_over && origins.contains(node) && !inquiry.has_tail;
-            let interval = if inquiry.of.is_some() { NEIGHBOUR_INTERVAL } else { HOST_INTERVAL };
+            let wants_tail = is_handover_complete && origins.contains(node) && !inquiry.has_tail;
+            let interval = if inquiry.incarnation.is_some() { NEIGHBOUR_INTERVAL } else { HOST_INTERVAL };
             let is_due = match (inquiry.request, &inquiry.answer) {
                 (Some(Request { sent, .. }), _) => {
-                    now.since(sent) >= ANSWER_MAX && !cx.congestion.delays(now, node, sent)
+                    now.since(sent) >= ANSWER_TIMEOUT && !cx.congestion.delays(now, node, sent)
                 }
                 (None, None) => true,
                 (None, Some((_, at))) => {
@@ -264,20 +265,20 @@ impl History {
             request.sent = now;
             inquiry.request = Some(request);
 
-            if let (true, Some(Incarnation { store, .. })) = (request.follows_tail, inquiry.of) {
+            if let (true, Some(Incarnation { store, .. })) = (request.follows_tail, inquiry.incarnation) {
                 let chain = ChainId { node: node.clone(), store };
                 let part = Part::After(self.complete_up_to(&chain));
-                self.request(node, chain, part);
+                self.send_fetch(node, chain, part);
             }
-            self.request(node, self.me.clone(), Part::header(request.id));
+            self.send_fetch(node, self.me.clone(), Part::header(request.id));
         }
     }
 
     /// Updates whom to ask: the origins, the own replicas, and the host. An answer from before a restart does not count.
-    fn choose_inquired(&self, filling: &mut Filling, origins: &BTreeSet<NodeId>) {
+    fn choose_inquiry_targets(&self, filling: &mut Filling, origins: &BTreeSet<NodeId>) {
         let sources = &filling.sources;
         let whole = self.whole_ring(sources);
-        let replicas = whole.replicas_of(&self.me.node).chain(self.steady.replicas_of(&self.me.node));
+        let replicas = whole.replicas_of(&self.me.node).chain(self.recent_ring.replicas_of(&self.me.node));
 
         let neighbours = origins.iter().chain(replicas);
         let mut inquired: BTreeMap<&NodeId, Option<Incarnation>> =
@@ -286,13 +287,13 @@ impl History {
             inquired.extend(self.host().map(|host| (host, None)));
         }
 
-        filling.inquiries.retain(|node, inquiry| inquired.get(node) == Some(&inquiry.of));
-        for (node, of) in inquired {
-            filling.inquiries.entry(node.clone()).or_insert_with(|| Inquiry { of, ..Inquiry::default() });
+        filling.inquiries.retain(|node, inquiry| inquired.get(node) == Some(&inquiry.incarnation));
+        for (node, incarnation) in inquired {
+            filling.inquiries.entry(node.clone()).or_insert_with(|| Inquiry { incarnation, ..Inquiry::default() });
         }
     }
 
-    fn request(&mut self, to: &NodeId, chain: ChainId, part: Part) {
+    fn send_fetch(&mut self, to: &NodeId, chain: ChainId, part: Part) {
         let message = HistoryMessage::HistoryFetch(HistoryFetch { chain, part });
         self.facts.push(Fact::Send { to: to.clone(), message });
     }
@@ -300,14 +301,14 @@ impl History {
     /// A gateway that is filling asks what is held here.
     pub(super) fn on_inquiry(&mut self, from: &NodeId, chain: ChainId, id: u64) {
         let mut chains = self.chains().chains;
-        if !self.steady.has(from) {
+        if !self.recent_ring.has(from) {
             chains.retain(|held| held.node == *from || held.node == self.me.node);
         }
 
         let mut theirs = self.fetching.chains_of(from);
         let is_fetching = self.is_filling()
             || theirs.any(|(chain, _)| {
-                self.fetched_up_to(chain) < self.fetching.newest_among(chain, |it| self.ring.has(it))
+                self.fetched_up_to(chain) < self.fetching.greatest_length_among(chain, |it| self.live_ring.has(it))
             });
         let holdings = Holdings { chains, tails: self.unsealed_copies(), is_fetching };
 
@@ -321,13 +322,13 @@ impl History {
         let Some(inquiry) = filling.inquiries.get_mut(from) else { return };
         let Some(request) = inquiry.request.take_if(|request| request.id == id) else { return };
 
-        let is_host = inquiry.of.is_none();
+        let is_host = inquiry.incarnation.is_none();
         holdings.chains.retain(|chain| !is_host || chain.node == self.me.node);
 
         self.fetching.add_chains(from, &holdings.chains);
         inquiry.answer = Some((holdings, cx.now.mono));
         inquiry.has_tail |= request.follows_tail;
-        filling.flush = None;
+        filling.final_write = None;
 
         self.members_due = cx.now.mono;
         self.fetch_next(cx);

@@ -21,7 +21,7 @@ pub const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest that a live write waits for a flush.
 pub const LIVE_WAIT_MAX: Duration = Duration::from_millis(500);
 /// Live writes can save up this many flushes.
-const SAVED_MAX: u32 = 60;
+const SAVED_FLUSHES_MAX: u32 = 60;
 /// A flush that has not ended after this time hangs.
 const HUNG_AFTER: Duration = Duration::from_secs(5);
 
@@ -95,7 +95,7 @@ impl Default for Flushes {
             running: None,
             is_wanted: false,
             is_slow: false,
-            budget: Budget { saved: FLUSH_INTERVAL * SAVED_MAX, counted_at: Mono::ZERO },
+            budget: Budget { saved: FLUSH_INTERVAL * SAVED_FLUSHES_MAX, counted_at: Mono::ZERO },
             follow_up_due: Mono::NEVER,
             timeout_due: Mono::NEVER,
         }
@@ -112,7 +112,7 @@ impl Waiter {
     }
 
     /// The answer if its flush does not come, for this reason.
-    fn unflushed(&self, why: &str) -> Fact {
+    fn answer_without_flush(&self, why: &str) -> Fact {
         let outcome = match self.wait {
             FlushWait::Live | FlushWait::WhileDiskWorks => Ok(Ack::Memory),
             FlushWait::Always => Err(why.to_owned()),
@@ -124,7 +124,7 @@ impl Waiter {
 impl Budget {
     /// Takes one flush. Returns false if none is left.
     fn spend(&mut self, now: Mono) -> bool {
-        self.saved = (self.saved + now.since(self.counted_at)).min(FLUSH_INTERVAL * SAVED_MAX);
+        self.saved = (self.saved + now.since(self.counted_at)).min(FLUSH_INTERVAL * SAVED_FLUSHES_MAX);
         self.counted_at = now;
 
         let Some(rest) = self.saved.checked_sub(FLUSH_INTERVAL) else { return false };
@@ -136,13 +136,13 @@ impl Budget {
 impl History {
     /// True while the last write has failed, or a flush hangs.
     pub fn is_disk_failing(&self, now: Mono) -> bool {
-        self.trouble.is_some() || self.flushes.has_run_for(now, HUNG_AFTER)
+        self.disk_error.is_some() || self.flushes.has_run_for(now, HUNG_AFTER)
     }
 
     /// Reports by [`Fact::Flushed`] when all that was taken so far is on disk, or is not waited for any longer.
     pub(crate) fn await_flush(&mut self, cx: &mut Cx<'_>, request: RequestId, wait: FlushWait) {
         let now = cx.now.mono;
-        let last = self.newest();
+        let last = self.newest_sample_position();
         if last <= self.storing.durable {
             return self.facts.push(Fact::Flushed { request, outcome: Ok(Ack::History) });
         }
@@ -168,7 +168,7 @@ impl History {
     /// Whether a live write waits. The first that asks for a flush pays for it.
     fn admit_live_write(&mut self, now: Mono, is_under_way: bool) -> bool {
         let is_slow = self.flushes.is_slow || self.flushes.has_run_for(now, LIVE_WAIT_MAX);
-        if is_slow || self.trouble.is_some() {
+        if is_slow || self.disk_error.is_some() {
             return false;
         }
 
@@ -182,8 +182,8 @@ impl History {
 
         self.flushes.is_wanted = false;
         self.flushes.follow_up_due = Mono::NEVER;
-        if self.newest() > self.storing.durable {
-            self.store_own(cx, None);
+        if self.newest_sample_position() > self.storing.durable {
+            self.store_own_tail(cx, None);
             self.flushes.running = Some(Flush { seq: self.seq, began: cx.now.mono });
             self.flushes.schedule_timeout();
         }
@@ -196,7 +196,7 @@ impl History {
         if flushes.timeout_due <= now {
             let running = flushes.running;
             let overdue = flushes.waiting.extract_if(.., |waiter| waiter.timeout(running) <= now);
-            self.facts.extend(overdue.map(|waiter| waiter.unflushed("the disk does not answer")));
+            self.facts.extend(overdue.map(|waiter| waiter.answer_without_flush("the disk does not answer")));
             flushes.schedule_timeout();
         }
 
@@ -225,7 +225,7 @@ impl History {
     /// A write has failed, so none counts that was asked for until now.
     pub(super) fn on_flush_failed(&mut self, now: Mono, why: &str) {
         let flushes = &mut self.flushes;
-        self.facts.extend(flushes.waiting.drain(..).map(|waiter| waiter.unflushed(why)));
+        self.facts.extend(flushes.waiting.drain(..).map(|waiter| waiter.answer_without_flush(why)));
         flushes.running = None;
         flushes.timeout_due = Mono::NEVER;
         if std::mem::take(&mut flushes.is_wanted) {

@@ -11,15 +11,15 @@ use sensorctl_series::Series;
 use sensorctl_values::id::{ChainId, NodeId, RequestId, StoreId};
 
 /// The upper half of the store id of such a chain. The lower half is that of the correcting store.
-const PREFIX: u128 = u64::from_be_bytes(*b"corrects") as u128;
+const CORRECTION_STORE_PREFIX: u128 = u64::from_be_bytes(*b"corrects") as u128;
 
 /// True if the chain of this store holds corrections that another gateway has made.
 pub(crate) fn is_correction_chain(store: StoreId) -> bool {
-    store.0 >> 64 == PREFIX
+    store.0 >> 64 == CORRECTION_STORE_PREFIX
 }
 
 impl History {
-    /// Seals samples of `node`, and reports by [`Fact::Secured`](super::Fact::Secured) when they are on disk.
+    /// Seals samples of `node`, and reports by [`Fact::Durable`](super::Fact::Durable) when they are on disk.
     pub(crate) fn correct_gone(
         &mut self,
         cx: &mut Cx<'_>,
@@ -27,12 +27,15 @@ impl History {
         node: NodeId,
         samples: &Series,
     ) -> Result<(), RefusedCommand> {
-        if node == self.me.node || self.steady.has(&node) || self.is_guest(&node) {
+        if node == self.me.node || self.recent_ring.has(&node) || self.is_guest(&node) {
             return Err(RefusedCommand::NotGone(node));
         }
-        let chain = ChainId { node, store: StoreId((PREFIX << 64) | (self.me.store.0 & u128::from(u64::MAX))) };
-        let number = self.number_of(&chain);
-        if self.correcting.is_some() || self.fetching.newest_of(&chain).is_some_and(|newest| newest > number) {
+        let chain = ChainId {
+            node,
+            store: StoreId((CORRECTION_STORE_PREFIX << 64) | (self.me.store.0 & u128::from(u64::MAX))),
+        };
+        let number = self.chain_length(&chain);
+        if self.correcting.is_some() || self.fetching.greatest_length(&chain).is_some_and(|newest| newest > number) {
             return Err(RefusedCommand::HistoryBehind);
         }
         let sealed = sensorctl_series::seal([sensorctl_series::pack(samples).as_slice()], |_| None);

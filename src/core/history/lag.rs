@@ -13,14 +13,14 @@ use sensorctl_values::time::Mono;
 const REPORTED_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
-pub(super) struct Lagging {
+pub(super) struct LagTracker {
     /// Since when blocks are missing without a break.
     since: Option<Mono>,
     /// What the other gateways are told.
     reported: Option<HistoryLag>,
 }
 
-impl Lagging {
+impl LagTracker {
     pub(super) fn new(is_filling: bool) -> Self {
         Self { since: None, reported: is_filling.then(HistoryLag::filling) }
     }
@@ -42,30 +42,30 @@ impl BlockCount {
 impl History {
     /// The lag that is reported, if any.
     pub(crate) fn lag(&self) -> Option<HistoryLag> {
-        self.lagging.reported.clone()
+        self.lag.reported.clone()
     }
 
     /// Counts the missing blocks anew.
     pub(super) fn update_lag(&mut self, now: Mono) {
         let count = self.count_blocks(|holder| self.is_reachable(holder));
-        let since = count.is_behind().then(|| self.lagging.since.unwrap_or(now));
-        self.lagging.since = since;
+        let since = count.is_behind().then(|| self.lag.since.unwrap_or(now));
+        self.lag.since = since;
 
-        let lasts = since.is_some_and(|since| now.since(since) > REPORTED_AFTER);
+        let is_lasting = since.is_some_and(|since| now.since(since) > REPORTED_AFTER);
         let behind = HistoryLag { blocks: count.stored, blocks_total: count.total, ..HistoryLag::default() };
-        let lag = self.filling_lag(now).or(lasts.then_some(behind));
+        let lag = self.filling_lag(now).or(is_lasting.then_some(behind));
 
-        if lag != self.lagging.reported {
-            self.lagging.reported = lag;
+        if lag != self.lag.reported {
+            self.lag.reported = lag;
             // The lag is published with the chains.
-            self.facts.push(Fact::Grown);
+            self.facts.push(Fact::ChainsChanged);
         }
     }
 
-    pub(super) fn count_blocks(&self, counts: impl Fn(&NodeId) -> bool) -> BlockCount {
+    pub(super) fn count_blocks(&self, is_counted: impl Fn(&NodeId) -> bool) -> BlockCount {
         let mut count = BlockCount::default();
         for chain in self.fetching.chains().filter(|chain| self.replicates_chain(chain)) {
-            let newest = self.fetching.newest_among(chain, &counts);
+            let newest = self.fetching.greatest_length_among(chain, &is_counted);
             count.stored += self.fetched_up_to(chain).min(newest);
             count.total = count.total.saturating_add(newest);
         }

@@ -58,13 +58,13 @@ pub(crate) use flushes::FlushWait;
 use flushes::Flushes;
 pub use flushes::{FLUSH_INTERVAL, LIVE_WAIT_MAX};
 pub(crate) use gone::is_correction_chain;
-use lag::Lagging;
+use lag::LagTracker;
 pub use replicas::replicas_among;
 use replicas::{COPIES, Ring};
 use returns::Returns;
 use seal::until_next_hour;
 use storing::Storing;
-pub(crate) use writers::Safety;
+pub(crate) use writers::Durability;
 use writers::Writers;
 
 /// Readings gather for this long before they go to the replicas.
@@ -96,9 +96,9 @@ pub enum Fact {
     /// Send this message to that node.
     Send { to: NodeId, message: HistoryMessage },
     /// The chains held here have grown, or their lag has changed.
-    Grown,
+    ChainsChanged,
     /// A write's readings have reached the requested durability in the history, or the reason why not.
-    Secured { request: RequestId, outcome: Result<(), String> },
+    Durable { request: RequestId, outcome: Result<(), String> },
     /// A write that waited for a flush has reached this level, or has failed for this reason.
     Flushed { request: RequestId, outcome: Result<Ack, String> },
 }
@@ -127,13 +127,13 @@ pub struct History {
     /// Position of the newest segment.
     last: TailPosition,
     /// The position up to which earlier incarnations were recovered without a gap. Replicas return what follows it.
-    before: TailPosition,
+    last_recovered: TailPosition,
     /// False until this incarnation has its first stamp. Its segments have no position before that.
     has_begun: bool,
     /// True once this gateway is shutting down.
     is_leaving: bool,
     /// When the region's members were first checked.
-    started: Option<Mono>,
+    first_member_check: Option<Mono>,
     storing: Storing,
     writers: Writers,
     flushes: Flushes,
@@ -155,7 +155,7 @@ pub struct History {
     /// Tails of other gateways.
     copies: VecMap<ChainId, TailCopy>,
     /// When each gateway has last sent its tail, if nothing of it was missing here then.
-    synced: BTreeMap<NodeId, Wall>,
+    sync_times: BTreeMap<NodeId, Wall>,
     watermarks: Watermarks,
     /// When the watermarks are written to disk.
     watermarks_due: Mono,
@@ -167,9 +167,9 @@ pub struct History {
     /// The write with a correction for a gateway that is gone, and who waits for it.
     correcting: Option<(u64, RequestId)>,
     /// The live gateways, from which the replicas of our tail are chosen.
-    ring: Ring,
+    live_ring: Ring,
     /// The live and recently dead gateways, from which the replicas of our blocks are chosen.
-    steady: Ring,
+    recent_ring: Ring,
     /// The gateway of the hub that keeps our history, if we are alone in a site (M6).
     host: Option<NodeId>,
     /// Gateways whose history we host, and until when their tails are retained after a disconnect.
@@ -180,11 +180,11 @@ pub struct History {
     fetching: Fetching,
     /// `None` once the history has caught up with the other gateways.
     filling: Option<Filling>,
-    lagging: Lagging,
+    lag: LagTracker,
     /// When to recompute the replicas, after a new gateway has announced a history.
     members_due: Mono,
     /// The driver's storage error, if any.
-    trouble: Option<String>,
+    disk_error: Option<String>,
     facts: Vec<Fact>,
 }
 
@@ -226,10 +226,10 @@ impl History {
             inventory,
             dropped: (0, Mono::ZERO),
             last,
-            before,
+            last_recovered: before,
             has_begun: false,
             is_leaving: false,
-            started: None,
+            first_member_check: None,
             storing: Storing::new(last),
             writers: Writers::default(),
             flushes: Flushes::default(),
@@ -244,23 +244,23 @@ impl History {
             seq: 0,
             heads: found.heads,
             copies,
-            synced: BTreeMap::new(),
+            sync_times: BTreeMap::new(),
             watermarks: Watermarks::new(),
             watermarks_due: Mono::NEVER,
             reconnected: BTreeSet::new(),
             retention: None,
             correcting: None,
-            ring: Ring::default(),
-            steady: Ring::default(),
+            live_ring: Ring::default(),
+            recent_ring: Ring::default(),
             host: None,
             guests: VecMap::new(),
             catch_up_due: Mono::ZERO,
             catch_up_asked: VecMap::new(),
             fetching: Fetching::default(),
             filling: found.is_filling.then(Filling::default),
-            lagging: Lagging::new(found.is_filling),
+            lag: LagTracker::new(found.is_filling),
             members_due: Mono::NEVER,
-            trouble: None,
+            disk_error: None,
             facts: Vec::new(),
         };
 
@@ -281,14 +281,14 @@ impl History {
     /// This gateway shuts down: it writes all that it has, and tells its replicas that nothing more will come.
     pub(crate) fn leave(&mut self, cx: &mut Cx<'_>) {
         self.is_leaving = true;
-        self.cut_unsent(cx);
-        self.send_newest(cx, RESEND_AFTER);
+        self.close_segment(cx);
+        self.send_newest_segment(cx, RESEND_AFTER);
         self.schedule_watermarks(cx.now.mono);
-        self.keep_tail(cx);
+        self.store_unwritten(cx);
     }
 
     /// Takes a reading of one of our own sensors, at its own time.
-    pub fn take(&mut self, cx: &mut Cx<'_>, channel: &Channel, reading: &Reading) {
+    pub fn take_reading(&mut self, cx: &mut Cx<'_>, channel: &Channel, reading: &Reading) {
         self.take_samples(cx, (self.me.node.clone(), channel.clone()), [Sample::of_writer(reading)]);
     }
 
@@ -308,7 +308,7 @@ impl History {
             < (self.fresh.len() * CHANNEL_SAMPLES_MIN).min(SEGMENT_SAMPLES_MAX * SEGMENT_GROWTH_MAX)
             && self.fresh_text_bytes < SEGMENT_TEXT_BYTES_MAX;
         if self.fresh_len >= SEGMENT_SAMPLES_MAX && !may_grow {
-            self.cut(cx);
+            self.close_and_send_segment(cx);
         }
     }
 
@@ -336,13 +336,13 @@ impl History {
     /// Does what is due.
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>) {
         if self.segment_due <= cx.now.mono {
-            self.cut(cx);
+            self.close_and_send_segment(cx);
         }
         if self.resend_due <= cx.now.mono {
-            self.send_newest(cx, self.params.keep_interval);
+            self.send_newest_segment(cx, self.params.keep_interval);
         }
         if self.storing.due.min(self.watermarks_due) <= cx.now.mono {
-            self.keep_tail(cx);
+            self.store_unwritten(cx);
         }
         self.tick_flushes(cx);
         if self.writers.due <= cx.now.mono {
@@ -358,14 +358,14 @@ impl History {
     }
 
     /// Makes a segment of the newest samples, and sends it to the replicas.
-    fn cut(&mut self, cx: &mut Cx<'_>) {
-        if self.cut_unsent(cx) {
-            self.send_newest(cx, RESEND_AFTER);
+    fn close_and_send_segment(&mut self, cx: &mut Cx<'_>) {
+        if self.close_segment(cx) {
+            self.send_newest_segment(cx, RESEND_AFTER);
         }
     }
 
     /// Makes a segment of the newest samples. Returns false if there are none.
-    fn cut_unsent(&mut self, cx: &mut Cx<'_>) -> bool {
+    fn close_segment(&mut self, cx: &mut Cx<'_>) -> bool {
         self.segment_due = Mono::NEVER;
         if !self.has_begun {
             return false;
@@ -383,15 +383,15 @@ impl History {
         let position = self.last.next();
         let samples = sensorctl_series::pack(&fresh);
         if position.number == 1 {
-            self.push(cx, Segment::first(position, samples, (self.me.store, self.before)));
+            self.append_segment(cx, Segment::first(position, samples, (self.me.store, self.last_recovered)));
         } else {
-            self.push(cx, Segment { position, samples });
+            self.append_segment(cx, Segment { position, samples });
         }
         true
     }
 
     /// Appends the next segment to the tail.
-    fn push(&mut self, cx: &mut Cx<'_>, segment: Segment) {
+    fn append_segment(&mut self, cx: &mut Cx<'_>, segment: Segment) {
         self.last = segment.position;
         self.tail_bytes += segment.samples.len();
         self.tail_samples += sensorctl_series::count(&segment.samples);
@@ -412,13 +412,13 @@ impl History {
     }
 
     /// The position of the segment that has, or will have, the newest sample.
-    fn newest(&self) -> TailPosition {
+    fn newest_sample_position(&self) -> TailPosition {
         if self.fresh.is_empty() { self.last } else { self.last.next() }
     }
 
     /// Sends the newest segment to the replicas. If the message is lost and no other segment follows, only a resend
     /// tells them of the segment.
-    fn send_newest(&mut self, cx: &Cx<'_>, again_after: Duration) {
+    fn send_newest_segment(&mut self, cx: &Cx<'_>, again_after: Duration) {
         self.resend_due = Mono::NEVER;
         let Some(segment) = self.tail.back().cloned() else { return };
         let replicas: Vec<NodeId> = self.replicas().cloned().collect();
@@ -429,8 +429,9 @@ impl History {
     }
 
     fn send_tail(&mut self, to: NodeId, chain: ChainId, segments: Vec<Arc<Segment>>) {
-        let before = if chain == self.me { self.before } else { TailPosition::default() };
-        let has_newest = chain == self.me && segments.last().is_some_and(|segment| segment.position == self.newest());
+        let before = if chain == self.me { self.last_recovered } else { TailPosition::default() };
+        let has_newest = chain == self.me
+            && segments.last().is_some_and(|segment| segment.position == self.newest_sample_position());
         let tail = HistoryTail { chain, before, segments, confirm: None, last: self.is_leaving && has_newest };
         self.facts.push(Fact::Send { to, message: HistoryMessage::HistoryTail(tail) });
     }
@@ -448,11 +449,11 @@ impl History {
     }
 
     /// True if this block is durable here and whole.
-    fn has(&self, chain: &ChainId, number: u64) -> bool {
-        self.number_of(chain) >= number && !self.fetching.is_damaged(chain, number)
+    fn has_intact_block(&self, chain: &ChainId, number: u64) -> bool {
+        self.chain_length(chain) >= number && !self.fetching.is_damaged(chain, number)
     }
 
-    fn number_of(&self, chain: &ChainId) -> u64 {
+    fn chain_length(&self, chain: &ChainId) -> u64 {
         self.heads.get(chain).map_or(0, |head| head.number)
     }
 
@@ -478,7 +479,7 @@ impl History {
     }
 
     /// Everything that is in no block yet: segments of all tails, and the newest samples of our own.
-    pub fn recent(&self) -> (Vec<Arc<Segment>>, &Series) {
+    pub fn unsealed_data(&self) -> (Vec<Arc<Segment>>, &Series) {
         let copies = self
             .copies
             .values()
@@ -504,14 +505,15 @@ impl History {
             return true;
         }
 
-        let rank = |holder: &NodeId| self.steady.successors(node).take(COPIES + 1).position(|next| next == holder);
+        let rank = |holder: &NodeId| self.recent_ring.successors(node).take(COPIES + 1).position(|next| next == holder);
         match rank(&self.me.node) {
             // The third successor stands in for a gateway that is gone, unless another gateway, such as the host of a
             // site, has the whole chain.
             Some(COPIES) => {
-                let complete = self.fetching.with(chain, self.fetching.newest_of(chain).unwrap_or(0));
-                !self.steady.has(node)
-                    && !complete.iter().any(|holder| self.steady.has(holder) && rank(holder).is_none())
+                let complete =
+                    self.fetching.holders_with_block(chain, self.fetching.greatest_length(chain).unwrap_or(0));
+                !self.recent_ring.has(node)
+                    && !complete.iter().any(|holder| self.recent_ring.has(holder) && rank(holder).is_none())
             }
             rank => rank.is_some(),
         }
@@ -552,38 +554,38 @@ impl History {
     }
 
     /// Sets which gateways confirm segments, and how many more may soon. Call [`on_members`](Self::on_members) next.
-    pub fn expect(&mut self, confirming: BTreeSet<NodeId>, absent: usize) {
+    pub fn set_confirming_gateways(&mut self, confirming: BTreeSet<NodeId>, absent: usize) {
         self.writers.confirming = confirming;
         self.writers.absent = absent;
     }
 
     /// Sets which gateways take back from this one the segments that they have lost. Those of all others are adopted.
-    pub(crate) fn return_to(&mut self, recipients: BTreeSet<NodeId>) {
+    pub(crate) fn set_return_recipients(&mut self, recipients: BTreeSet<NodeId>) {
         self.returns.recipients = recipients;
     }
 
-    /// The set of gateways with a history has changed. `steady` is `alive` plus the recently dead. `is_lost` identifies
+    /// The set of gateways with a history has changed. `recently_alive` is `alive` plus the recently dead. `is_lost` identifies
     /// stores that will send nothing more, and `has_left` gateways that are known to keep no history here any more.
     pub(crate) fn on_members(
         &mut self,
         cx: &mut Cx<'_>,
         alive: BTreeSet<NodeId>,
-        steady: BTreeSet<NodeId>,
+        recently_alive: BTreeSet<NodeId>,
         is_lost: impl Fn(&ChainId) -> bool,
         has_left: impl Fn(&NodeId) -> bool,
     ) {
         self.members_due = Mono::NEVER;
         let before: VecSet<NodeId> = self.replicas().cloned().collect();
         let alive = Ring::new(alive);
-        let steady = Ring::new(steady);
-        if alive != self.ring || steady != self.steady {
+        let recently_alive = Ring::new(recently_alive);
+        if alive != self.live_ring || recently_alive != self.recent_ring {
             // The copy of a gateway that is lost has reached its end.
-            if self.ring.members().any(|node| !alive.has(node)) {
+            if self.live_ring.members().any(|node| !alive.has(node)) {
                 self.schedule_watermarks(cx.now.mono);
             }
-            self.reconnected.retain(|node| alive.has(node) || !self.ring.has(node));
-            self.ring = alive;
-            self.steady = steady;
+            self.reconnected.retain(|node| alive.has(node) || !self.live_ring.has(node));
+            self.live_ring = alive;
+            self.recent_ring = recently_alive;
             self.on_holders_changed();
         }
 
@@ -605,7 +607,7 @@ impl History {
 
     /// True if everything that `node` has measured is held here. A gateway that has just become its replica, or is one
     /// no more, has a part of it.
-    pub fn holds(&self, node: &NodeId) -> bool {
+    pub fn holds_all_of(&self, node: &NodeId) -> bool {
         if *node == self.me.node {
             return true;
         }
@@ -613,23 +615,23 @@ impl History {
         let mut stored = self.heads.keys().chain(self.copies.keys());
         stored.any(|chain| chain.node == *node)
             && self.replicas_of(node).any(|replica| *replica == self.me.node)
-            && self.fetching.chains_of(node).all(|(chain, newest)| self.has(chain, newest))
+            && self.fetching.chains_of(node).all(|(chain, newest)| self.has_intact_block(chain, newest))
             && self.has_whole_copies(node)
     }
 
     /// For other gateways, the time until which their tails are known to be complete here.
-    pub fn synced(&self) -> &BTreeMap<NodeId, Wall> {
-        &self.synced
+    pub fn sync_times(&self) -> &BTreeMap<NodeId, Wall> {
+        &self.sync_times
     }
 
     /// The gateways of this region that are to hold everything that another one of it has measured.
     pub fn replicas_of(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
-        self.ring.replicas_of(node)
+        self.live_ring.replicas_of(node)
     }
 
     /// The gateways of this region that are alive and keep a history.
     pub fn members(&self) -> impl Iterator<Item = &NodeId> {
-        self.ring.members()
+        self.live_ring.members()
     }
 
     /// Other gateways that hold blocks of `node`.
@@ -643,7 +645,7 @@ impl History {
     }
 
     /// Why writes to disk currently fail, if they do.
-    pub(crate) fn trouble(&self) -> Option<&str> {
-        self.trouble.as_deref()
+    pub(crate) fn disk_error(&self) -> Option<&str> {
+        self.disk_error.as_deref()
     }
 }

@@ -31,7 +31,7 @@ const CORRECTION_BYTES_MAX: usize = 1 << 20;
 /// Segments being returned to their gateways.
 #[derive(Debug)]
 pub(super) struct Returns {
-    chains: BTreeMap<ChainId, Pending>,
+    chains: BTreeMap<ChainId, PendingReturn>,
     /// Our newest segments with corrections, which may be sealed before the readings that they correct return.
     corrections: VecDeque<Arc<Segment>>,
     pub due: Mono,
@@ -40,7 +40,7 @@ pub(super) struct Returns {
 }
 
 #[derive(Debug)]
-struct Pending {
+struct PendingReturn {
     segments: BTreeMap<TailPosition, Arc<Segment>>,
     since: Mono,
     /// The first segment of the last message, and when that was sent.
@@ -73,7 +73,7 @@ impl Returns {
 
     pub(super) fn add(&mut self, now: Mono, chain: &ChainId, segments: &[Arc<Segment>]) {
         for segment in segments.iter().filter(|segment| sensorctl_series::count(&segment.samples) > 0) {
-            let pending = self.chains.entry(chain.clone()).or_insert(Pending {
+            let pending = self.chains.entry(chain.clone()).or_insert(PendingReturn {
                 segments: BTreeMap::new(),
                 since: now,
                 sent: None,
@@ -90,13 +90,13 @@ impl History {
     /// Sends each gateway the first segments that it has lost.
     pub(super) fn return_segments(&mut self, cx: &mut Cx<'_>) {
         if self.has_begun {
-            self.adopt_overdue(cx);
+            self.adopt_overdue_segments(cx);
         }
         self.returns.due = if self.returns.chains.is_empty() { Mono::NEVER } else { cx.now.mono + RESEND_INTERVAL };
 
         for (chain, pending) in &mut self.returns.chains {
             let node = &chain.node;
-            let can_take = *node != self.me.node && self.ring.has(node) && self.returns.recipients.contains(node);
+            let can_take = *node != self.me.node && self.live_ring.has(node) && self.returns.recipients.contains(node);
             let first = pending.segments.keys().next().copied();
             let is_on_its_way = pending
                 .sent
@@ -118,7 +118,7 @@ impl History {
         }
     }
 
-    fn adopt_overdue(&mut self, cx: &mut Cx<'_>) {
+    fn adopt_overdue_segments(&mut self, cx: &mut Cx<'_>) {
         for (chain, mut pending) in std::mem::take(&mut self.returns.chains) {
             let waited = cx.now.mono.since(pending.since);
             let is_refused = !self.returns.recipients.contains(&chain.node) && waited >= ADOPT_UNKNOWN_AFTER;
@@ -143,7 +143,7 @@ impl History {
         segments: impl IntoIterator<Item = &'a Arc<Segment>>,
         sender: Option<&NodeId>,
     ) {
-        self.cut(cx);
+        self.close_and_send_segment(cx);
         let before = self.last;
 
         let mut unsealed: BTreeSet<_> = self.tail.iter().map(|segment| segment.id(self.me.store)).collect();
@@ -151,7 +151,7 @@ impl History {
         for segment in segments {
             let id = segment.id(chain.store);
             if !self.inventory.contains(id) && unsealed.insert(id) {
-                self.push(cx, segment.copied_to(self.last.next(), chain.store));
+                self.append_segment(cx, segment.copied_to(self.last.next(), chain.store));
                 taken.push(segment);
             }
         }
@@ -160,10 +160,10 @@ impl History {
         if chain.node == self.me.node
             && let Some(newest) = taken.iter().map(|segment| segment.id(chain.store).1).max()
         {
-            for (source, samples) in self.replacements(&taken, newest) {
+            for (source, samples) in self.replacing_samples(&taken, newest) {
                 self.take_samples(cx, source, samples);
             }
-            self.cut_unsent(cx);
+            self.close_segment(cx);
         }
 
         for replica in self.replicas().chain(sender).cloned().collect::<BTreeSet<_>>() {
@@ -173,7 +173,7 @@ impl History {
 
     /// Our samples that were written after the segments `taken`, and replace samples in them. The last sample of a time
     /// counts, so these have to follow `taken` once more. `newest` is the original position of the last of `taken`.
-    fn replacements(&self, taken: &[&Arc<Segment>], newest: TailPosition) -> Series {
+    fn replacing_samples(&self, taken: &[&Arc<Segment>], newest: TailPosition) -> Series {
         let mut end = Wall::default();
         each_samples(
             taken.iter().copied(),
@@ -218,7 +218,7 @@ impl History {
 
     /// The samples that were taken after the segment `before` are a correction.
     pub(crate) fn on_corrected(&mut self, cx: &mut Cx<'_>, before: TailPosition) {
-        self.cut(cx);
+        self.close_and_send_segment(cx);
         let corrections = &mut self.returns.corrections;
         corrections.extend(self.tail.iter().filter(|segment| segment.position > before).cloned());
         let mut bytes: usize = corrections.iter().map(|segment| segment.samples.len()).sum();
@@ -236,12 +236,12 @@ impl History {
         }
         self.take_segments(cx, &chain, &segments, Some(from));
         let positions = segments.iter().map(|segment| segment.position).collect();
-        self.store_own(cx, Some((from.clone(), HistoryConfirm { chain, positions, medium: Medium::Disk })));
+        self.store_own_tail(cx, Some((from.clone(), HistoryConfirm { chain, positions, medium: Medium::Disk })));
     }
 
     /// A gateway confirms that the returned segments are on its disk.
     pub(super) fn on_return_confirmed(&mut self, cx: &mut Cx<'_>, confirm: &HistoryConfirm) {
-        let Some(Pending { segments, .. }) = self.returns.chains.get_mut(&confirm.chain) else { return };
+        let Some(PendingReturn { segments, .. }) = self.returns.chains.get_mut(&confirm.chain) else { return };
         let before = segments.len();
         for position in &confirm.positions {
             segments.remove(position);

@@ -34,13 +34,13 @@ impl History {
     }
 
     /// From now on, the channels that these rules retain are sealed apart from the others.
-    pub(crate) fn follow(&mut self, rules: Arc<Rules>, region: &RegionId) {
+    pub(crate) fn set_retention_rules(&mut self, rules: Arc<Rules>, region: &RegionId) {
         self.retention = rules.longest_keep_ms().map(|_| (rules, region.clone()));
     }
 
     /// Makes a block of the tail.
     pub(super) fn seal(&mut self, cx: &mut Cx<'_>) {
-        if self.sealing.is_some() || self.is_rollup_running || self.is_behind() {
+        if self.sealing.is_some() || self.is_rollup_running || self.is_own_chain_behind() {
             self.seal_due = cx.now.mono + self.params.try_again;
             self.is_seal_waiting |= self.is_rollup_running;
             return;
@@ -84,7 +84,7 @@ impl History {
         if self.is_seal_waiting || self.is_tail_long() {
             self.seal(cx);
         }
-        self.sum_up(cx);
+        self.start_rollup(cx);
     }
 
     /// The driver cannot make room until a rollup is stored.
@@ -94,14 +94,14 @@ impl History {
 
     pub(super) fn start_requested_rollup(&mut self, cx: &mut Cx<'_>) {
         if self.is_rollup_needed {
-            self.sum_up(cx);
+            self.start_rollup(cx);
         }
     }
 
     /// True if others hold more of our chain than we do: then our disk is an older copy, and what is missing is fetched
     /// before the chain goes on.
-    fn is_behind(&self) -> bool {
-        self.fetching.newest_of(&self.me).is_some_and(|number| number > self.fetched_up_to(&self.me))
+    fn is_own_chain_behind(&self) -> bool {
+        self.fetching.greatest_length(&self.me).is_some_and(|number| number > self.fetched_up_to(&self.me))
     }
 
     /// The payloads of new blocks are made: one, or more if there were readings of several days.
@@ -109,13 +109,13 @@ impl History {
         let Some(up_to) = self.sealing else { return };
         if sealed.is_empty() {
             self.sealing = None;
-            return self.sum_up(cx);
+            return self.start_rollup(cx);
         }
-        self.append(cx, sealed, up_to);
+        self.append_blocks(cx, sealed, up_to);
     }
 
     /// Stores blocks as the next of our chain. The last of them covers the tail up to this segment.
-    fn append(&mut self, cx: &mut Cx<'_>, blocks: Vec<Sealed>, up_to: TailPosition) {
+    fn append_blocks(&mut self, cx: &mut Cx<'_>, blocks: Vec<Sealed>, up_to: TailPosition) {
         let blocks = self.next_blocks(&self.me, blocks, up_to);
         let inventory = self.record_sealed(up_to);
         self.store_blocks(cx, &blocks, inventory.map(Keep::Inventory));
@@ -160,8 +160,8 @@ impl History {
     }
 
     /// Requests the next rollup. Meanwhile no other block is appended, since a rollup covers all blocks before it.
-    fn sum_up(&mut self, cx: &mut Cx<'_>) {
-        if self.sealing.is_none() && !self.is_rollup_running && !self.is_behind() {
+    fn start_rollup(&mut self, cx: &mut Cx<'_>) {
+        if self.sealing.is_none() && !self.is_rollup_running && !self.is_own_chain_behind() {
             self.is_rollup_running = true;
             self.is_rollup_needed = false;
             cx.fx.push(Effect::SumUp { now: cx.now.wall });
@@ -169,10 +169,10 @@ impl History {
     }
 
     /// A rollup of our chain is done, or none is due until the next block.
-    pub(crate) fn on_summed_up(&mut self, cx: &mut Cx<'_>, sums: Option<Sealed>) {
-        match sums {
-            Some(sums) => {
-                self.append(cx, vec![sums], self.covered_by_blocks(&self.me));
+    pub(crate) fn on_rollup_done(&mut self, cx: &mut Cx<'_>, rollup: Option<Sealed>) {
+        match rollup {
+            Some(rollup) => {
+                self.append_blocks(cx, vec![rollup], self.covered_by_blocks(&self.me));
             }
             None => {
                 self.is_rollup_running = false;

@@ -60,7 +60,7 @@ impl Storing {
 
 impl History {
     /// Writes everything that is not on disk yet. Returns the number of the write that makes it all durable.
-    pub(crate) fn keep_tail(&mut self, cx: &mut Cx<'_>) -> u64 {
+    pub(crate) fn store_unwritten(&mut self, cx: &mut Cx<'_>) -> u64 {
         let mut items = self.unwritten_tail(cx);
         self.storing.due = Mono::NEVER;
         items.extend(self.unwritten_copies());
@@ -79,35 +79,35 @@ impl History {
             self.schedule_store(cx);
         }
 
-        items.extend(self.due_watermarks(cx.now.mono));
+        items.extend(self.take_due_watermarks(cx.now.mono));
         if !items.is_empty() {
-            self.write(cx, items, None);
+            self.write_items(cx, items, None);
         }
         self.seq
     }
 
     /// Writes the own tail. `confirm` is sent once it is durable.
-    pub(super) fn store_own(&mut self, cx: &mut Cx<'_>, confirm: Option<(NodeId, HistoryConfirm)>) {
+    pub(super) fn store_own_tail(&mut self, cx: &mut Cx<'_>, confirm: Option<(NodeId, HistoryConfirm)>) {
         let items = self.unwritten_tail(cx);
-        self.write(cx, items, confirm);
+        self.write_items(cx, items, confirm);
     }
 
     /// Writes the copies. `confirm` is sent once they are durable.
     pub(super) fn store_copies(&mut self, cx: &mut Cx<'_>, confirm: (NodeId, HistoryConfirm)) {
         let items = self.unwritten_copies();
-        self.write(cx, items, Some(confirm));
+        self.write_items(cx, items, Some(confirm));
     }
 
     /// Writes segments that leave a copy in order to be returned or adopted. No later write of the copies has them.
     pub(super) fn store_returning(&mut self, cx: &mut Cx<'_>, chain: &ChainId, segments: Vec<Arc<Segment>>) {
         if !segments.is_empty() {
-            self.write(cx, vec![Keep::Copy { chain: chain.clone(), segments }], None);
+            self.write_items(cx, vec![Keep::Copy { chain: chain.clone(), segments }], None);
         }
     }
 
     /// Records that the history is no longer filling.
     pub(super) fn store_filled(&mut self, cx: &mut Cx<'_>) {
-        self.write(cx, vec![Keep::Filled], None);
+        self.write_items(cx, vec![Keep::Filled], None);
     }
 
     /// Something is not on disk yet, and is written within the interval.
@@ -116,9 +116,13 @@ impl History {
     }
 
     /// These copies are no longer needed, once all that was taken into the own history so far is durable.
-    pub(super) fn release(&mut self, cx: &Cx<'_>, chain: &ChainId, positions: Vec<TailPosition>) {
+    pub(super) fn schedule_release(&mut self, cx: &Cx<'_>, chain: &ChainId, positions: Vec<TailPosition>) {
         if !positions.is_empty() {
-            self.storing.releases.push(Release { after: self.newest(), chain: chain.clone(), positions });
+            self.storing.releases.push(Release {
+                after: self.newest_sample_position(),
+                chain: chain.clone(),
+                positions,
+            });
             self.schedule_store(cx);
         }
     }
@@ -132,7 +136,7 @@ impl History {
 
     fn unwritten_tail(&mut self, cx: &mut Cx<'_>) -> Vec<Keep> {
         if !self.fresh.is_empty() {
-            self.cut(cx);
+            self.close_and_send_segment(cx);
         }
         let first = self.tail.partition_point(|segment| segment.position <= self.storing.requested);
         let new: Vec<_> = self.tail.range(first..).cloned().collect();
@@ -149,17 +153,17 @@ impl History {
             .collect()
     }
 
-    fn write(&mut self, cx: &mut Cx<'_>, items: Vec<Keep>, confirm: Option<(NodeId, HistoryConfirm)>) {
+    fn write_items(&mut self, cx: &mut Cx<'_>, items: Vec<Keep>, confirm: Option<(NodeId, HistoryConfirm)>) {
         self.seq += 1;
         self.storing.in_flight.push_back(Write { seq: self.seq, tail: self.storing.requested, confirm });
         cx.fx.push(Effect::Keep { seq: self.seq, items });
     }
 
-    /// Writes consecutive blocks of one chain atomically, so that none is stored without its predecessors. `along` is an
+    /// Writes consecutive blocks of one chain atomically, so that none is stored without its predecessors. `metadata` is an
     /// item about them.
-    pub(super) fn store_blocks(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>], along: Option<Keep>) {
+    pub(super) fn store_blocks(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>], metadata: Option<Keep>) {
         self.seq += 1;
-        let items = blocks.iter().cloned().map(Keep::Block).chain(along).collect();
+        let items = blocks.iter().cloned().map(Keep::Block).chain(metadata).collect();
         self.pending_blocks.insert(self.seq, blocks.to_vec());
         cx.fx.push(Effect::Keep { seq: self.seq, items });
     }
@@ -170,11 +174,11 @@ impl History {
         let blocks = self.pending_blocks.remove(&seq).unwrap_or_default();
         self.fetching.on_written(cx.now.mono, seq, outcome.is_ok());
         if let Some((_, request)) = self.correcting.take_if(|(write, _)| *write == seq) {
-            self.facts.push(Fact::Secured { request, outcome: outcome.clone() });
+            self.facts.push(Fact::Durable { request, outcome: outcome.clone() });
         }
 
         if let Err(why) = outcome {
-            return self.on_failed(cx, &blocks, why);
+            return self.on_write_failed(cx, &blocks, why);
         }
 
         while let Some(write) = self.storing.in_flight.pop_front_if(|write| write.seq <= seq) {
@@ -185,7 +189,7 @@ impl History {
             }
         }
 
-        self.trouble = None;
+        self.disk_error = None;
         self.on_blocks_stored(cx, &blocks);
         self.fetch_next(cx);
         self.answer_writers(cx);
@@ -193,10 +197,10 @@ impl History {
         self.on_filling_written(cx.now.mono);
     }
 
-    fn on_failed(&mut self, cx: &Cx<'_>, blocks: &[Arc<Block>], why: String) {
+    fn on_write_failed(&mut self, cx: &Cx<'_>, blocks: &[Arc<Block>], why: String) {
         self.refuse_writers(&why);
         self.on_flush_failed(cx.now.mono, &why);
-        self.trouble = Some(why);
+        self.disk_error = Some(why);
         if let Some(filling) = &mut self.filling {
             filling.on_write_failed();
         }
@@ -223,7 +227,7 @@ impl History {
         let Some(last) = blocks.last() else { return };
         let chain = last.chain();
         self.fetching.on_kept(&chain, last.header.number);
-        if self.number_of(&chain) >= last.header.number {
+        if self.chain_length(&chain) >= last.header.number {
             // A damaged block has been repaired.
             return;
         }
@@ -238,7 +242,7 @@ impl History {
         if self.lag().is_some() {
             self.update_lag(cx.now.mono);
         }
-        self.facts.push(Fact::Grown);
+        self.facts.push(Fact::ChainsChanged);
     }
 
     fn advance_head(&mut self, cx: &mut Cx<'_>, chain: &ChainId, block: &Block) {

@@ -38,7 +38,7 @@ impl Gateway {
         });
     }
 
-    fn pass(&mut self, time: Duration) {
+    fn advance_time(&mut self, time: Duration) {
         self.now.mono = self.now.mono + time;
         self.now.wall = self.now.wall + time;
     }
@@ -49,10 +49,10 @@ impl Gateway {
     }
 
     /// Sets the other gateways that are alive, and those that have just died.
-    fn meet(&mut self, alive: &[&str], dead: &[&str]) {
+    fn set_members(&mut self, alive: &[&str], dead: &[&str]) {
         let alive: BTreeSet<NodeId> = alive.iter().chain(&["gw-1"]).map(|node| name(node)).collect();
-        let steady = alive.iter().cloned().chain(dead.iter().map(|node| name(node))).collect();
-        self.act(|history, cx| history.on_members(cx, alive, steady, |_| false, |_| false));
+        let recently_alive = alive.iter().cloned().chain(dead.iter().map(|node| name(node))).collect();
+        self.act(|history, cx| history.on_members(cx, alive, recently_alive, |_| false, |_| false));
     }
 
     fn receive(&mut self, from: &str, message: HistoryMessage) {

@@ -91,7 +91,7 @@ impl History {
     }
 
     /// The watermarks, if their write is due.
-    pub(super) fn due_watermarks(&mut self, now: Mono) -> Option<Keep> {
+    pub(super) fn take_due_watermarks(&mut self, now: Mono) -> Option<Keep> {
         if self.watermarks_due > now {
             return None;
         }

@@ -22,7 +22,7 @@ pub(super) const WAIT_MAX: Duration = Duration::from_secs(200);
 
 /// The durability that a write requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Safety {
+pub(crate) struct Durability {
     /// Whether the write must reach this gateway's disk. It also must if the region has fewer replicas than `copies`.
     pub own_disk: bool,
     /// Number of replicas required. There are at most two.
@@ -44,7 +44,7 @@ pub(super) struct Writers {
 
 #[derive(Debug)]
 struct Writer {
-    safety: Safety,
+    durability: Durability,
     segments: Vec<Arc<Segment>>,
     /// Position of its last segment.
     last: TailPosition,
@@ -77,26 +77,32 @@ impl Default for Writers {
 
 impl History {
     /// The position of the newest segment. New readings go into later ones.
-    pub fn last(&self) -> TailPosition {
+    pub fn last_position(&self) -> TailPosition {
         self.last
     }
 
-    /// Reports by [`Fact::Secured`] when all that was taken after the segment `after` is safe.
-    pub(crate) fn secure(&mut self, cx: &mut Cx<'_>, request: RequestId, after: TailPosition, safety: Safety) {
-        let safety = Safety { copies: safety.copies.min(COPIES), ..safety };
-        if safety.copies == 0 {
-            self.cut(cx);
+    /// Reports by [`Fact::Durable`] when all that was taken after the segment `after` is safe.
+    pub(crate) fn await_durability(
+        &mut self,
+        cx: &mut Cx<'_>,
+        request: RequestId,
+        after: TailPosition,
+        durability: Durability,
+    ) {
+        let durability = Durability { copies: durability.copies.min(COPIES), ..durability };
+        if durability.copies == 0 {
+            self.close_and_send_segment(cx);
         } else {
             // The replicas get the segment with the request to confirm it.
-            self.cut_unsent(cx);
+            self.close_segment(cx);
         }
 
         let first = self.tail.partition_point(|segment| segment.position <= after);
-        let segments = if safety.copies > 0 { self.tail.range(first..).cloned().collect() } else { Vec::new() };
+        let segments = if durability.copies > 0 { self.tail.range(first..).cloned().collect() } else { Vec::new() };
         let began = cx.now.mono;
         let confirmed = BTreeMap::new();
         let writer =
-            Writer { safety, segments, last: self.last, confirmed, asked: BTreeMap::new(), began, ask_due: began };
+            Writer { durability, segments, last: self.last, confirmed, asked: BTreeMap::new(), began, ask_due: began };
         self.writers.waiting.insert(request, writer);
 
         self.request_confirmations(cx, request);
@@ -104,14 +110,14 @@ impl History {
     }
 
     /// Asks replicas again if that is due, or in any case if they are `new`.
-    pub(super) fn remind_replicas(&mut self, cx: &mut Cx<'_>, new: bool) {
+    pub(super) fn remind_replicas(&mut self, cx: &mut Cx<'_>, has_new_replicas: bool) {
         let now = cx.now.mono;
         for (request, _) in self.writers.waiting.extract_if(.., |_, writer| now.since(writer.began) >= WAIT_MAX) {
             let outcome = Err("too few of the gateways that keep copies have confirmed it".to_owned());
-            self.facts.push(Fact::Secured { request, outcome });
+            self.facts.push(Fact::Durable { request, outcome });
         }
 
-        let due = self.writers.waiting.iter().filter(|(_, writer)| new || writer.ask_due <= now);
+        let due = self.writers.waiting.iter().filter(|(_, writer)| has_new_replicas || writer.ask_due <= now);
         for request in due.map(|(request, _)| *request).collect::<Vec<_>>() {
             self.request_confirmations(cx, request);
         }
@@ -123,11 +129,11 @@ impl History {
         let Some(writer) = self.writers.waiting.get_mut(&request) else { return };
         writer.ask_due = cx.now.mono + cx.now.mono.since(writer.began).clamp(REQUEST_RETRY[0], REQUEST_RETRY[1]);
         self.writers.due = self.writers.due.min(writer.ask_due);
-        if writer.copies() >= writer.safety.copies {
+        if writer.copies() >= writer.durability.copies {
             return;
         }
 
-        let mut replicas: Vec<&NodeId> = self.ring.replicas_of(&self.me.node).collect();
+        let mut replicas: Vec<&NodeId> = self.live_ring.replicas_of(&self.me.node).collect();
         replicas.retain(|replica| !writer.is_confirmed_by(replica));
         for to in replicas {
             if writer.asked.get(to).is_some_and(|sent| cx.congestion.delays(cx.now.mono, to, *sent)) {
@@ -136,15 +142,16 @@ impl History {
             writer.asked.insert(to.clone(), cx.now.mono);
 
             let segments = writer.segments.clone();
-            let confirm = Some(writer.safety.medium);
-            let tail = HistoryTail { chain: self.me.clone(), before: self.before, segments, confirm, last: false };
+            let confirm = Some(writer.durability.medium);
+            let tail =
+                HistoryTail { chain: self.me.clone(), before: self.last_recovered, segments, confirm, last: false };
             self.facts.push(Fact::Send { to: to.clone(), message: HistoryMessage::HistoryTail(tail) });
         }
     }
 
     /// A replica holds segments of our tail.
     pub(super) fn on_confirmed(&mut self, cx: &mut Cx<'_>, from: &NodeId, confirm: &HistoryConfirm) {
-        for writer in self.writers.waiting.values_mut().filter(|writer| writer.safety.medium <= confirm.medium) {
+        for writer in self.writers.waiting.values_mut().filter(|writer| writer.durability.medium <= confirm.medium) {
             for segment in writer.segments.iter().filter(|segment| confirm.positions.contains(&segment.position)) {
                 writer.confirmed.entry(from.clone()).or_default().insert(segment.position);
             }
@@ -165,37 +172,38 @@ impl History {
 
         let possible = self.copies_possible();
         let durable = self.storing.durable;
-        let mut wanted = TailPosition::default();
-        let safe = self.writers.waiting.extract_if(.., |_, writer| {
+        let mut needed_on_disk = TailPosition::default();
+        let finished = self.writers.waiting.extract_if(.., |_, writer| {
             // With too few replicas, the own disk must have the write.
-            writer.safety.own_disk |= writer.copies().max(possible) < writer.safety.copies;
-            if writer.safety.own_disk && writer.last > durable {
-                wanted = wanted.max(writer.last);
+            writer.durability.own_disk |= writer.copies().max(possible) < writer.durability.copies;
+            if writer.durability.own_disk && writer.last > durable {
+                needed_on_disk = needed_on_disk.max(writer.last);
                 return false;
             }
-            writer.copies() >= writer.safety.copies.min(possible)
+            writer.copies() >= writer.durability.copies.min(possible)
         });
-        for (request, writer) in safe {
-            let has_copies = !writer.safety.own_disk && writer.copies() >= writer.safety.copies;
+        for (request, writer) in finished {
+            let has_copies = !writer.durability.own_disk && writer.copies() >= writer.durability.copies;
             debug_assert!(
                 has_copies || writer.last <= durable,
                 "a safe write is on the own disk, or on enough replicas"
             );
-            self.facts.push(Fact::Secured { request, outcome: Ok(()) });
+            self.facts.push(Fact::Durable { request, outcome: Ok(()) });
         }
 
         if self.writers.waiting.is_empty() {
             self.writers.due = Mono::NEVER;
         }
-        if wanted > self.storing.requested {
-            self.store_own(cx, None);
+        if needed_on_disk > self.storing.requested {
+            self.store_own_tail(cx, None);
         }
     }
 
     /// The local disk has failed: fails the writes that need it.
     pub(super) fn refuse_writers(&mut self, why: &str) {
         let durable = self.storing.durable;
-        let failed = self.writers.waiting.extract_if(.., |_, writer| writer.safety.own_disk && writer.last > durable);
-        self.facts.extend(failed.map(|(request, _)| Fact::Secured { request, outcome: Err(why.to_owned()) }));
+        let failed =
+            self.writers.waiting.extract_if(.., |_, writer| writer.durability.own_disk && writer.last > durable);
+        self.facts.extend(failed.map(|(request, _)| Fact::Durable { request, outcome: Err(why.to_owned()) }));
     }
 }

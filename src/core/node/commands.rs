@@ -105,7 +105,7 @@ impl Node {
             return cx.refuse(request, why);
         }
 
-        let before = self.history.as_ref().map(History::last).unwrap_or_default();
+        let before = self.history.as_ref().map(History::last_position).unwrap_or_default();
         let unconfirmed = if ack == Ack::Default { Unconfirmed::of(&readings) } else { Unconfirmed::default() };
         self.store_readings(cx, &readings);
         let Some(stamps) = self.replication.put(cx, published(readings), matches!(ack, Ack::Peers(_))) else {

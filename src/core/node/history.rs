@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::cluster::consensus::Group;
 use crate::data::state::entry::{Key, Value};
 use crate::data::system::{self, Chains, LagReport};
-use crate::history::{Fact, FlushWait, History, REPLACED_AFTER, Safety};
+use crate::history::{Durability, Fact, FlushWait, History, REPLACED_AFTER};
 use crate::interface::cx::Cx;
 use crate::interface::event::{Ack, RefusedCommand, Reply, Unconfirmed};
 use crate::interface::keeping::TailPosition;
@@ -49,7 +49,7 @@ impl Node {
         let valid = readings.iter().filter(|(channel, reading)| !channel.is_system() && reading.check().is_ok());
         if readings.len() < GROUPED_MIN {
             for (channel, reading) in valid {
-                history.take(cx, channel, reading);
+                history.take_reading(cx, channel, reading);
             }
             return;
         }
@@ -70,7 +70,7 @@ impl Node {
 
     /// Stores readings from sources, which cannot be refused.
     pub(super) fn store_sensed(&mut self, cx: &mut Cx<'_>, readings: &[(Channel, Reading)]) {
-        if self.history.as_mut().is_some_and(|history| history.admit_sensed(cx.now.mono, readings.len())) {
+        if self.history.as_mut().is_some_and(|history| history.admit_sensor_readings(cx.now.mono, readings.len())) {
             self.store_readings(cx, readings);
         } else {
             self.check_limits(cx, readings);
@@ -86,10 +86,10 @@ impl Node {
         after: TailPosition,
         ack: Ack,
     ) {
-        let Some(safety) = safety_for(ack, self.group()) else { return };
+        let Some(durability) = durability_for(ack, self.group()) else { return };
         if let Some(history) = &mut self.history {
             self.clients.await_history(request);
-            history.secure(cx, request, after, safety);
+            history.await_durability(cx, request, after, durability);
         }
     }
 
@@ -128,7 +128,7 @@ impl Node {
             return cx.refuse(request, RefusedCommand::HistoryBehind);
         }
 
-        let before = history.last();
+        let before = history.last_position();
         for (channel, samples) in samples {
             history.take_samples(cx, (self.me.node.clone(), channel), samples);
         }
@@ -162,7 +162,7 @@ impl Node {
     pub(super) fn route_history_facts(&mut self, cx: &mut Cx<'_>) -> bool {
         let facts = self.history.as_mut().map(History::take_facts).unwrap_or_default();
         let any = !facts.is_empty();
-        let mut has_grown = false;
+        let mut have_chains_changed = false;
         for fact in facts {
             match fact {
                 Fact::Send { to, message } => match self.sessions.link_of(&to) {
@@ -173,13 +173,13 @@ impl Node {
                     // Data lost with the link is requested again.
                     None => self.replication.gossip.want(cx.now.mono, &to),
                 },
-                Fact::Grown => has_grown = true,
-                Fact::Secured { request, outcome } => self.clients.on_history_durable(cx, request, outcome),
+                Fact::ChainsChanged => have_chains_changed = true,
+                Fact::Durable { request, outcome } => self.clients.on_history_durable(cx, request, outcome),
                 Fact::Flushed { request, outcome } => self.clients.on_flushed(cx, request, outcome),
             }
         }
 
-        if has_grown {
+        if have_chains_changed {
             self.publish_chains(cx);
         }
         any
@@ -234,11 +234,11 @@ pub(super) fn on_message(
 
 /// Recomputes the assignment of history replicas.
 pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: &mut History, rules: Arc<Rules>) {
-    history.follow(rules, &topology.params.region);
+    history.set_retention_rules(rules, &topology.params.region);
 
     let replication = topology.replication;
     let mut alive = BTreeSet::new();
-    let mut steady = BTreeSet::new();
+    let mut recently_alive = BTreeSet::new();
     let mut stores = BTreeSet::new();
     let mut without_history = BTreeSet::new();
     let mut confirming = replication.confirming();
@@ -266,7 +266,7 @@ pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: 
                 alive.insert(member.voter.node.clone());
             }
             if is_present {
-                steady.insert(member.voter.node);
+                recently_alive.insert(member.voter.node);
             }
         }
     }
@@ -274,25 +274,29 @@ pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: 
     let absent = confirming.iter().chain(&unheard).filter(|node| !alive.contains(*node) && **node != topology.me.node);
     let absent = if topology.region.group().is_some() { absent.count() } else { usize::MAX };
     // An outpost may only write under its own name.
-    history.return_to(if topology.is_outpost(&topology.me.node) { BTreeSet::new() } else { confirming.clone() });
-    history.expect(confirming, absent);
+    history.set_return_recipients(if topology.is_outpost(&topology.me.node) {
+        BTreeSet::new()
+    } else {
+        confirming.clone()
+    });
+    history.set_confirming_gateways(confirming, absent);
     history.on_starts(cx.now.mono, |node| Some(replication.info_of(node)?.start));
     history.drop_removed_guests(topology.access.roster());
 
     let has_left = |node: &NodeId| without_history.contains(node) || topology.is_removed(node);
-    history.on_members(cx, alive, steady, |chain| !stores.contains(chain), has_left);
+    history.on_members(cx, alive, recently_alive, |chain| !stores.contains(chain), has_left);
 }
 
 /// The copies in the history that an acknowledgement promises. `None` if it promises none, or only a flush.
-fn safety_for(ack: Ack, group: Option<&Group>) -> Option<Safety> {
+fn durability_for(ack: Ack, group: Option<&Group>) -> Option<Durability> {
     match ack {
         Ack::Memory | Ack::History | Ack::Default | Ack::Peers(0) => None,
-        Ack::Disk => Some(Safety { own_disk: true, copies: 0, medium: Medium::Disk }),
-        Ack::Mirrored => Some(Safety { own_disk: true, copies: 1, medium: Medium::Disk }),
-        Ack::Peers(peers) => Some(Safety { own_disk: false, copies: peers as usize, medium: Medium::Memory }),
+        Ack::Disk => Some(Durability { own_disk: true, copies: 0, medium: Medium::Disk }),
+        Ack::Mirrored => Some(Durability { own_disk: true, copies: 1, medium: Medium::Disk }),
+        Ack::Peers(peers) => Some(Durability { own_disk: false, copies: peers as usize, medium: Medium::Memory }),
         Ack::Checkpoint => {
             let minority = group.map_or(0, |group| group.voters().iter().count() / 2);
-            Some(Safety { own_disk: true, copies: minority.max(1), medium: Medium::Disk })
+            Some(Durability { own_disk: true, copies: minority.max(1), medium: Medium::Disk })
         }
     }
 }

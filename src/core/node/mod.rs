@@ -368,7 +368,7 @@ impl Node {
             }
             Event::SummedUp { sums } => {
                 if let Some(history) = &mut self.history {
-                    history.on_summed_up(cx, sums);
+                    history.on_rollup_done(cx, sums);
                 }
             }
             Event::Computed { done } => self.on_computed(cx, *done),

@@ -64,8 +64,8 @@ impl Node {
             forks: groups.filter_map(|group| Some((group.id().clone(), *group.fork()?))).collect(),
             history_refuses: self.history.as_ref().is_some_and(crate::history::History::refuses_writes),
             history_lag: self.history_lag_of(&self.me.node),
-            history_dropped: self.history.as_ref().map_or(0, |history| history.dropped(now.mono)),
-            history: self.history.as_ref().and_then(|history| history.trouble().map(str::to_owned)),
+            history_dropped: self.history.as_ref().map_or(0, |history| history.dropped_readings(now.mono)),
+            history: self.history.as_ref().and_then(|history| history.disk_error().map(str::to_owned)),
         }
     }
 

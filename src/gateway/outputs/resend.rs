@@ -105,7 +105,7 @@ fn chain_tasks(node: &Node, owners: &BTreeSet<NodeId>, mut known: BTreeMap<Chain
 
     // Include the chains of offline gateways, since no sender may have claimed them yet.
     let chains = history
-        .held()
+        .held_chains()
         .into_iter()
         .filter(|chain| owners.contains(&chain.node) || history.members().all(|member| *member != chain.node));
     chains.map(|chain| ChainTask::again(history, chain, known.remove(chain))).collect()

@@ -108,14 +108,14 @@ impl Cluster {
     fn payloads_of(&self, m: usize) -> BTreeSet<Vec<u8>> {
         let member = &self.members[m];
         let history = &member.store.history;
-        let tails = member.node.as_ref().and_then(|node| Some(node.history()?.recent().0));
+        let tails = member.node.as_ref().and_then(|node| Some(node.history()?.unsealed_data().0));
         let segments = tails.into_iter().chain(history.stored_segments()).flatten();
         segments.map(|segment| segment.samples.clone()).chain(history.sample_payloads()).collect()
     }
 
     /// The newest readings of a gateway, which are in no payload yet.
     fn unpacked_of(&self, m: usize) -> impl Iterator<Item = (Source, Wall)> {
-        let fresh = self.members[m].node.as_ref().and_then(|node| Some(node.history()?.recent().1));
+        let fresh = self.members[m].node.as_ref().and_then(|node| Some(node.history()?.unsealed_data().1));
         fresh
             .into_iter()
             .flatten()

@@ -1,12 +1,12 @@
 //! Fetched blocks are written in batches.
 
 use super::*;
-use crate::history::batch::{BLOCKS_MAX, BYTES_MAX, OPEN_FOR};
+use crate::history::batch::{BLOCKS_MAX, BYTES_MAX, OPEN_TIME_MAX};
 
 /// A gateway that has just learned that `gw-2` holds these blocks.
 fn fetching(blocks: &[Block]) -> Gateway {
     let mut gateway = Gateway::start(RecoveredHistory::default());
-    gateway.meet(&["gw-2"], &[]);
+    gateway.set_members(&["gw-2"], &[]);
     gateway.announce("gw-2", blocks);
     gateway
 }
@@ -19,7 +19,7 @@ fn a_long_chain_takes_one_write_for_each_batch() {
 
     let (seq, written) = gateway.serve(&all);
     assert_eq!(written, Vec::from_iter(1..=full));
-    assert_eq!(gateway.history.number_of(&chain("gw-2")), 0, "a block counts once it is durable");
+    assert_eq!(gateway.history.chain_length(&chain("gw-2")), 0, "a block counts once it is durable");
 
     gateway.confirm(seq);
     let (seq, written) = gateway.serve(&all);
@@ -48,7 +48,7 @@ fn a_congested_link_carries_one_chunk_at_a_time_and_its_blocks_reach_the_disk_so
     let mut chunks = 0;
     while gateway.serve_chunk(&all) {
         chunks += 1;
-        gateway.pass(OPEN_FOR);
+        gateway.advance_time(OPEN_TIME_MAX);
         gateway.report_congestion("gw-2");
     }
 
@@ -61,7 +61,7 @@ fn no_second_batch_queues_up_behind_a_slow_disk() {
     let mut gateway = fetching(&all);
     gateway.serve(&all);
 
-    gateway.pass(Duration::from_secs(60));
+    gateway.advance_time(Duration::from_secs(60));
     gateway.act(History::on_deadline);
     gateway.announce("gw-2", &all);
 
@@ -83,7 +83,7 @@ fn a_batch_ends_before_a_block_with_a_wrong_payload_or_parent() {
 #[test]
 fn the_blocks_so_far_are_written_if_the_holder_dies_or_falls_silent() {
     let faults: [fn(&mut Gateway); 2] = [
-        |gateway| gateway.meet(&[], &["gw-2"]),
+        |gateway| gateway.set_members(&[], &["gw-2"]),
         |gateway| {
             gateway.now.mono = gateway.history.deadline();
             gateway.act(History::on_deadline);
@@ -131,5 +131,5 @@ fn damaged_blocks_are_repaired_one_by_one() {
         assert_eq!(written, [number]);
         gateway.confirm(seq);
     }
-    assert!((1..=3).all(|number| gateway.history.has(&chain("gw-2"), number)));
+    assert!((1..=3).all(|number| gateway.history.has_intact_block(&chain("gw-2"), number)));
 }

@@ -1,7 +1,7 @@
 //! Which holder is asked for a block.
 
 use super::*;
-use crate::history::fetch::ANSWER_MAX;
+use crate::history::fetch::ANSWER_TIMEOUT;
 
 const HOLDERS: [&str; 2] = ["gw-2", "gw-3"];
 
@@ -10,13 +10,13 @@ const HOLDERS: [&str; 2] = ["gw-2", "gw-3"];
 fn timeouts_of_a_fetch(answers: impl Fn(&str, u32) -> bool) -> u32 {
     let all = blocks("gw-2", 60, 10);
     let mut gateway = Gateway::start(RecoveredHistory::default());
-    gateway.meet(&HOLDERS, &[]);
+    gateway.set_members(&HOLDERS, &[]);
     for holder in HOLDERS {
         gateway.announce(holder, &all);
     }
 
     let mut timeouts = 0;
-    while gateway.history.number_of(&chain("gw-2")) < all.len() as u64 {
+    while gateway.history.chain_length(&chain("gw-2")) < all.len() as u64 {
         match gateway.take_requests().pop() {
             Some((to, HistoryFetch { chain, part: Part::Block(number, offset) })) if answers(to.as_str(), timeouts) => {
                 let block = all.get(number as usize - 1);
@@ -25,7 +25,7 @@ fn timeouts_of_a_fetch(answers: impl Fn(&str, u32) -> bool) -> u32 {
             Some(_) => {
                 timeouts += 1;
                 assert!(timeouts < 100, "the fetch is stuck");
-                gateway.pass(ANSWER_MAX);
+                gateway.advance_time(ANSWER_TIMEOUT);
                 gateway.act(|history, cx| history.tick_fetch(cx));
             }
             None => {
@@ -35,7 +35,7 @@ fn timeouts_of_a_fetch(answers: impl Fn(&str, u32) -> bool) -> u32 {
         }
     }
 
-    assert!(gateway.history.fetching.silent.is_empty(), "the next fetch may ask every holder");
+    assert!(gateway.history.fetching.silent_holders.is_empty(), "the next fetch may ask every holder");
     timeouts
 }
 
@@ -59,13 +59,13 @@ fn a_guest_is_asked_once_the_holders_of_the_region_are_silent() {
     let all = blocks("shop-1", 1, 10);
     let Header { node, store, number, .. } = all[0].header.clone();
     let mut gateway = Gateway::start(RecoveredHistory::default());
-    gateway.meet(&["gw-2"], &[]);
+    gateway.set_members(&["gw-2"], &[]);
     gateway.announce("gw-2", &all);
     let chains = Chains { chains: vec![Chain { node, store, number, id: Hash::of(b"") }] };
     gateway.act(|history, cx| assert!(history.on_guest(cx, chain("shop-1"), chains)));
     assert_eq!(gateway.take_requests()[0].0, name("gw-2"));
 
-    gateway.pass(ANSWER_MAX);
+    gateway.advance_time(ANSWER_TIMEOUT);
     gateway.act(|history, cx| history.tick_fetch(cx));
 
     assert_eq!(gateway.take_requests()[0].0, name("shop-1"));

@@ -11,7 +11,7 @@ fn start(is_filling: bool) -> Gateway {
 
 /// What the node does each second once it knows its region. `dead` have been away for long.
 fn tick(gateway: &mut Gateway, alive: &[&str], dead: &[&str]) {
-    gateway.meet(alive, &[]);
+    gateway.set_members(alive, &[]);
     let incarnation = Incarnation { store: StoreId(1), start: Hlc::from_bits(1) };
     let members = alive.iter().chain(dead).map(|node| (name(node), Some(incarnation))).collect();
     let of_other_regions = [name("gw-1-depot")].into();
@@ -40,7 +40,7 @@ fn settle(gateway: &mut Gateway, alive: &[&str], dead: &[&str], holdings: Option
     for _ in 0..12 {
         tick(gateway, alive, dead);
         answer(gateway, holdings);
-        gateway.pass(Duration::from_secs(1));
+        gateway.advance_time(Duration::from_secs(1));
     }
     let is_filled = |effect: &mut Effect| matches!(effect, Effect::Keep { items, .. } if *items == [Keep::Filled]);
     gateway.effects.extract_if(.., is_filled).count() > 0
@@ -170,7 +170,7 @@ fn any_other_lag_is_reported_after_a_minute_and_not_as_filling() {
     for _ in 0..=60 {
         tick(&mut gateway, &["gw-2"], &[]);
         assert_eq!(gateway.history.lag(), None);
-        gateway.pass(Duration::from_secs(1));
+        gateway.advance_time(Duration::from_secs(1));
     }
 
     tick(&mut gateway, &["gw-2"], &[]);
@@ -203,7 +203,7 @@ fn a_stand_in_does_not_lack_the_blocks_of_the_gateway_whose_tail_it_keeps() {
 
     let mut gateway = start(true);
     gateway.announce(origin, &blocks(origin, 5, 1));
-    gateway.meet(&alive, &[&replica]);
+    gateway.set_members(&alive, &[&replica]);
 
     assert!(gateway.history.replicas_of(&name(origin)).any(|replica| *replica == name("gw-1")));
     assert!(!gateway.history.count_blocks(|_| true).is_behind());

@@ -14,7 +14,7 @@ fn segment(position: TailPosition) -> Arc<Segment> {
 /// A replica that has the tail of `gw-2`, and none of its blocks.
 fn replica(alive: &[&str]) -> Gateway {
     let mut gateway = Gateway::start(RecoveredHistory::default());
-    gateway.meet(alive, &[]);
+    gateway.set_members(alive, &[]);
     let segments = [at(1, 1), at(1, 2), at(2, 1), at(2, 2)].map(segment).to_vec();
     let tail = HistoryTail { chain: chain("gw-2"), before: at(1, 2), segments, confirm: None, last: false };
     gateway.receive("gw-2", HistoryMessage::HistoryTail(tail));
@@ -53,16 +53,16 @@ fn a_stand_in_does_not_deliver_past_blocks_that_it_lacks() {
 fn catch_up_requests(alive: &[&str]) -> BTreeMap<NodeId, Vec<u64>> {
     let mut gateway = replica(&["gw-2"]);
     let alive: BTreeSet<NodeId> = alive.iter().map(|node| name(node)).collect();
-    let steady = BTreeSet::from(["gw-1", "gw-2"].map(name));
+    let recently_alive = BTreeSet::from(["gw-1", "gw-2"].map(name));
 
     let mut asked = BTreeMap::<_, Vec<_>>::new();
     for second in 0..70 {
         gateway.report_congestion("gw-3");
-        gateway.act(|history, cx| history.on_members(cx, alive.clone(), steady.clone(), |_| false, |_| false));
+        gateway.act(|history, cx| history.on_members(cx, alive.clone(), recently_alive.clone(), |_| false, |_| false));
         for (to, _) in gateway.take_requests() {
             asked.entry(to).or_default().push(second);
         }
-        gateway.pass(Duration::from_secs(1));
+        gateway.advance_time(Duration::from_secs(1));
     }
     asked
 }

@@ -47,7 +47,8 @@ fn replace_disk(world: &mut World) {
 fn answer(world: &World, asker: &str, unreachable: &[&str]) -> (bool, bool) {
     let history = |node: &NodeId| world.nodes[node.as_str()].history().unwrap();
     let of_source = |samples: &[u8]| sensorctl_series::unpack(samples, |origin, _| origin.as_str() == "gw-5").unwrap();
-    let has_reading = |node| history(node).recent().0.iter().any(|segment| !of_source(&segment.samples).is_empty());
+    let has_reading =
+        |node| history(node).unsealed_data().0.iter().any(|segment| !of_source(&segment.samples).is_empty());
     let sources = coverage::sources(&world.nodes[asker], &Pattern::parse("gw-5:**").unwrap());
     let asker = name(asker);
     let mut is_shown = has_reading(&asker);
@@ -57,7 +58,7 @@ fn answer(world: &World, asker: &str, unreachable: &[&str]) -> (bool, bool) {
         if world.nodes.contains_key(peer.as_str()) && !unreachable.contains(&peer.as_str()) {
             is_shown |= has_reading(peer);
             inquiry.on_watermarks(&history(peer).watermarks());
-            inquiry.on_answer(peer, history(peer).synced().get(&source.origin).copied(), true);
+            inquiry.on_answer(peer, history(peer).sync_times().get(&source.origin).copied(), true);
         }
     }
     (is_shown, !matches!(inquiry.coverage(), Coverage::MissingSince(_)))
@@ -182,7 +183,7 @@ fn a_replica_with_a_new_disk_does_not_answer_from_blocks_alone() {
         (!matches!(message, Message::History(HistoryMessage::HistoryTail(_)))).then_some(message)
     });
     replace_disk(&mut world);
-    world.run_until(SECONDS(30), |w| w.nodes["gw-5"].history().unwrap().holds(&name("gw-1")));
+    world.run_until(SECONDS(30), |w| w.nodes["gw-5"].history().unwrap().holds_all_of(&name("gw-1")));
     let sources = coverage::sources(&world.nodes["gw-5"], &Pattern::parse("gw-1:**").unwrap());
     let asker = name("gw-5");
     let mut inquiry = Inquiry::new(&sources[0], &asker, Wall::default()..world.now.wall, false);
@@ -213,7 +214,7 @@ fn coverage_until(world: &World, until: Wall) -> Coverage {
     while let Some((peer, _)) = inquiry.next_request() {
         if let Some(history) = world.nodes.get(peer.as_str()).and_then(Node::history) {
             inquiry.on_watermarks(&history.watermarks());
-            inquiry.on_answer(peer, history.synced().get(&source.origin).copied(), true);
+            inquiry.on_answer(peer, history.sync_times().get(&source.origin).copied(), true);
         }
     }
     inquiry.coverage()

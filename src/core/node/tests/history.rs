@@ -12,7 +12,7 @@ use sensorctl_values::reading::NOTE_BYTES_MAX;
 
 /// All history samples that a node stores.
 fn held(world: &World, node: &str) -> Series {
-    let (segments, fresh) = world.nodes[node].history().unwrap().recent();
+    let (segments, fresh) = world.nodes[node].history().unwrap().unsealed_data();
     let raw = world.pasts[node].blocks.values().filter(|block| block.header.kind == Kind::Raw);
     let blocks = raw.filter_map(|block| block.payload.as_deref());
     let mut all = fresh.clone();
@@ -214,7 +214,7 @@ fn a_full_disk_pauses_a_history_and_loses_nothing() {
     world.full = Some("gw-1".into());
     sense_much(&mut world, "gw-1", START);
     sense(&mut world, "gw-1", "temp", START + 10, None);
-    let trouble = |w: &World| w.nodes["gw-1"].history().unwrap().trouble().map(str::to_owned);
+    let trouble = |w: &World| w.nodes["gw-1"].history().unwrap().disk_error().map(str::to_owned);
     world.run_until(SECONDS(90), |w| trouble(w).is_some());
     assert_eq!(trouble(&world).unwrap(), "the disk is full");
     let later = world.now.mono + SECONDS(300);
@@ -245,7 +245,7 @@ fn a_node_that_lacks_a_block_does_not_answer_for_it() {
     });
     sense_much(&mut world, "gw-1", START);
     world.run_until(SECONDS(30), |w| chains(w, "gw-3") == [("gw-1".to_owned(), 1)]);
-    let holds = |w: &World, node: &str| w.nodes[node].history().unwrap().holds(&name("gw-1"));
+    let holds = |w: &World, node: &str| w.nodes[node].history().unwrap().holds_all_of(&name("gw-1"));
     world.run_until(SECONDS(30), |w| !holds(w, "gw-2"));
     assert!(holds(&world, "gw-3") && holds(&world, "gw-1"));
     world.tamper = Box::new(|_, _, message| Some(message));
@@ -302,7 +302,7 @@ fn replicas_return_a_segment_from_the_middle_of_a_tail() {
 fn counted(world: &World, channel: &str) -> Vec<Sample> {
     let blocks = world.pasts["gw-1"].blocks.values().filter(|block| block.header.node == name("gw-1"));
     let blocks = blocks.filter(|block| block.header.kind == Kind::Raw).filter_map(|block| block.payload.as_deref());
-    let (tail, _) = world.nodes["gw-1"].history().unwrap().recent();
+    let (tail, _) = world.nodes["gw-1"].history().unwrap().unsealed_data();
     let payloads = blocks.chain(tail.iter().map(|segment| &*segment.samples));
     let unpacked = payloads.flat_map(|bytes| sensorctl_series::unpack(bytes, |_, of| of.as_str() == channel).unwrap());
     let mut samples = unpacked.flat_map(|(_, samples)| samples).collect();
@@ -466,7 +466,7 @@ fn a_replica_that_was_away_gets_the_tail_of_a_dead_gateway_from_the_other() {
 #[test]
 fn a_replica_with_a_new_link_does_not_answer_alone_until_the_tail_has_come() {
     let mut world = began();
-    let holds = |w: &World| w.nodes["gw-2"].history().unwrap().holds(&name("gw-1"));
+    let holds = |w: &World| w.nodes["gw-2"].history().unwrap().holds_all_of(&name("gw-1"));
     let link = |w: &World| w.nodes["gw-2"].sessions.link_of(&name("gw-1"));
     world.run_until(SECONDS(20), holds);
     world.cut(link(&world).unwrap());
@@ -484,7 +484,7 @@ fn coverage_at(world: &World, asker: &str, origin: &str) -> Coverage {
     let mut inquiry = Inquiry::new(source, &asker, Wall::default()..world.now.wall, false);
     while let Some((peer, _)) = inquiry.next_request() {
         if let Some(node) = world.nodes.get(peer.as_str()) {
-            inquiry.on_answer(peer, node.history().unwrap().synced().get(&source.origin).copied(), true);
+            inquiry.on_answer(peer, node.history().unwrap().sync_times().get(&source.origin).copied(), true);
         }
     }
     inquiry.coverage()
@@ -588,7 +588,7 @@ fn add_gateway(world: &mut World, region: &str, voters: &BTreeMap<RegionId, Vec<
 }
 
 fn has_copy(world: &World, node: &str, of: &str) -> bool {
-    world.nodes[node].history().unwrap().held().iter().any(|chain| chain.node == name(of))
+    world.nodes[node].history().unwrap().held_chains().iter().any(|chain| chain.node == name(of))
 }
 
 #[test]

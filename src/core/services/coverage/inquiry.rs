@@ -144,7 +144,7 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
             is_forgotten: forgotten.contains(&origin),
             is_linked: node.has_link_to(&origin),
             holders: Holders::new(stored.get(&origin).map_or(&[], Vec::as_slice), default_replicas),
-            synced: history.synced().get(&origin).copied(),
+            synced: history.sync_times().get(&origin).copied(),
             watermark: watermarks.get(&origin).copied(),
             last_seen: last_seen.get(&origin).copied(),
             // Liveness cannot be used here: it also reports a gateway as left if only suspicions of it are known.
@@ -156,7 +156,7 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
                 && (fell_silent(node, &origin, info.as_ref()) || died_during_stall(node, &origin)),
             info,
             has_joined: node.group().is_some(),
-            is_held: history.holds(&origin),
+            is_held: history.holds_all_of(&origin),
             is_alive: liveness == Some(Liveness::Alive),
             is_kept,
             origin,

@@ -120,7 +120,7 @@ impl Chains {
     pub(super) fn tasks(&mut self, node: &Node, table: &Table, reaches: bool, now: Mono) -> Vec<ChainTask> {
         let Some(history) = node.history() else { return Vec::new() };
         let me = &node.params().node;
-        let stored = history.held();
+        let stored = history.held_chains();
         self.states.retain(|chain, _| stored.contains(chain));
 
         let mut tasks = Vec::new();

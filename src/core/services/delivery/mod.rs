@@ -140,7 +140,7 @@ impl Delivery {
         if !self.settings.sensors.is_empty() {
             chains = self.chains.tasks(node, &table, reaches, now.mono);
             // The progress of other senders is stored too: this gateway may start without them.
-            let held = node.history().into_iter().flat_map(|history| history.held());
+            let held = node.history().into_iter().flat_map(|history| history.held_chains());
             let known = held.filter_map(|chain| table.readings.get(chain));
             for progress in known.chain(chains.iter().map(|task| &task.progress)) {
                 self.on_progress(progress);

@@ -70,7 +70,8 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
             sources.retain(|source| {
                 removed.region_of(&source.origin).is_none_or(|region| pattern.matches_region(region.as_str()))
             });
-            let local = node.history().map(|history| (history.tails(), history.synced().clone(), history.watermarks()));
+            let local =
+                node.history().map(|history| (history.tails(), history.sync_times().clone(), history.watermarks()));
             (local, regions, removed, sources, if has_spans { pattern_candidates(node, &pattern) } else { Vec::new() })
         })
         .await?;

@@ -95,7 +95,11 @@ impl Cluster {
             let Some(other) = self.member_by_name(name).filter(|other| self.reaches(m, *other)) else { continue };
             let history = self.members[other].node.as_ref().and_then(|node| node.history());
             inquiry.on_watermarks(&history.map(History::watermarks).unwrap_or_default());
-            inquiry.on_answer(name, history.and_then(|history| history.synced().get(&source.origin).copied()), true);
+            inquiry.on_answer(
+                name,
+                history.and_then(|history| history.sync_times().get(&source.origin).copied()),
+                true,
+            );
             requested.insert(other);
         }
         if !inquiry.is_copy_superseded() {
