@@ -147,7 +147,7 @@ def broken(program: str, releases: list[Path]) -> Iterator[str]:
 
 
 def main() -> int:
-    known = sorted(file.parent.name for file in RELEASED.glob("*/interface.json"))
+    known = sorted(file.parent.name for file in RELEASED.glob("*/ledger.json"))
     if len(sys.argv) < 2 or not known or not set(sys.argv[2:]) <= set(known):
         sys.exit(f"{__doc__}\nCommits: {' '.join(known)}")
     names = sys.argv[2:] or known
