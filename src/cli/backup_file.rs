@@ -5,7 +5,7 @@
 //! record of alarms, and a marker line before the history of each additional region. Rules that the checkpoint names by
 //! hash are such a line too.
 //!
-//! Earlier releases refuse a new kind of line and ignore a new field, so the format grows only by fields.
+//! Version 0.2.0 refuses a new kind of line and ignores a new field, so the format grows only by fields.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -102,7 +102,7 @@ enum Line {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         former: bool,
     },
-    /// The rules that the checkpoint names by hash. Earlier releases could not use them.
+    /// The rules that the checkpoint names by hash.
     Rules { text: String },
     /// Who belongs to the cluster, and the events of the alarms of the checkpoint's region.
     Roster {
@@ -228,7 +228,7 @@ impl Contents {
             return self.times.iter().filter(|(of, _)| of.as_ref() == region).map(|(_, time)| time.clone()).collect();
         }
 
-        // In a file of an earlier release, all parts have the time of the checkpoint.
+        // In a backup of 0.1.1 or older, all parts have the time of the checkpoint.
         let header = checkpoint.header();
         let roster = self.roster_lines();
         let mut nodes = BTreeSet::new();

@@ -41,7 +41,7 @@ impl Kind {
         }
     }
 
-    /// The kind in estimates and checkpoints. Sums are fused as counters are, and released gateways know only those.
+    /// The kind in estimates and checkpoints. They have a sum as a counter, since both are fused in the same way.
     pub fn fused(self) -> Self {
         if self == Self::Sum { Self::Counter } else { self }
     }

@@ -1,8 +1,8 @@
 //! What a source declares about its sensor, stored with each sample so that summaries of the past never depend on later
 //! readings.
 //!
-//! It is a trailer behind the channels of a payload, where released versions do not look. The trailer has a section for
-//! intervals and kinds, then one for quantities. A section in which nothing is declared is left out.
+//! It is a trailer behind the channels of a payload, which payloads of 0.1.1 and older lack. The trailer has a section
+//! for intervals and kinds, then one for quantities. A section in which nothing is declared is left out.
 //!
 //! ```text
 //! 4 bytes    the mark of the section

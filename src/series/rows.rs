@@ -40,7 +40,7 @@ pub struct Row {
     pub missing: u64,
     /// The summary of the other samples; `None` if there are none.
     pub values: Option<Summary>,
-    /// `None` in rows of released versions.
+    /// `None` in rows that early builds of 0.1.0 stored.
     pub detail: Option<Detail>,
 }
 

@@ -64,7 +64,7 @@ impl Tally {
     }
 
     /// Writes a column of flags, and then the columns of the few tallies that are not empty. Two columns are zeros,
-    /// and only there because released versions read them.
+    /// and only there because the stored format has had them since 0.1.1.
     pub(super) fn put<'a>(all: impl Iterator<Item = &'a Self> + Clone, bits: &mut Writer) {
         let flags = all.clone().map(|tally| {
             i64::from(*tally != Self::default())

@@ -226,7 +226,7 @@ fn history_that_was_stored_still_opens() {
     assert_eq!(totals(&old), totals(&table));
     // If the encoding improves, remove this check but keep the stored bytes.
     assert_eq!([hex(&pack(&block())), hex(&pack_rows(&old))], [stored[0], stored[1]]);
-    // Released versions read the rows, and pass over their details.
+    // The rows can be read without their details, as early builds of 0.1.0 read them.
     let (new, stored_details) = (pack_rows(&table), include_str!("stored_details.txt").trim());
     assert!(has_details(&new) && !has_details(&unhex(stored[1])));
     assert_eq!(totals(&payload::unpack(&new, |_, _| true).unwrap()), totals(&table));

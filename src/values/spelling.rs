@@ -1,7 +1,6 @@
 //! Percent-encoding, as in URLs: `ü` is `%C3%BC`.
 //!
-//! Channels are stored and sent so, since gateways of older versions know no other letters. People see them as they
-//! wrote them.
+//! Channels are stored and sent in this form, which is ASCII. People see them as they wrote them.
 
 use std::borrow::Cow;
 

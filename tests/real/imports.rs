@@ -1,4 +1,4 @@
-//! `import` keeps a second logger out of a channel, and takes back what earlier versions have stored.
+//! `import` keeps a second logger out of a channel, and takes back what 0.1.7 has stored.
 
 use std::fs;
 

@@ -133,7 +133,8 @@ pub struct TokenRow {
     pub by: String,
     /// When the token was made.
     pub at: Time,
-    /// Who requested the token from that gateway: `the owner`, `token NAME`, … Older versions did not record this.
+    /// Who requested the token from that gateway: `the owner`, `token NAME`, … Early builds of 0.1.0 did not record
+    /// this.
     #[serde(default)]
     pub actor: Option<String>,
     /// True if the gateway that made it has been removed.
@@ -173,7 +174,7 @@ pub struct AccessState {
     #[serde(default)]
     pub services_closed: bool,
     /// True if service accounts on the machine of the answering gateway use the closed cluster without a token. Together
-    /// with `services_closed`, it means that the kernel there does not name users. Older versions omit it.
+    /// with `services_closed`, it means that the kernel there does not name users.
     #[serde(default)]
     pub local_services: Option<bool>,
     /// The data directory of the answering gateway, and its configuration with secrets, if every user there can read them.

@@ -1,7 +1,7 @@
 //! Signatures of entries, in batches (rules G1 to G4 of the protocol page).
 //!
 //! A batch is an entry of its own, `@signed/…`, with the digests of other entries of its origin. So it spreads and is repaired
-//! like any entry, also through versions that do not know it.
+//! like any entry.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};

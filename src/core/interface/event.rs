@@ -93,7 +93,7 @@ pub enum Command {
     ForgetChannels { keys: Vec<Key> },
     /// Reply once this node has its region's restart lease.
     TakeTurn,
-    /// Announce to all nodes that there will be no rollback to an older version.
+    /// Announce to all nodes that no gateway will go back to a version that lacks the newest store layout.
     FinishUpgrade,
     /// Remove a node's vote until it is allowed again (leader only).
     RemoveVoter { node: NodeId },

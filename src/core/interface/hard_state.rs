@@ -14,7 +14,7 @@ use crate::interface::keeping::RecoveredHistory;
 use sensorctl_values::id::{Channel, ClusterId, GroupId, Hash, Index, NodeId, StoreId, Term, Voter};
 use sensorctl_values::time::Wall;
 
-/// The newest on-disk layout. An older store migrates to it once an upgrade is finished.
+/// The newest on-disk layout. A store with a lower layout migrates to it once an upgrade is finished.
 pub const LAYOUT: u32 = 3;
 
 /// A document's index in a ledger, and its hash.

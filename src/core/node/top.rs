@@ -184,7 +184,7 @@ impl Node {
             && let SystemValue::Top(TopClaim { committed: Some((index, hash)), .. }) = system_value
         {
             // The cluster has a top level that this node has not joined yet. Its first document may be a region's, and
-            // older versions do not start on a store that has such a document without its body.
+            // version 0.1.0 does not start on a store that has such a document without its body.
             if *index > Index(0) {
                 self.joining.join_top(cx, topology!(self), &mut self.archive, *hash, from);
             }

@@ -1,4 +1,5 @@
-//! Finishing an upgrade. Until an operator finishes it, stores stay readable by the previous version.
+//! Finishing an upgrade. Until an operator finishes it, stores keep their layout, so that the version that created them
+//! can still open them.
 
 use crate::data::state::entry::Value;
 use crate::data::system;

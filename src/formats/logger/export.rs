@@ -21,7 +21,7 @@ pub(super) struct Export {
     note: usize,
     /// Filled in rows that sum up readings.
     count: Option<usize>,
-    /// What summaries depend on. Exports of older versions lack both.
+    /// What summaries depend on. Exports of 0.1.1 and older lack both.
     pub interval: Option<usize>,
     kind: Option<usize>,
 }

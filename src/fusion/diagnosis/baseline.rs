@@ -84,7 +84,7 @@ pub struct Baseline {
 }
 
 impl Tracker {
-    /// Builds a tracker from the half-hourly values and distances that earlier versions stored.
+    /// Builds a tracker from the half-hourly values and distances that 0.1.0 stored.
     pub(crate) fn migrated(line: &Moments, drifts_since: Option<Wall>) -> Self {
         let beyond = if drifts_since.is_some() { f64::from(AVERAGES) / 2.0 } else { 0.0 };
         let learned = line.shifted(-line.means().1);

@@ -79,7 +79,7 @@ struct Tracked {
     /// Whether that reading is from before a reset, and says nothing about the sensor as it is now.
     is_reset: bool,
     tracker: Tracker,
-    /// The state that earlier versions stored instead of `tracker`. It is migrated at the sensor's next reading.
+    /// The state that 0.1.0 stored instead of `tracker`. It is migrated at the sensor's next reading.
     #[serde(skip_serializing_if = "Option::is_none")]
     line: Option<Moments>,
 }
@@ -208,7 +208,7 @@ impl Levels {
 }
 
 impl Level {
-    /// Drops outdated baselines, and migrates those of earlier versions.
+    /// Drops outdated baselines, and migrates those that 0.1.0 stored.
     fn update_members(&mut self, voters: &[&Voter], scope: &Scope<'_>) {
         for voter in voters {
             let Some(tracked) = self.sensors.get_mut(&voter.name) else { continue };

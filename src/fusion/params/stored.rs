@@ -1,8 +1,8 @@
 //! [`FusionParams`] as documents have them.
 //!
-//! Earlier versions reject a document whose rules have an unknown field, but skip unknown fields next to the rules. So
-//! every newer setting is stored next to them, by rule index. Settings that affect no estimate are omitted: labels, a
-//! calibration record's origin, and a free-text date.
+//! Early builds of 0.1.0 reject a document whose rules have an unknown field, but skip unknown fields next to the
+//! rules. So every newer setting is stored next to them, by rule index, and must stay there, since documents are
+//! hashed. Settings that affect no estimate are omitted: labels, a calibration record's origin, and a free-text date.
 
 use std::collections::BTreeMap;
 

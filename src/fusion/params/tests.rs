@@ -64,7 +64,7 @@ fn newer_operations_are_written_beside_the_derived_values() {
     assert_eq!(serde_json::from_value::<FusionParams>(json).unwrap(), params);
 }
 
-/// Earlier versions reject unknown fields inside a rule, but ignore them elsewhere.
+/// Stored documents have them there, and their hashes must not change.
 #[test]
 fn kinds_are_written_beside_the_rules() {
     let door = GroupRule { kind: Some(Kind::State), ..hall() };

@@ -271,7 +271,7 @@ async fn an_all_clear_ends_each_alert_that_may_fire_in_alertmanager_and_no_other
     for (earlier, expected) in [
         (vec![notification(1, "warm"), repeated.clone()], json!(["limit"])),
         (vec![notification(1, "warm"), without_limit], json!(["limit", null])),
-        // Another gateway or an older version has sent the start.
+        // Another gateway has sent the start, perhaps without the label `cause`, as 0.1.1 did.
         (vec![repeated], json!(["limit", null])),
     ] {
         let (url, requests) = mock(ok).await;

@@ -104,7 +104,7 @@ fn check_size(bytes: usize, file: &str) -> Result<(), ConfigError> {
     Err(ConfigError::new(format!("{file}: the rules have {bytes} bytes, and {TEXT_BYTES_MAX} are allowed; {hint}")))
 }
 
-/// Whether documents must name these rules by hash, which released versions cannot use.
+/// Whether documents must name these rules by hash, instead of carrying them.
 pub(crate) fn are_large(tables: &[Table]) -> bool {
     // An empty line separates the tables.
     let mut bytes = tables.iter().map(|table| render_keys(&table.kind, &keys_of(table)).len() + 1);

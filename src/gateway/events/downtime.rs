@@ -1,7 +1,7 @@
 //! The events of a gateway's own stop and start, and whether its last run has ended in good order.
 //!
 //! Invariant: an end is called unclean only on evidence. A stop that was not recorded is none: the log may be missing,
-//! or be that of a version which records no stops.
+//! or be from 0.1.4 or older, which recorded no stops.
 
 use std::fs::{self, File};
 use std::path::Path;

@@ -17,7 +17,7 @@ const LISTED_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The number of elections that are remembered for each group.
 const REMEMBERED: usize = 8;
 
-/// A leader and its term. Events of earlier versions have no term.
+/// A leader and its term. Events that 0.1.4 or older recorded have no term.
 type Election = (String, Option<u64>);
 
 /// The last logged elections, oldest first, by region; `None` is the top level.

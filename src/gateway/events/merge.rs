@@ -67,7 +67,7 @@ pub(crate) fn merge(own: &str, lists: &[(String, Vec<Event>)]) -> Vec<Event> {
             first.id = event.id;
             first.recorded_by = None;
         }
-        // A gateway of an earlier version records no terms.
+        // Events that 0.1.4 or older recorded have no term.
         if first.term.is_none() && event.term.is_some() {
             first.term = event.term;
             first.text.clone_from(&event.text);

@@ -39,7 +39,7 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    /// Writes the file if there is none. Only a store of an older version `has_run_before` without it.
+    /// Writes the file if there is none. Only a store of 0.1.7 or older `has_run_before` without it.
     pub(crate) fn create(dir: &Path, has_run_before: bool) {
         if !dir.join(FILE).exists() {
             Self { is_upgrading: has_run_before, ..Self::default() }.store_or_warn(Some(dir));

@@ -36,7 +36,7 @@ impl Record {
             return None;
         }
 
-        // A summary covers only usable readings, unless an older gateway made it. It is marked if most readings are.
+        // A summary covers only usable readings, unless 0.1.0 made it. It is marked if most readings are.
         let is_marked = row.marked.zip(row.count).is_some_and(|(marked, count)| marked > count / 2);
         let value =
             if matches!(row.summary, Some(SummaryKind::Increase | SummaryKind::Sum)) { row.last } else { *value };
@@ -76,7 +76,7 @@ impl Record {
         reading.step = newest.step;
         reading.device.clone_from(&newest.device);
         reading.machine = newest.machine;
-        // Imports and released gateways store no quantity.
+        // Imported readings have no quantity, and neither have those that 0.1.3 or older stored.
         if reading.quantity.is_none() {
             reading.quantity.clone_from(&newest.quantity);
         }

@@ -1,5 +1,5 @@
-//! Tells the history which sensors report rarely. Readings that were stored without their interval, as by released
-//! versions, use that of the latest reading.
+//! Tells the history which sensors report rarely. Readings that were stored without their interval, as by 0.1.1 and
+//! older, use that of the latest reading.
 
 use std::time::Duration;
 

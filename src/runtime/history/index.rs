@@ -31,7 +31,7 @@ pub(super) struct Entry {
     pub from: Wall,
     pub to: Wall,
     pub kind: Kind,
-    /// False for rollups that an earlier release computed.
+    /// False for rollups without tallies, which 0.1.0 computed.
     pub is_current: bool,
     /// True if its payload was last written to a file for retained samples.
     pub is_retained: bool,

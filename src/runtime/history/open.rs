@@ -156,7 +156,7 @@ impl Contents {
     fn verify(&mut self, folder: &Folder, size_max: u64, missing: &[(Entry, (u32, Extent))]) {
         let index = &mut self.index;
         let pruned = pruned::read(folder).unwrap_or_else(|| {
-            // A released version wrote this history, and deletes files only when the history is full.
+            // An early build of 0.1.0 wrote this history, and deleted files only when the history was full.
             let bytes = index.bytes() + missing.iter().map(|(_, (_, extent))| u64::from(extent.length)).sum::<u64>();
             let gone = missing.iter().map(|(_, (file, _))| *file).filter(|file| !index.has_file(*file));
             let gone: BTreeSet<u32> = if bytes > size_max { gone.collect() } else { BTreeSet::new() };

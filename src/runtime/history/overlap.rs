@@ -4,14 +4,15 @@ use sensorctl_series::{Detail, Row, Tally};
 
 /// Whether stored rows have the same samples as computed ones. Means are ignored, since they depend on the rules.
 pub(super) fn have_same_samples(stored: &[Row], computed: &[Row]) -> bool {
-    // Released versions store no row for a minute whose samples are all struck out.
+    // Versions up to 0.1.1 may have stored no row for a minute whose samples are all struck out.
     let [stored, computed] = [stored, computed].map(|rows| rows.iter().filter(|row| row.samples() > 0));
     stored.clone().count() == computed.clone().count() && stored.zip(computed).all(|(a, b)| rows_match(a, b))
 }
 
 fn rows_match(stored: &Row, computed: &Row) -> bool {
     let values = |row: &Row| row.values.as_ref().map(|values| (values.count, values.min, values.max, values.last));
-    // Rows of released versions exclude samples by other criteria, so only their totals can be compared.
+    // Rows without tallies, which 0.1.0 stored, exclude samples by other criteria, so only their totals can be
+    // compared.
     let is_released = stored.detail.is_none_or(|detail| detail.tally.is_none());
     let have_same_total = stored.from == computed.from && stored.samples() == computed.samples();
     have_same_total && (is_released || values(stored) == values(computed))

@@ -8,7 +8,7 @@ use crate::history::folder::Folder;
 /// The name of the list on disk. Each line is the number of one payload file.
 const FILE: &str = "thinned";
 
-/// The numbers of the pruned payload files; `None` if there is no list, since older versions wrote none.
+/// The numbers of the pruned payload files; `None` if there is no list, since early builds of 0.1.0 wrote none.
 pub(super) fn read(folder: &Folder) -> Option<BTreeSet<u32>> {
     let text = folder.read(FILE).ok()?;
     Some(String::from_utf8_lossy(&text).lines().filter_map(|line| line.parse().ok()).collect())

@@ -116,7 +116,7 @@ impl History {
         self.include_former_stores(&mut rows, due);
         self.complete_adopted_hours(&mut rows, due);
 
-        // Rollups written by a released version cannot be recomputed once their samples are gone.
+        // Rollups without tallies, which 0.1.0 stored, cannot be recomputed once their samples are gone.
         for detail in rows.values_mut().flatten().filter_map(|row| row.detail.as_mut()) {
             detail.tally.get_or_insert_default();
         }

@@ -72,7 +72,7 @@ impl Journal {
 
     /// Opens the journal of this round and reads its batches.
     ///
-    /// `expected_len` is the [`Journal::durable_len`] at the round's start; `None` if an older version began the round.
+    /// `expected_len` is the [`Journal::durable_len`] at the round's start; `None` if 0.1.2 or older began the round.
     /// With `Some(0)`, a missing file is created.
     pub(super) fn open(
         path: &Path,

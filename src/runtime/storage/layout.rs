@@ -71,7 +71,7 @@ impl Storage {
 
     /// Applies the changes in the journal to the database, and returns the restarted journal.
     fn replay_journal(&self, dir: &Path, round: u64, depth: Depth) -> Result<Journal, OpenFailure> {
-        // An older version leaves this value as it is when it begins a round.
+        // Versions up to 0.1.2 leave this value as it is when they begin a round.
         let recorded: Option<(u64, u64)> = self.meta(dir, tables::JOURNAL_LEN)?;
         let expected_len = recorded.filter(|(of_round, _)| *of_round == round).map(|(_, len)| len);
         let (mut journal, batches) = open_journal(dir, round, expected_len, depth).map_err(|error| match error {

@@ -1,8 +1,8 @@
 //! Prunes old documents, except the first of each day and those whose readings are still stored.
 //!
 //! Each document references the last permanently retained one before it, so the remainder is still a chain (see
-//! `Document::is_anchor`). Documents of older versions reference none and are not pruned. Age is relative to the
-//! ledger's newest document, so a wrong clock deletes nothing.
+//! `Document::is_anchor`). Documents of the first build of 0.1.0 reference none and are not pruned. Age is relative to
+//! the ledger's newest document, so a wrong clock deletes nothing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -77,7 +77,8 @@ impl Storage {
         Ok(changes)
     }
 
-    /// The first ledger index whose document names an anchor. Earlier documents, from older versions, are never pruned.
+    /// The first ledger index whose document names an anchor. Earlier documents, from the first build of 0.1.0, are
+    /// never pruned.
     fn first_with_anchor(&self, group: &GroupId, newest: Index) -> Result<u64, ReadError> {
         let mut without = 0;
         let mut with = newest.get();
@@ -150,7 +151,7 @@ mod tests {
 
     const HOUR_MS: u64 = 3_600_000;
 
-    /// A ledger with a document an hour. The first ones are of an older version, which names no anchors.
+    /// A ledger with a document an hour. The first ones name no anchors, like those of the first build of 0.1.0.
     fn ledger(hours: u64, older: u64) -> Vec<Document> {
         let (node, main) = (NodeId::new("gw-1").unwrap(), RegionId::new("main").unwrap());
         let voter = Voter { node: node.clone(), store: StoreId(1) };

@@ -1,6 +1,6 @@
 //! A row's data besides its [`Summary`], needed to merge rows over time.
 //!
-//! Details follow the rows of a payload, where released versions do not look:
+//! Details follow the rows of a payload. Early builds of 0.1.0 stored only the rows.
 //!
 //! ```text
 //! rows        a payload of format 1
@@ -30,7 +30,7 @@ pub struct Detail {
     pub held_ms: u64,
     /// True if the last sample is good.
     pub holds: bool,
-    /// True if a part of the row was made by a released version, which counted all values alike.
+    /// True if a part of the row was made by an early build of 0.1.0, which counted all values alike.
     pub is_approximate: bool,
     /// False if `first` and `resets` were not stored, since the channel was not a counter.
     pub counts: bool,
@@ -40,7 +40,7 @@ pub struct Detail {
     pub resets: f64,
     /// For directions: the length of their mean vector, which is 1 if all agree.
     pub resultant: f64,
-    /// `None` in rows of released versions, which do not read that far.
+    /// `None` in rows that 0.1.0 stored.
     pub tally: Option<Tally>,
     /// What the last value's source has declared.
     pub declared: Declared,
@@ -71,7 +71,7 @@ impl Default for Detail {
 }
 
 impl Detail {
-    /// Estimated details for a released version's row of `length` milliseconds.
+    /// Estimated details for a row of `length` milliseconds that an early build of 0.1.0 stored without them.
     pub fn assumed(row: &Row, length: u64) -> Self {
         let last_ms = length.saturating_sub(1);
         let times = Self { last_ms, is_approximate: true, ..Self::default() };
@@ -87,7 +87,7 @@ impl Detail {
         self.ttl_ms != ttl_ms && self.gap_minutes > (self.ttl_ms.min(ttl_ms) / 60_000).max(1)
     }
 
-    /// The numbers that follow the tallies, where released versions do not look.
+    /// The numbers that follow the tallies. Rows of 0.1.1 and older lack them.
     #[inline]
     fn extension(&self) -> [u64; 5] {
         let [interval, kind] = self.declared.to_numbers();

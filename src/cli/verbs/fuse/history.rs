@@ -159,7 +159,7 @@ impl Printer {
             Format::Json => Self::Json(Writer::new(PrettyFormatter::new())),
             Format::Ndjson => Self::Ndjson,
             Format::Csv => {
-                // The extremes follow the columns that released versions have.
+                // The extremes come last, since scripts rely on the positions of the other columns.
                 let released = ["time", fields::ESTIMATE, fields::PAST_ESTIMATE].join(",");
                 Self::Csv { columns: fields::of::<Flat<'_>>(&fields::of::<EstimateRow>(&released).join(",")) }
             }

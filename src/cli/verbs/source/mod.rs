@@ -98,7 +98,7 @@ struct Row {
     note: Option<String>,
 }
 
-/// The released header of `-o csv`.
+/// The first columns of `-o csv`. Scripts rely on their order.
 const FIELDS: &str = "source,channel,value,unit,sigma,quality,note";
 
 pub(crate) fn run(cx: &Context, args: SourceArgs) -> Result<(), CliError> {

@@ -73,8 +73,8 @@ impl Archive {
         CheckpointPropose { document: "".into(), difference, ..propose.clone() }
     }
 
-    /// The voter that sent `answer`, if it must be sent the whole document: a version without deltas rejects a
-    /// shortened proposal as malformed.
+    /// The voter that sent `answer`, if it must be sent the whole document: it has rejected a shortened proposal as
+    /// malformed.
     pub(crate) fn wants_whole<'a>(&self, answer: &'a AgreementMessage) -> Option<&'a Voter> {
         let AgreementMessage::CheckpointAck(ack) = answer else { return None };
         let sent = self.proposals.sent.get(&ack.group).filter(|(hash, _)| *hash == ack.hash);

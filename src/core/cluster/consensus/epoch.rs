@@ -56,8 +56,8 @@ impl Group {
 
     /// True if a message belongs to an earlier or later epoch.
     ///
-    /// The term alone does not tell: a version without epochs adopts any term that it receives, and then sends it with
-    /// the indexes of its old ledger.
+    /// The term alone does not tell: version 0.1.0, which has no epochs, adopts any term that it receives, and then
+    /// sends it with the indexes of its old ledger.
     pub(super) fn is_of_another_epoch(&self, message: &AgreementMessage) -> bool {
         let (term, index) = match message {
             AgreementMessage::Heartbeat(m) => (m.term, m.committed.map(|at| at.index)),

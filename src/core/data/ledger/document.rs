@@ -32,8 +32,8 @@ pub struct Header {
     pub index: Index,
     /// The parent document. For a recovered cluster's genesis, the document it was recovered from.
     pub parent: Option<Hash>,
-    /// The last document before it that is retained permanently. None if there is none, or if an older version made
-    /// this one.
+    /// The last document before it that is retained permanently. None if there is none, or if the first build of 0.1.0
+    /// made this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub anchor: Option<Anchor>,
     /// When the checkpoint was taken; later than its parent.

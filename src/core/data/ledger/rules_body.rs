@@ -1,7 +1,6 @@
 //! Large sets of rules, whose tables documents name by the hash of a body (N5).
 //!
 //! In a document such a set is a *reference*: it has its number, silences and changes, and one table with the hash.
-//! Released versions refuse that kind of table, so they keep their rules and report it.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -90,8 +90,8 @@ impl Hidden {
             return true;
         }
 
-        // Released versions republish a reading after two fifths of `retain`. If the same reading is repeated sooner,
-        // it was written deliberately.
+        // The first build of 0.1.0 republishes a forgotten reading after two fifths of `retain`. If the same reading is
+        // repeated sooner, it was written deliberately.
         entry.stamp.wall() >= self.up_to.wall() + retain / 3
             && self.time.is_some()
             && entry.value.reading().map(|reading| reading.time) == self.time

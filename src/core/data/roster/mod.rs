@@ -173,7 +173,7 @@ pub struct Newcomer {
 pub struct Welcome {
     /// The cluster's name.
     pub cluster: String,
-    /// The cluster's id, which a restore changes. Older versions omit it.
+    /// The cluster's id, which a restore changes. Version 0.1.0 omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<Hash>,
     /// The newcomer's name.

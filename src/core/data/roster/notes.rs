@@ -1,7 +1,8 @@
 //! Notes on the roster, and their encoding. No other module reads or writes the text of one.
 //!
-//! A note has the form of a client's token that expired in 1970, with its text as the name. So older versions store it, pass it
-//! on and show nothing of it, while they would drop a new field or refuse a new kind of line.
+//! A note has the form of a client's token that expired in 1970, with its text as the name. So 0.2.0 stores a note that
+//! it does not know, passes it on and shows nothing of it, while it would drop a new field or refuse a new kind of
+//! line.
 
 use std::ops::Range;
 

@@ -42,7 +42,7 @@ impl Roster {
         self.lines.keys().filter_map(|cluster| self.restore_of(*cluster)).max()
     }
 
-    /// True if a restored cluster continues this one. A cluster that an older version has restored has no note, and is
+    /// True if a restored cluster continues this one. A cluster that 0.1.1 or older has restored has no note, and is
     /// never superseded.
     pub fn is_superseded(&self, cluster: ClusterId) -> bool {
         self.mentions(&cluster) && self.last_restore().is_some_and(|last| last.cluster != cluster)

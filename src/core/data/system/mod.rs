@@ -256,8 +256,8 @@ pub struct Forget {
 
 /// `@forget-channel/<digest>`: nobody shows the entry of one channel up to a stamp.
 ///
-/// All nodes go on holding that entry until it expires. So repair finds them equal, also with nodes of older versions,
-/// which do not know this channel and show the entry.
+/// All nodes go on holding that entry until it expires. So repair finds them equal, whether or not they have received
+/// this one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForgetChannel {
     /// The node that wrote the entry.
@@ -266,8 +266,8 @@ pub struct ForgetChannel {
     pub channel: Channel,
     /// The last stamp that is forgotten.
     pub up_to: Hlc,
-    /// When the forgotten reading was measured. Nodes of older versions publish their old readings again and again, and
-    /// this tells such a reading from a new one.
+    /// When the forgotten reading was measured. The first build of 0.1.0 publishes its old readings again and again,
+    /// and this tells such a reading from a new one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<Wall>,
 }
@@ -321,7 +321,7 @@ pub struct Turn {
     pub given: Option<(NodeId, u32)>,
 }
 
-/// `@upgrade`: an upgrade is finished, and no gateway will roll back to an older version.
+/// `@upgrade`: an upgrade is finished, and no gateway will go back to a version that lacks its store layout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upgrade {
     /// The newest store layout to which all gateways may migrate.

@@ -1,6 +1,7 @@
 //! Which versions of gateways work together.
 
-/// The protocol level of this version. A new feature between gateways raises it, and adds no field to `@node`.
+/// The protocol level of this version. A new feature between gateways raises it, and adds no field to `@node`. Version
+/// 0.2.0 has the same level, so no code compares levels.
 pub(crate) const LEVEL: u32 = 6;
 
 /// The oldest release that may run in a cluster with this version.

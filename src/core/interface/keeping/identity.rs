@@ -1,6 +1,6 @@
 //! The identity of a segment of a tail, which stays the same when the segment is copied into another tail.
 //!
-//! A [`Segment`] may end with a trailer, behind the payload, where released versions do not look:
+//! A [`Segment`] may end with a trailer, behind the payload. Segments that 0.1.0 stored have none.
 //!
 //! ```text
 //! store, incarnation, number    16, 8 and 8 bytes, little-endian

@@ -15,8 +15,7 @@ pub struct Roster {
     /// The lines.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lines: Vec<Change>,
-    /// The hub's wall clock, sent to a site (T10). It is part of this message because older versions ignore an unknown
-    /// field but refuse an unknown message type.
+    /// The hub's wall clock, sent to a site (T10).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hub_time: Option<Wall>,
 }

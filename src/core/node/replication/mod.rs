@@ -417,7 +417,7 @@ impl Replication {
                     progress.start == self.start()
                         && matches!(progress.state, SenderState::Starting | SenderState::Running)
                 }
-                // Older versions may republish the hidden entry.
+                // The first build of 0.1.0 may republish the hidden entry.
                 Ok(SystemValue::ForgetChannel(forget)) => self.replica.is_hiding(&forget),
                 _ => false,
             };

@@ -56,7 +56,7 @@ fn a_restart_clears_health_problems() {
     };
     world.run_until(SECONDS(20), |w| has_entry(w, "gw-1"));
     assert!(["gw-1", "gw-3"].iter().all(|node| ails(&world, node, "gw-1").is_empty()));
-    // Older versions show the entry until it is replaced.
+    // The entry is ignored, but stays until the gateway's next report replaces it.
     report(&mut world, &[]);
     world.run_until(SECONDS(5), |w| !has_entry(w, "gw-3"));
 }

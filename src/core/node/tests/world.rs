@@ -29,7 +29,7 @@ pub(super) struct World {
     pub roster: Roster,
     /// The key with which a node authenticates, if it is not the default derived from its name.
     pub keys: BTreeMap<String, Hash>,
-    /// Nodes of a version that signs nothing.
+    /// Nodes that sign nothing, like the early builds of 0.1.0.
     pub unsigning: BTreeSet<String>,
     /// Nodes whose settings say that their uplink is metered.
     pub metered: BTreeSet<String>,

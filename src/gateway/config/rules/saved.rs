@@ -29,7 +29,7 @@ pub(crate) fn newest(tables: &[Table]) -> Option<Wall> {
     tables.iter().filter_map(saved_at).max()
 }
 
-/// When a rule was saved; `None` if it is from a file. Earlier versions store no such time, but the records of
+/// When a rule was saved; `None` if it is from a file. Version 0.1.0 stored no such time, but the records of
 /// `calibrate` reveal it.
 fn saved_at(table: &Table) -> Option<Wall> {
     table.saved.or_else(|| calibrated_at(table)).filter(|at| *at != Wall::default())
@@ -76,7 +76,7 @@ pub(crate) fn kept(base: &[Table], file: &RulesFile) -> Vec<Table> {
             continue;
         }
         let mut table = old.clone();
-        // Earlier versions add calibration records to the file's table. Its other settings stay under the file's
+        // Version 0.1.0 added calibration records to the file's table. Its other settings stay under the file's
         // control.
         if old.kind == SENSOR && old.keys.contains_key("date") && in_file.find(old, |_| true).is_some() {
             table.keys.retain(|key, _| key == "sensors" || KEYS.contains(&key.as_str()));

@@ -33,7 +33,7 @@ pub(in crate::history) fn stored_row(source: &Source, region: &str, row: &Row, l
     PageRow::new(row.from, history_row)
 }
 
-/// The length of a [`stored_row`], also of a released version. `None` for a reading.
+/// The length of a [`stored_row`]. `None` for a reading.
 pub(crate) fn stored_length(row: &HistoryRow) -> Option<Duration> {
     row.count?;
     let is_hour = matches!(row.note.as_deref().map(Note::parse), Some(Note::Mean { is_hour: true, .. }));

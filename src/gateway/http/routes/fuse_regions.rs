@@ -89,8 +89,8 @@ fn select(fused: &Fused, wanted: &EstimateFilter) -> Vec<EstimateView> {
     spanning.filter(|estimate| wanted.takes(&estimate.subject)).map(EstimateView::plain).collect()
 }
 
-/// The summaries of all regions. `None` if one is metered, silent, or of a release without this route: an estimate of
-/// the rest would pass for that of all.
+/// The summaries of all regions. `None` if one is metered or silent: an estimate of the rest would pass for that of
+/// all.
 async fn latest_summaries(api: &Api, others: Vec<Region>) -> Result<Option<Vec<Summary>>, Failure> {
     let all = regions::including_own(api).await?;
     if all.iter().any(|region| region.pays_for_traffic && !regions::was_closed(api, &region.id, regions::PRESENT)) {

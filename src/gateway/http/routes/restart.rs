@@ -39,7 +39,8 @@ async fn take_turn(api: &Api) -> Result<Json<Value>, Failure> {
     run(api, Command::TakeTurn, TURN_TIMEOUT).await
 }
 
-/// Responds once this gateway has recorded that no gateway will roll back to the previous version.
+/// Responds once this gateway has recorded that no gateway will go back to a version that lacks the newest store
+/// layout.
 pub(super) async fn finish_upgrade(State(api): State<Api>) -> Result<Json<Value>, Failure> {
     run(&api, Command::FinishUpgrade, FINISH_TIMEOUT).await
 }

@@ -1,7 +1,7 @@
 //! How `PATCH /v1/rules` changes `[[fusion.sensor]]` tables.
 //!
 //! A calibration record with a new date gets a table of its own, so that the past keeps the record that it had. The newest
-//! one stands first, which is the one that gateways of earlier versions use.
+//! one stands first.
 
 use serde_json::{Map, Value};
 

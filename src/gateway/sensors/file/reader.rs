@@ -199,7 +199,7 @@ impl FileReader {
         };
         let length = chunk.end.saturating_sub(self.position);
         match length.checked_sub(CHUNK_BYTES) {
-            // Other chunks precede it: older versions record none whose lines all have timestamps.
+            // Other chunks precede it: versions up to 0.1.2 recorded none whose lines all have timestamps.
             Some(before @ 1..) => (before.min(BACKLOG_CHUNK_BYTES), None),
             _ => (length, self.to_reread.pop_front()),
         }

@@ -52,7 +52,7 @@ impl Reader {
         self.restarted_without(&[])
     }
 
-    /// The same, from the file of a release that lacks these fields.
+    /// The same, from a file that was stored without these fields.
     fn restarted_without(&self, fields: &[&str]) -> Self {
         self.feed.tracker().mark_changed();
         let mut stored: Value = serde_json::from_slice(&self.feed.tracker().take_changed().unwrap()).unwrap();

@@ -1,6 +1,7 @@
 //! What a source knows of one sensor, and which of that it stores.
 //!
-//! Invariant: the stored JSON is one flat object whose keys other releases read, however the fields are grouped here.
+//! Invariant: the stored JSON is one flat object whose keys 0.2.0 reads and writes too, however the fields are grouped
+//! here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -109,7 +110,7 @@ pub(super) struct SensorIdentity {
     /// Identifies it by the `id` of its list entry, whatever that entry is named.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub entry_id: Option<Arc<str>>,
-    /// The profile that has made the key. The files of early releases lack it.
+    /// The profile that has made the key. The files of 0.1.0 lack it.
     pub profile: Option<String>,
     /// A fingerprint of the lists in which the sensor is known only by its position. See [`Measured::shape`].
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -75,7 +75,7 @@ fn write_files(Prepared { cluster, config, is_new, .. }: &Prepared) -> Result<()
         if *is_new || !node.config_file().exists() {
             write_node(config, i, node)?;
         }
-        // Earlier versions of `init` and `join` left no marker.
+        // In 0.1.0, `init` and `join` left no marker.
         if is_part_of_fleet && seed::exists(&node.dir.join("data")) {
             member::mark(&node.config_file())?;
         }

@@ -100,8 +100,8 @@ impl Age {
     }
 }
 
-/// Marks a room as old if its whole region is lost. Its row may be from a cache, from an older gateway, or of so many
-/// sensors that it has no contributions.
+/// Marks a room as old if its whole region is lost. Its row may be from a cache, or of so many sensors that it has no
+/// contributions.
 pub(super) fn mark_if_region_is_lost(row: &mut RoomRow, currency: &Currency, at: Wall) {
     let is_lost = row.region.as_deref().is_some_and(|region| currency.is_region_lost(region));
     let Some(age_ms) = row.newest_age_ms.filter(|_| is_lost && row.old.is_none()) else { return };

@@ -40,7 +40,7 @@ pub(super) async fn add(
     let omitted_here = overview.more_rooms;
     Box::pin(add_answers(api, view, overview, others.clone(), at, call)).await;
 
-    // Only a region that has omitted rooms need select them. An older gateway refuses to, and its first answer stands.
+    // Only a region that has omitted rooms need select them. If that request fails, its first answer stands.
     if !filter.takes_all() && overview.more_rooms > omitted_here {
         let mut selected = Overview { more_rooms: omitted_here, ..overview.clone() };
         Box::pin(add_answers(api, view, &mut selected, others, at, || filter.narrow(call()))).await;
