@@ -120,7 +120,7 @@ impl Trace {
                 self.number(4);
                 self.bytes(hash.as_bytes());
             }
-            Work::Look(input) => {
+            Work::Evaluate(input) => {
                 self.numbers(&[8, input.at.as_millis(), input.rules.len() as u64]);
                 self.entries(&input.entries);
             }

@@ -22,7 +22,7 @@ use crate::data::alarm::incident::Incident;
 use crate::data::alarm::receipt::{Receipt, Receipts};
 use crate::data::alarm::state::{Alarm, Alarms, Delivery, State, is_later};
 use crate::data::ledger::rules_report::RuleWarnings;
-use crate::interface::work::Looked;
+use crate::interface::work::EvaluationOutput;
 use sensorctl_values::id::NodeId;
 use sensorctl_values::time::{Now, Wall};
 use sensorctl_values::vec_map::VecMap;
@@ -70,7 +70,7 @@ impl Branch {
     }
 
     /// Before an evaluation is applied: takes the receipts, and distrusts what a minority cannot know.
-    pub(super) fn prepare(&mut self, now: Now, receipts: Receipts, evaluation: &mut Looked) {
+    pub(super) fn prepare(&mut self, now: Now, receipts: Receipts, evaluation: &mut EvaluationOutput) {
         self.shared_backlog.repeat_newer_alarms(&mut self.alarms, now);
 
         // A minority may lack the sensors that triggered an agreed alarm, so a partial group does not resolve it.
@@ -158,7 +158,7 @@ impl Branch {
                 for (to, _) in alarm.deliveries.iter().filter(|(_, delivery)| self.is_unsent(inputs, delivery)) {
                     let mut incident =
                         Incident { lacks_evidence: !has_evidence, ..Incident::unsent(region, to, alarm) };
-                    incident.alarm.over = incident.alarm.over.or(restart_of_subject(inputs, alarm));
+                    incident.alarm.ended_at = incident.alarm.ended_at.or(restart_of_subject(inputs, alarm));
                     incidents.push(incident);
                 }
             }

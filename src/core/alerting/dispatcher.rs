@@ -338,7 +338,7 @@ fn due(inputs: &Inputs<'_>, branch: Option<&Branch>, is_current: bool) -> (Vec<N
             }
         } else if inputs.is_alive(&notification.by) && (is_current || !is_own) {
             if branch.is_some() {
-                agreed.insert(DeliveryId::of(&notification), notification.alarm.news);
+                agreed.insert(DeliveryId::of(&notification), notification.alarm.revision);
             }
             if is_own {
                 own.push(notification);
@@ -350,7 +350,10 @@ fn due(inputs: &Inputs<'_>, branch: Option<&Branch>, is_current: bool) -> (Vec<N
     for mut notification in branch.alarms.notifications(&prefix) {
         if !branch.is_agreed(&notification.alarm) {
             notification.id.clear();
-        } else if agreed.get(&DeliveryId::of(&notification)).is_some_and(|news| *news >= notification.alarm.news) {
+        } else if agreed
+            .get(&DeliveryId::of(&notification))
+            .is_some_and(|revision| *revision >= notification.alarm.revision)
+        {
             continue;
         }
 
@@ -386,8 +389,9 @@ fn request_remote(inputs: &Inputs<'_>, mut notifications: Vec<Notification>, fac
 
     // Do not republish over a metered uplink if only the measured values have changed.
     if let Some(before) = inputs.replica.system::<Delegations>(inputs.me()) {
-        let identity =
-            |one: &Notification| (DeliveryId::of(one), one.by.clone(), one.alarm.rang, one.alarm.news, one.alarm.seen);
+        let identity = |one: &Notification| {
+            (DeliveryId::of(one), one.by.clone(), one.alarm.rang, one.alarm.revision, one.alarm.seen)
+        };
         if before.unconfirmed.iter().map(identity).eq(request.unconfirmed.iter().map(identity)) {
             request.unconfirmed = before.unconfirmed;
         }

@@ -60,7 +60,7 @@ impl Downtime {
         let pending = inputs.committed.alarms.iter().filter(|alarm| alarm.is_pending());
         for alarm in pending.filter(|alarm| alarm.about.group.is_some()) {
             let mut episode = Episode { valid, ..Episode::of(alarm, alarm.since) };
-            if let Some((cause, _)) = alarm.unsure {
+            if let Some((cause, _)) = alarm.lost_value {
                 episode.peak = Observation { cause: Some(cause), ..Observation::default() };
             }
 

@@ -16,22 +16,22 @@ use crate::alerting::branch::{Branch, UNCONFIRMED_AFTER, has_evidence};
 use crate::alerting::finder::Finder;
 use crate::alerting::incidents::Incidents;
 use crate::alerting::intake::Intake;
-use crate::alerting::other_readers::Superseded;
+use crate::alerting::other_readers::SupersededQueues;
 use crate::alerting::presence::Presence;
-use crate::alerting::replay::{Recent, Replayed};
+use crate::alerting::replay::{RecentReadings, ReplayedEpisodes};
 use crate::alerting::{Fact, Inputs, Leadership};
 use crate::data::alarm::cache::Cache;
 use crate::data::alarm::carried;
 use crate::data::alarm::receipt::{Receipt, Receipts};
-use crate::data::alarm::rule::{Checked, When, position_of};
-use crate::data::alarm::selection::Alarmed;
+use crate::data::alarm::rule::{CheckedRule, When, position_of};
+use crate::data::alarm::selection::AlarmedSubjects;
 use crate::data::alarm::state::{Alarm, Alarms, Ending, flapping};
 use crate::data::ledger::rules_report::{RuleWarnings, WARNINGS_MAX};
 use crate::data::state::entry::{Entry, Key};
 use crate::data::system;
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
-use crate::interface::work::{EvaluationInput, Looked, Work};
+use crate::interface::work::{EvaluationInput, EvaluationOutput, Work};
 use sensorctl_values::time::{Mono, Now, Wall};
 use sensorctl_values::vec_map::VecSet;
 
@@ -60,7 +60,7 @@ pub(super) struct Evaluator {
     unmatched_since: BTreeMap<String, Mono>,
     pub branch: Option<Branch>,
     leaderless_since: Option<Mono>,
-    pub recent: Recent,
+    pub recent: RecentReadings,
     /// When the next evaluation is due.
     next: Mono,
     /// Until then a former leader that shuts down may still publish receipts.
@@ -140,7 +140,7 @@ impl Evaluator {
         &mut self,
         cx: &mut Cx<'_>,
         inputs: &Inputs<'_>,
-        superseded: &Superseded,
+        superseded: &SupersededQueues,
         incidents: &Incidents,
         facts: &mut Vec<Fact>,
     ) {
@@ -189,7 +189,7 @@ impl Evaluator {
             let knows_rules = inputs.index.is_some() || !inputs.agreed_rules.is_empty();
             if knows_rules && leaderless_since + UNCONFIRMED_AFTER <= now {
                 facts.push(Fact::ShareCheckpoint);
-                self.go_on_without_leader(inputs);
+                self.continue_without_leader(inputs);
             }
             return;
         }
@@ -208,7 +208,7 @@ impl Evaluator {
 
     /// Starts or continues evaluation without a leader. Each gateway evaluates the rules, and the first live one also
     /// notifies receivers in other regions.
-    fn go_on_without_leader(&mut self, inputs: &Inputs<'_>) {
+    fn continue_without_leader(&mut self, inputs: &Inputs<'_>) {
         if self.branch.is_none() {
             self.recent.is_replayed = false;
             self.is_outdated = true;
@@ -222,9 +222,9 @@ impl Evaluator {
         &mut self,
         cx: &mut Cx<'_>,
         inputs: &Inputs<'_>,
-        superseded: &Superseded,
-        rules: Vec<Checked>,
-        alarmed: Alarmed,
+        superseded: &SupersededQueues,
+        rules: Vec<CheckedRule>,
+        alarmed: AlarmedSubjects,
     ) {
         let mut entries = Vec::new();
         if rules.iter().any(|rule| !rule.watches_gateways()) {
@@ -240,7 +240,8 @@ impl Evaluator {
         }
 
         let readings = &mut self.readings;
-        let changes = std::mem::replace(&mut readings.changes, rules.iter().any(Checked::is_instant).then(Vec::new));
+        let changes =
+            std::mem::replace(&mut readings.changes, rules.iter().any(CheckedRule::is_instant).then(Vec::new));
         let evaluated = std::mem::replace(&mut readings.expired_evaluated, readings.expired.len());
 
         let is_local = |(key, _): &(Key, Entry)| !inputs.cluster.is_remote(&key.origin);
@@ -267,7 +268,7 @@ impl Evaluator {
 
         self.is_running = true;
         self.is_outdated = false;
-        cx.fx.push(Effect::Compute { work: Work::Look(Box::new(snapshot)) });
+        cx.fx.push(Effect::Compute { work: Work::Evaluate(Box::new(snapshot)) });
     }
 
     /// Advances the alarms by one step. The leader requests a document, immediately if a notification is due (W3).
@@ -275,7 +276,7 @@ impl Evaluator {
         &mut self,
         now: Now,
         inputs: &Inputs<'_>,
-        mut evaluation: Looked,
+        mut evaluation: EvaluationOutput,
         finder: &Finder,
         incidents: &mut Incidents,
         facts: &mut Vec<Fact>,
@@ -378,7 +379,7 @@ fn note_departing(alarms: &mut Alarms, inputs: &Inputs<'_>, now: Wall) {
 }
 
 /// The rules as this gateway applies them.
-fn rules_here(inputs: &Inputs<'_>, alarms: &Alarms) -> Vec<Checked> {
+fn rules_here(inputs: &Inputs<'_>, alarms: &Alarms) -> Vec<CheckedRule> {
     let is_here = |name: &str| inputs.local_members().any(|node| node.as_str() == name);
     let mut rules = alarms.rules();
     if inputs.has_other_regions {
@@ -395,13 +396,13 @@ fn apply(
     inputs: &Inputs<'_>,
     presence: &Presence,
     intake: &Intake<'_>,
-    replayed: Replayed,
-    mut evaluation: Looked,
+    replayed: ReplayedEpisodes,
+    mut evaluation: EvaluationOutput,
     now: Wall,
 ) {
     let rules = evaluation.rules.clone();
     intake.prepare(alarms, &mut evaluation);
-    let before = flapping::Before::new(alarms, &rules, &evaluation.found, intake.aliases());
+    let before = flapping::Baseline::new(alarms, &rules, &evaluation.found, intake.aliases());
     step(alarms, inputs, presence, evaluation);
     intake.adopt(alarms, &rules, replayed, now);
     alarms.hold_flapping(&rules, &before, now);
@@ -409,8 +410,8 @@ fn apply(
 }
 
 /// Ends the alarms that are no longer watched, and advances the others by their findings.
-fn step(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, evaluation: Looked) {
-    let Looked { rules, at, mut found, discarded, excursions, .. } = evaluation;
+fn step(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, evaluation: EvaluationOutput) {
+    let EvaluationOutput { rules, at, mut found, discarded, excursions, .. } = evaluation;
     let fixed = rules.iter().filter(|rule| !rule.units.is_empty() && rule.rule().unit.is_none());
     let units = fixed.map(|rule| (&rule.rule().name, &rule.units));
     if !units.clone().eq(&alarms.units) {
@@ -424,7 +425,7 @@ fn step(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, evaluatio
 }
 
 /// Why an alarm ends without a good value, if it does.
-fn ending(alarm: &Alarm, rule: &Checked, inputs: &Inputs<'_>, presence: &Presence) -> Option<Ending> {
+fn ending(alarm: &Alarm, rule: &CheckedRule, inputs: &Inputs<'_>, presence: &Presence) -> Option<Ending> {
     if presence.is_closed(&alarm.about) {
         return Some(Ending::Gone);
     }
@@ -441,7 +442,7 @@ fn ending(alarm: &Alarm, rule: &Checked, inputs: &Inputs<'_>, presence: &Presenc
 
     // A subject that a rule names explicitly stays missing until the rule changes.
     let names_region = rule.rule().region.is_some() && rule.rule().region == alarm.about.other_region;
-    if names_region || rule.one().as_ref() == Some(&alarm.about) {
+    if names_region || rule.single_subject().as_ref() == Some(&alarm.about) {
         return None;
     }
 
@@ -492,7 +493,7 @@ fn receipts(inputs: &Inputs<'_>) -> Receipts {
 fn overdue(
     since: &mut BTreeMap<String, Mono>,
     warnings: &RuleWarnings,
-    rules: &[Checked],
+    rules: &[CheckedRule],
     now: Mono,
 ) -> BTreeSet<String> {
     let names = rules.iter().filter(|rule| !rule.watches_gateways()).map(|rule| &rule.rule().name);
@@ -502,7 +503,7 @@ fn overdue(
 }
 
 /// The rules that match nothing, and those with a receiver that no live gateway has.
-fn warnings(inputs: &Inputs<'_>, alarms: &Alarms, evaluation: &Looked) -> RuleWarnings {
+fn warnings(inputs: &Inputs<'_>, alarms: &Alarms, evaluation: &EvaluationOutput) -> RuleWarnings {
     let mut warnings = RuleWarnings::default();
     let found = evaluation.found.keys().map(|(index, _)| index);
     let matched: VecSet<usize> = found.chain(&evaluation.discarded.rules).copied().collect();
@@ -513,7 +514,7 @@ fn warnings(inputs: &Inputs<'_>, alarms: &Alarms, evaluation: &Looked) -> RuleWa
     }
 
     let reached: VecSet<&String> = inputs.senders(alarms).iter().flat_map(|node| &alarms.configs[node].sends).collect();
-    let unreachable = evaluation.rules.iter().map(Checked::rule).filter_map(|rule| {
+    let unreachable = evaluation.rules.iter().map(CheckedRule::rule).filter_map(|rule| {
         let missing = rule.send.iter().chain(&rule.escalate).find(|name| !reached.contains(name)).cloned();
         Some((rule.name.clone(), missing.or_else(|| reached.is_empty().then(String::new))?))
     });

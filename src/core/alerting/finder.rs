@@ -20,14 +20,14 @@
 use std::sync::Arc;
 
 use crate::alerting::Inputs;
-use crate::alerting::live::Live;
-use crate::alerting::other_readers::Superseded;
-use crate::alerting::raised::Raised;
+use crate::alerting::live::LiveSeries;
+use crate::alerting::other_readers::SupersededQueues;
+use crate::alerting::raised::RaisedAlarms;
 use crate::alerting::upload::{LateReading, UPLOAD_GRACE, Uploads, came_late, is_late};
 use crate::data::alarm::episode::{Episode, Limits};
 use crate::data::alarm::evaluation::ARCHIVE_AGE;
 use crate::data::alarm::queued;
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::state::Alarms;
 use crate::data::replica::Replica;
 use crate::data::state::entry::Key;
@@ -48,10 +48,10 @@ pub(super) struct Finder {
     index: Option<Option<Index>>,
     /// Whether a gateway may have published rules that the document lacks. The leader applies those at once.
     pub has_uncommitted_config: bool,
-    pub live: Live,
+    pub live: LiveSeries,
     pub uploads: Uploads,
-    pub raised: Raised,
-    pub superseded: Superseded,
+    pub raised: RaisedAlarms,
+    pub superseded: SupersededQueues,
     /// The ended episodes that are to be listed now.
     pub ended: Vec<Episode>,
 }
@@ -237,7 +237,7 @@ impl Finder {
     }
 
     /// The rules that have a limit, as the leader applies them.
-    fn rules_with_limits(&mut self, inputs: &Inputs<'_>) -> Vec<Checked> {
+    fn rules_with_limits(&mut self, inputs: &Inputs<'_>) -> Vec<CheckedRule> {
         let Alarms { configs, units, .. } = inputs.committed;
         let agreed = inputs.agreed_rules.clone();
         let mut known = Alarms { configs: configs.clone(), units: units.clone(), agreed, ..Alarms::default() };
@@ -247,7 +247,7 @@ impl Finder {
         }
 
         known.configs.entry(inputs.me().clone()).or_default().rules.clone_from(&inputs.params.alarms.rules);
-        known.rules().into_iter().filter(Checked::has_limit).collect()
+        known.rules().into_iter().filter(CheckedRule::has_limit).collect()
     }
 
     /// Evaluates the next part of an upload that is complete, or of any with `is_forced`. After the last part, its

@@ -84,7 +84,7 @@ impl Incidents {
     /// Adds an unsent incident, unless it is known and only its value has changed.
     pub(super) fn add(&mut self, incident: Incident) {
         let key = key_of(&incident);
-        let state = |Incident { alarm, .. }: &Incident| (alarm.state, alarm.seen, alarm.over);
+        let state = |Incident { alarm, .. }: &Incident| (alarm.state, alarm.seen, alarm.ended_at);
         if self.all.get(&key).is_none_or(|known| state(known) != state(&incident)) {
             self.all.insert(key, incident);
             self.has_changed = true;
@@ -218,7 +218,7 @@ impl Incidents {
 
             if incident.lacks_evidence && has_evidence(inputs, &incident.alarm) {
                 incident.lacks_evidence = false;
-                incident.alarm.over = incident.alarm.over.or(restart_of_subject(inputs, &incident.alarm));
+                incident.alarm.ended_at = incident.alarm.ended_at.or(restart_of_subject(inputs, &incident.alarm));
             }
             if incident.lacks_evidence {
                 // A gateway that has restarted may be yet to say so.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use crate::alerting::Fact;
 use crate::data::alarm::config::AlarmConfig;
 use crate::data::alarm::losses::Loss;
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::silence::Subjects;
 use crate::data::alarm::state::{Alarm, Alarms};
 use crate::data::ledger::rules::RuleSet;
@@ -46,7 +46,7 @@ pub(crate) struct Inputs<'a> {
     pub accepted: &'a Alarms,
     /// The agreed rules, their alarms for this region, and the fusion rules in effect.
     pub rule_set: &'a RuleSet,
-    pub agreed_rules: Arc<[Checked]>,
+    pub agreed_rules: Arc<[CheckedRule]>,
     pub fusion: &'a Arc<Rules>,
     pub has_other_regions: bool,
 }

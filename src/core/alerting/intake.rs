@@ -11,18 +11,18 @@ use crate::alerting::Inputs;
 use crate::alerting::downtime::{began_with, has_lapsed};
 use crate::alerting::episode_list::EpisodeList;
 use crate::alerting::finder::Finder;
-use crate::alerting::other_readers::{self, Outage, Uninterrupted};
-use crate::alerting::replay::Replayed;
+use crate::alerting::other_readers::{self, Outage, UninterruptedReaders};
+use crate::alerting::replay::ReplayedEpisodes;
 use crate::alerting::upload::UPLOAD_GRACE;
 use crate::data::alarm::SEEN_WITHIN;
 use crate::data::alarm::about::About;
-use crate::data::alarm::adoption::Report;
+use crate::data::alarm::adoption::EpisodeReport;
 use crate::data::alarm::episode::{COPY_WITHIN, Episode};
 use crate::data::alarm::finding::{Finding, Verdict};
-use crate::data::alarm::rule::{Checked, position_of};
+use crate::data::alarm::rule::{CheckedRule, position_of};
 use crate::data::alarm::selection::Aliases;
 use crate::data::alarm::state::{Alarm, Alarms};
-use crate::interface::work::Looked;
+use crate::interface::work::EvaluationOutput;
 use sensorctl_values::id::NodeId;
 use sensorctl_values::time::Wall;
 use sensorctl_values::vec_map::{VecMap, VecSet};
@@ -35,14 +35,14 @@ pub(super) struct Intake<'a> {
     inputs: &'a Inputs<'a>,
     /// This gateway's own finder, for what it remembers of alarms and queues.
     finder: &'a Finder,
-    uninterrupted: OnceCell<Uninterrupted<'a>>,
+    uninterrupted: OnceCell<UninterruptedReaders<'a>>,
     listed: Vec<(&'a NodeId, EpisodeList)>,
     aliases: Aliases,
 }
 
 impl<'a> Intake<'a> {
     /// Reads the entries, and marks the findings that a sensor's own gateway is to confirm.
-    pub(super) fn new(inputs: &'a Inputs<'a>, finder: &'a Finder, evaluation: &mut Looked) -> Self {
+    pub(super) fn new(inputs: &'a Inputs<'a>, finder: &'a Finder, evaluation: &mut EvaluationOutput) -> Self {
         let mut is_member: BTreeMap<String, bool> = BTreeMap::new();
         let mut has_finder = |about: &About| {
             let Some((node, _)) = about.sensor.as_deref().and_then(|key| key.split_once(':')) else { return false };
@@ -66,7 +66,7 @@ impl<'a> Intake<'a> {
     }
 
     /// Before an evaluation is applied: lets the listed episodes say since when their conditions hold.
-    pub(super) fn prepare(&self, alarms: &mut Alarms, evaluation: &mut Looked) {
+    pub(super) fn prepare(&self, alarms: &mut Alarms, evaluation: &mut EvaluationOutput) {
         self.follow_uploads(alarms, evaluation.at);
         self.await_uploads(alarms, evaluation);
         self.follow_ongoing(alarms, evaluation);
@@ -100,7 +100,7 @@ impl<'a> Intake<'a> {
 
     /// Just after a start, pending alarms wait for the readings of the downtime. After this gateway's start, one fires
     /// only on a reading since then, or on an upload. A group's alarm also waits while any gateway checks its upload.
-    fn await_uploads(&self, alarms: &Alarms, evaluation: &mut Looked) {
+    fn await_uploads(&self, alarms: &Alarms, evaluation: &mut EvaluationOutput) {
         let now = evaluation.at;
         let started = self.inputs.started;
         let is_starting = (started..started + UPLOAD_GRACE).contains(&now);
@@ -131,7 +131,7 @@ impl<'a> Intake<'a> {
             }
 
             let awaits_reading =
-                is_starting && !has_evidence_since(finding, started) && !self.goes_on_after_upload(alarm);
+                is_starting && !has_evidence_since(finding, started) && !self.continues_after_upload(alarm);
             if is_being_checked || awaits_reading {
                 let members = finding.and_then(|finding| finding.members.clone());
                 let waiting = Finding { members, ..Finding::new(Verdict::Unknown, alarm.observation.clone()) };
@@ -141,7 +141,7 @@ impl<'a> Intake<'a> {
     }
 
     /// Whether an upload that was evaluated since this gateway's start ends with a pending alarm's condition.
-    fn goes_on_after_upload(&self, alarm: &Alarm) -> bool {
+    fn continues_after_upload(&self, alarm: &Alarm) -> bool {
         let lists = self.listed.iter().map(|(_, list)| list);
         let checked = lists.filter(|list| list.upload.checked.is_some_and(|time| self.inputs.started <= time));
         checked.flat_map(|list| &list.late).any(|episode| {
@@ -150,7 +150,7 @@ impl<'a> Intake<'a> {
     }
 
     /// Lets the episodes of live gateways date the pending alarms, and keep the firing ones as they are.
-    fn follow_ongoing(&self, alarms: &mut Alarms, evaluation: &mut Looked) {
+    fn follow_ongoing(&self, alarms: &mut Alarms, evaluation: &mut EvaluationOutput) {
         let now = evaluation.at;
         let lists = self.listed.iter().filter(|(node, _)| self.inputs.is_alive(node)).map(|(_, list)| list);
         let ongoing = lists.flat_map(|list| {
@@ -184,7 +184,7 @@ impl<'a> Intake<'a> {
     }
 
     /// Adopts the records that the table lacks, in their order.
-    fn adopt_listed(&self, alarms: &mut Alarms, rules: &[Checked], now: Wall) {
+    fn adopt_listed(&self, alarms: &mut Alarms, rules: &[CheckedRule], now: Wall) {
         for (node, EpisodeList { episodes, starts, .. }) in &self.listed {
             let adopted = alarms.backfilled.get(*node).copied().unwrap_or_default();
             let ended: VecSet<u64> = episodes.iter().filter_map(|(_, episode)| episode.start).collect();
@@ -207,12 +207,12 @@ impl<'a> Intake<'a> {
     }
 
     /// Whether an episode that `node` lists says nothing new, since another reader has had the same readings (W16).
-    fn is_covered(&self, node: &NodeId, report: &Report<'_>, alarms: &Alarms) -> bool {
+    fn is_covered(&self, node: &NodeId, report: &EpisodeReport<'_>, alarms: &Alarms) -> bool {
         let episode = &report.episode;
         let raised = &self.finder.raised;
         if episode.about.group.is_some() {
             // A gateway that has just returned does not know which alarms there were meanwhile.
-            return !episode.peak.is_undated() && raised.has_stood_for(episode, &[&episode.about], alarms);
+            return !episode.peak.is_undated() && raised.has_covered(episode, &[&episode.about], alarms);
         }
 
         let others: Vec<&About> = report.aliases.iter().filter(|name| **name != episode.about).collect();
@@ -228,7 +228,7 @@ impl<'a> Intake<'a> {
             let newest = episode.about.sensor_key().and_then(|key| other_readers::newest(self.inputs.replica, &key));
             let outage = Outage { from, until: episode.until, last_value: newest.and_then(|reading| reading.value) };
 
-            let uninterrupted = self.uninterrupted.get_or_init(|| Uninterrupted::new(self.inputs));
+            let uninterrupted = self.uninterrupted.get_or_init(|| UninterruptedReaders::new(self.inputs));
             let mut keys = others.iter().filter_map(|name| name.sensor_key()).filter(|key| key.origin != *node);
             let region = &self.inputs.params.region;
             if keys.any(|key| {
@@ -246,11 +246,11 @@ impl<'a> Intake<'a> {
         {
             episode.since = started - UNMARKED_WAIT_MAX;
         }
-        raised.has_stood_for(&episode, &others, alarms)
+        raised.has_covered(&episode, &others, alarms)
     }
 
     /// Adopts what a new evaluator has found in recent readings, and what the gateways list.
-    pub(super) fn adopt(&self, alarms: &mut Alarms, rules: &[Checked], replayed: Replayed, now: Wall) {
+    pub(super) fn adopt(&self, alarms: &mut Alarms, rules: &[CheckedRule], replayed: ReplayedEpisodes, now: Wall) {
         for report in replayed.ended.iter().filter_map(|episode| self.report(rules, episode, None)) {
             alarms.adopt_whole(&report, |alarm, at| self.is_silenced(alarm, at), now);
         }
@@ -265,10 +265,10 @@ impl<'a> Intake<'a> {
         self.adopt_listed(alarms, rules, now);
     }
 
-    fn report<'b>(&'b self, rules: &'b [Checked], episode: &Episode, id: Option<u64>) -> Option<Report<'b>> {
+    fn report<'b>(&'b self, rules: &'b [CheckedRule], episode: &Episode, id: Option<u64>) -> Option<EpisodeReport<'b>> {
         let rule = &rules[position_of(rules, &episode.rule)?];
         let aliases = self.aliases.get(&episode.about).map_or(&[][..], Vec::as_slice);
-        Some(Report { rule, episode: episode.clone(), id, aliases })
+        Some(EpisodeReport { rule, episode: episode.clone(), id, aliases })
     }
 
     fn is_silenced(&self, alarm: &Alarm, at: Wall) -> bool {
@@ -279,7 +279,7 @@ impl<'a> Intake<'a> {
 }
 
 /// Lets the `episodes` of a sensor's several readers correct its alarm. No reader is sure to have had all readings.
-fn follow_readers(alarm: &mut Alarm, names: &[About], episodes: &[&Episode], evaluation: &mut Looked) {
+fn follow_readers(alarm: &mut Alarm, names: &[About], episodes: &[&Episode], evaluation: &mut EvaluationOutput) {
     let now = evaluation.at;
     let Some((index, _)) = subject_of(alarm, evaluation) else { return };
     let Some(subject) = names.iter().map(|name| (index, name.clone())).find(|key| evaluation.found.contains_key(key))
@@ -311,7 +311,7 @@ fn follow_readers(alarm: &mut Alarm, names: &[About], episodes: &[&Episode], eva
 }
 
 /// The key of an alarm's finding. `None` if its rule is gone.
-fn subject_of(alarm: &Alarm, evaluation: &Looked) -> Option<(usize, About)> {
+fn subject_of(alarm: &Alarm, evaluation: &EvaluationOutput) -> Option<(usize, About)> {
     Some((position_of(&evaluation.rules, &alarm.rule)?, alarm.about.clone()))
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::alerting::Inputs;
 use crate::alerting::episode_list::EpisodeList;
-use crate::alerting::other_readers::{self, Readers, Superseded};
+use crate::alerting::other_readers::{self, Readers, SupersededQueues};
 use crate::alerting::upload::is_late;
 use crate::data::alarm::about::About;
 use crate::data::alarm::episode::{Episode, Limits, OtherReading, Series};
@@ -26,7 +26,7 @@ use sensorctl_values::vec_map::VecSet;
 const STEP_MIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
-pub(super) struct Live {
+pub(super) struct LiveSeries {
     pub series: Series,
     /// The time of the newest reading of each watched sensor.
     newest: BTreeMap<Channel, Wall>,
@@ -42,7 +42,7 @@ pub(super) struct Live {
     last_seen: Option<Now>,
 }
 
-impl Live {
+impl LiveSeries {
     /// Checks a sensor's newest reading. Returns the episodes that have ended.
     pub(super) fn check(
         &mut self,
@@ -80,7 +80,7 @@ impl Live {
         &mut self,
         limits: &Limits,
         inputs: &Inputs<'_>,
-        superseded: &Superseded,
+        superseded: &SupersededQueues,
         is_uploading: bool,
     ) {
         let keys: VecSet<Key> = self.series.open.values().filter_map(|episode| episode.about.sensor_key()).collect();

@@ -42,7 +42,7 @@ fn collect_alarms(inputs: &Inputs<'_>, listed: &[(&NodeId, Incident)]) -> BTreeM
     let live = LazyCell::new(|| inputs.live_regions());
     let mut open: Vec<_> =
         listed.iter().filter(|(_, incident)| incident.is_region_lost && !live.contains(&incident.region)).collect();
-    open.sort_by_key(|(_, incident)| Reverse((incident.alarm.rang, incident.alarm.news)));
+    open.sort_by_key(|(_, incident)| Reverse((incident.alarm.rang, incident.alarm.revision)));
 
     let mut tables = BTreeMap::<RegionId, Alarms>::new();
     for (writer, incident) in open {
@@ -76,7 +76,7 @@ fn acknowledge_and_repeat(table: &mut Alarms, region: &RegionId, listed: &[(&Nod
         alarm.seen = given.filter_map(|given| given.alarm.seen).chain(alarm.seen).max();
 
         // A message after the expiry of an acknowledgement has used it up.
-        if let (Some(valid_ms), Some(last_message)) = (rule.rule().seen_for_ms, alarm.news_at) {
+        if let (Some(valid_ms), Some(last_message)) = (rule.rule().seen_for_ms, alarm.revision_at) {
             alarm.seen.take_if(|seen| *seen + Duration::from_millis(valid_ms) <= last_message);
         }
         repeat(alarm, rule, now);

@@ -117,7 +117,7 @@ use crate::data::replica::Replica;
 use crate::data::state::entry::{Entry, Key, Value};
 use crate::data::system;
 use crate::interface::cx::Cx;
-use crate::interface::work::Looked;
+use crate::interface::work::EvaluationOutput;
 use sensorctl_values::id::{Channel, NodeId, RegionId};
 use sensorctl_values::reading::Reading;
 use sensorctl_values::time::{Mono, Now, Wall};
@@ -127,7 +127,7 @@ use episode_log::EpisodeLog;
 use evaluator::Evaluator;
 use finder::Finder;
 use incidents::Incidents;
-use reread::Reread;
+use reread::RereadFilter;
 
 pub(crate) use episode_log::ByteBudget;
 pub(crate) use inputs::{Cluster, Inputs, Leadership, RegionState};
@@ -153,7 +153,7 @@ pub(crate) enum Fact {
 #[derive(Debug, Default)]
 pub(crate) struct Alerting {
     evaluator: Evaluator,
-    reread: Reread,
+    reread: RereadFilter,
     finder: Finder,
     episode_log: EpisodeLog,
     dispatcher: Dispatcher,
@@ -192,7 +192,7 @@ impl Alerting {
     }
 
     /// The rules were evaluated.
-    pub(crate) fn on_evaluated(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, evaluation: Looked) {
+    pub(crate) fn on_evaluated(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, evaluation: EvaluationOutput) {
         self.evaluator.on_evaluated(cx.now, inputs, evaluation, &self.finder, &mut self.incidents, &mut self.facts);
         if inputs.leadership == Leadership::None {
             self.incidents.tick(cx.now, inputs, &mut self.facts);

@@ -76,12 +76,12 @@ fn first_string(json: &str) -> &str {
 }
 
 /// Since when each live gateway of the region has run without getting a queue.
-pub(super) struct Uninterrupted<'a> {
+pub(super) struct UninterruptedReaders<'a> {
     replica: &'a Replica,
     since: BTreeMap<&'a NodeId, Wall>,
 }
 
-impl<'a> Uninterrupted<'a> {
+impl<'a> UninterruptedReaders<'a> {
     pub(super) fn new(inputs: &'a Inputs<'a>) -> Self {
         let mut since = BTreeMap::new();
         for node in inputs.local_members().filter(|node| inputs.is_alive(node)) {
@@ -128,14 +128,14 @@ fn is_direct(reading: &Reading) -> bool {
 ///
 /// Every gateway keeps them, so that they stay superseded if the other reader or the leader restarts.
 #[derive(Debug, Default)]
-pub(super) struct Superseded {
+pub(super) struct SupersededQueues {
     /// The channels with a queued reading that is not known to be superseded, and when it arrived.
     undecided: BTreeMap<Key, Mono>,
     /// The time of each superseded reading, and the channel that has the device's true state.
     decided: BTreeMap<Key, (Wall, Key)>,
 }
 
-impl Superseded {
+impl SupersededQueues {
     #[inline]
     pub(super) fn on_reading(&mut self, now: Mono, key: &Key, entry: &Entry) {
         if is_queued(entry) {
@@ -158,7 +158,7 @@ impl Superseded {
         let queued: Vec<_> =
             self.undecided.keys().filter_map(|key| Some((key.clone(), newest(replica, key)?))).collect();
         let readers = Readers::of(inputs, queued.iter().filter_map(|(_, reading)| reading.device.clone()));
-        let uninterrupted = Uninterrupted::new(inputs);
+        let uninterrupted = UninterruptedReaders::new(inputs);
         for (key, reading) in queued {
             let Some(outage) = Outage::ending_with(&reading) else {
                 self.undecided.remove(&key);
@@ -192,7 +192,7 @@ pub(super) fn drop_superseded(
     readings: &mut Vec<(Key, Reading)>,
     limits: &Limits,
     inputs: &Inputs<'_>,
-    superseded: &Superseded,
+    superseded: &SupersededQueues,
 ) {
     let devices: BTreeSet<_> = readings.iter().filter_map(|(_, reading)| reading.device.clone()).collect();
     if devices.is_empty() {
@@ -200,7 +200,7 @@ pub(super) fn drop_superseded(
     }
 
     let readers = Readers::of(inputs, devices.into_iter());
-    let uninterrupted = Uninterrupted::new(inputs);
+    let uninterrupted = UninterruptedReaders::new(inputs);
     // The readings are in the order of their arrival, so each channel's last one stays in the map.
     let outages: BTreeMap<Key, Outage> =
         readings.iter().filter_map(|(key, reading)| Some((key.clone(), Outage::ending_with(reading)?))).collect();

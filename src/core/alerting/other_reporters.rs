@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::alerting::{Inputs, RegionState};
 use crate::data::alarm::about::{About, Cause};
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::state::Alarm;
 use sensorctl_values::id::{NodeId, RegionId};
 
@@ -43,7 +43,7 @@ impl OtherReporters {
     }
 
     /// Whether one of those regions fires this rule about a lost gateway.
-    pub(super) fn fire(&self, rule: &Checked, about: &About) -> bool {
+    pub(super) fn fire(&self, rule: &CheckedRule, about: &About) -> bool {
         about.gateway.is_some() && self.0.contains(&Alarm::digest(&rule.rule().name, about, Some(Cause::Lost)))
     }
 }

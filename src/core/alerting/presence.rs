@@ -27,7 +27,7 @@ use crate::data::alarm::finding::{Finding, Findings, ProblemId, Verdict};
 use crate::data::alarm::gap;
 use crate::data::alarm::losses::Losses;
 use crate::data::alarm::notification::ReceiverStates;
-use crate::data::alarm::rule::{Checked, When};
+use crate::data::alarm::rule::{CheckedRule, When};
 use crate::data::alarm::state::outages::GatewayState;
 use crate::data::alarm::state::{Alarm, Alarms};
 use crate::data::ledger::rules_report::RulesReport;
@@ -48,7 +48,7 @@ const CHALLENGE_AFTER: Duration = Duration::from_secs(10);
 /// A stamp may be this far ahead of our clock, above all just after its gateway has started.
 const STAMP_AHEAD_MAX: Duration = Duration::from_secs(10);
 /// Without a report from its region, a gateway's last entry proves it alive for this long.
-const SIGN_VALID: Duration = Duration::from_secs(60);
+const LAST_ENTRY_VALID: Duration = Duration::from_secs(60);
 /// A non-hub region waits this long before it reports other regions, so that a hub can claim that role.
 const TAKEOVER_DELAY: Duration = Duration::from_secs(5);
 /// A receiver that is away for less than this, as for a restart, makes no gateway unhealthy.
@@ -123,13 +123,13 @@ impl Presence {
         &mut self,
         now: Now,
         inputs: &Inputs<'_>,
-        rules: &[Checked],
+        rules: &[CheckedRule],
         alarms: &mut Alarms,
         facts: &mut Vec<Fact>,
     ) {
         let Self { timers, .. } = std::mem::take(self);
         let members = std::mem::take(&mut alarms.members);
-        let watches_gateways = rules.iter().any(Checked::watches_gateways);
+        let watches_gateways = rules.iter().any(CheckedRule::watches_gateways);
         let needs_values = rules.iter().any(|rule| rule.watches_groups() || rule.has_limit());
         if !needs_values {
             alarms.outages.clear();
@@ -186,7 +186,7 @@ impl Presence {
 
     /// Adjusts the findings about gateways and regions for subjects whose status is unknown, and for losses that
     /// another region reports.
-    pub(super) fn apply(&self, rules: &[Checked], found: &mut Findings) {
+    pub(super) fn apply(&self, rules: &[CheckedRule], found: &mut Findings) {
         let unknown = Finding::new(Verdict::Unknown, Observation::default());
         for ((index, about), finding) in found.iter_mut().filter(|((index, _), _)| rules[*index].watches_gateways()) {
             let rule = &rules[*index];
@@ -532,8 +532,8 @@ impl Survey<'_> {
         }
 
         let has_recent_report = state.is_overdue == Some(false);
-        let is_starting = !state.is_hub && self.now.wall < inputs.started + 2 * SIGN_VALID;
-        let for_report = (!has_recent_report).then(|| self.now.wall - SIGN_VALID);
+        let is_starting = !state.is_hub && self.now.wall < inputs.started + 2 * LAST_ENTRY_VALID;
+        let for_report = (!has_recent_report).then(|| self.now.wall - LAST_ENTRY_VALID);
         for_report.max(is_starting.then_some(inputs.started))
     }
 
@@ -612,7 +612,7 @@ impl Survey<'_> {
         }
 
         let texts: Vec<String> = problems.into_iter().map(|problem| problem.text).collect();
-        let detail = Some(listed(&texts).into());
+        let detail = Some(join_problems(&texts).into());
         let observation = Observation { cause: Some(Cause::Unhealthy), detail, ..Observation::default() };
         let grace = graces.values().copied().min().unwrap_or_default();
         let awaits_retry = grace > gap::grace(None);
@@ -627,7 +627,7 @@ fn reports_lost(inputs: &Inputs<'_>, node: &NodeId) -> bool {
 }
 
 /// Joins problems into a detail. The longest are shortened, so that a further problem is not cut off.
-fn listed(problems: &[String]) -> String {
+fn join_problems(problems: &[String]) -> String {
     const CHARS_MIN: usize = 30;
     let length = |most: usize| problems.iter().map(|text| text.chars().take(most).count() + "; ".len()).sum::<usize>();
     let most = (CHARS_MIN..DETAIL_CHARS_MAX).rfind(|most| length(*most) <= DETAIL_CHARS_MAX).unwrap_or(CHARS_MIN);

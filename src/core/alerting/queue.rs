@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::alerting::Inputs;
 use crate::alerting::members::{self, Members};
-use crate::alerting::other_readers::{self, Superseded};
+use crate::alerting::other_readers::{self, SupersededQueues};
 use crate::data::alarm::about::About;
 use crate::data::alarm::episode::{Episode, Granularity, Limits, Series};
 use crate::data::alarm::queued;
@@ -33,7 +33,7 @@ impl Queue {
         limits: &Limits,
         members: &Members,
         inputs: Option<&Inputs<'_>>,
-        superseded: &Superseded,
+        superseded: &SupersededQueues,
     ) -> Vec<Episode> {
         let mut readings = std::mem::take(&mut self.readings);
         if let Some(inputs) = inputs {

@@ -16,7 +16,7 @@ const MEMBER_SPANS_MAX: usize = 256;
 
 /// The alarms by their numbers.
 #[derive(Debug, Default)]
-pub(super) struct Raised(BTreeMap<u64, RaisedAlarm>);
+pub(super) struct RaisedAlarms(BTreeMap<u64, RaisedAlarm>);
 
 #[derive(Debug)]
 struct RaisedAlarm {
@@ -48,7 +48,7 @@ impl RaisedAlarm {
             return None;
         }
 
-        let until = alarm.evidence.or(alarm.over)?;
+        let until = alarm.evidence.or(alarm.ended_at)?;
         // If readings lag, the evaluator begins the alarm of a group after their times.
         let since = alarm.since.min(until);
 
@@ -82,7 +82,7 @@ impl RaisedAlarm {
     }
 }
 
-impl Raised {
+impl RaisedAlarms {
     /// Remembers the alarms of a document that have fired.
     pub(super) fn add(&mut self, committed: &Alarms) {
         for alarm in &committed.alarms {
@@ -105,7 +105,7 @@ impl Raised {
     }
 
     /// Whether an alarm under one of these `names` has stood for an episode, in a document or in the present `table`.
-    pub(super) fn has_stood_for(&self, episode: &Episode, names: &[&About], table: &Alarms) -> bool {
+    pub(super) fn has_covered(&self, episode: &Episode, names: &[&About], table: &Alarms) -> bool {
         let group = episode.about.is_member().then(|| episode.about.group_of_member());
         let is_named = |about: &About| names.contains(&about) || group.as_ref() == Some(about);
         let named = table.alarms.iter().filter(|alarm| is_named(&alarm.about));

@@ -23,7 +23,7 @@ const REPORTED_MAX: usize = 16;
 /// The receivers of this gateway that cannot be sent to.
 #[derive(Debug, Default)]
 pub(super) struct Receivers {
-    failing: BTreeMap<String, Failing>,
+    failing: BTreeMap<String, FailingReceiver>,
     /// When each receiver that was reported as failing recovered.
     recovered: BTreeMap<String, Mono>,
     /// Receivers outside their hours, as reported by the driver.
@@ -31,7 +31,7 @@ pub(super) struct Receivers {
 }
 
 #[derive(Debug)]
-struct Failing {
+struct FailingReceiver {
     attempts: u32,
     retry_due: Mono,
     last: SendFailure,
@@ -55,7 +55,7 @@ impl Receivers {
         let attempts = self.failing.get(name).map_or(0, |failing| failing.attempts).saturating_add(1);
         let retry_due = now.mono + (RETRY_MIN * 2u32.pow(attempts.min(10) - 1)).min(RETRY_MAX);
         let last = SendFailure { at: now.wall, why: why.chars().take(FAILED_CHARS_MAX).collect(), is_bypassed: false };
-        self.failing.insert(name.to_owned(), Failing { attempts, retry_due, last });
+        self.failing.insert(name.to_owned(), FailingReceiver { attempts, retry_due, last });
     }
 
     /// Forgets the receivers that were removed, and notes those that another gateway has reached since their failure.
@@ -63,7 +63,9 @@ impl Receivers {
     pub(super) fn review(&mut self, inputs: &Inputs<'_>) {
         self.failing.retain(|name, _| inputs.params.alarms.sends.contains(name));
 
-        for (name, Failing { last, .. }) in self.failing.iter_mut().filter(|(_, failing)| !failing.last.is_bypassed) {
+        for (name, FailingReceiver { last, .. }) in
+            self.failing.iter_mut().filter(|(_, failing)| !failing.last.is_bypassed)
+        {
             let others = inputs.replica.system_values::<Receipts>().filter(|(node, _)| *node != inputs.me());
             let mut receipts = others.flat_map(|(_, all)| all.marks.into_iter().chain(all.unconfirmed));
             last.is_bypassed =

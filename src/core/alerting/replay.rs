@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::alerting::Inputs;
-use crate::alerting::other_readers::Superseded;
+use crate::alerting::other_readers::SupersededQueues;
 use crate::data::alarm::episode::{Episode, Granularity, Limits, Series};
 use crate::data::alarm::queued;
 use crate::data::alarm::state::Alarms;
@@ -29,23 +29,23 @@ const GAP_MAX: Duration = Duration::from_secs(10);
 
 /// The episodes of groups in the recent readings.
 #[derive(Debug, Default)]
-pub(super) struct Replayed {
+pub(super) struct ReplayedEpisodes {
     pub ended: Vec<Episode>,
     /// Those that go on, and have not fired in the document.
     pub open: Vec<Episode>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Recent {
+pub(super) struct RecentReadings {
     /// `None` while no rule has a limit on a group.
     limits: Option<Arc<Limits>>,
     readings: VecDeque<(Mono, Key, Value)>,
     /// Whether the readings were replayed for the current table, and the result until an evaluation takes it.
     pub is_replayed: bool,
-    pub replayed: Replayed,
+    pub replayed: ReplayedEpisodes,
 }
 
-impl Recent {
+impl RecentReadings {
     #[inline]
     pub(super) fn on_reading(&mut self, now: Mono, key: &Key, entry: &Entry) {
         if self.limits.is_some() {
@@ -78,7 +78,13 @@ impl Recent {
     }
 
     /// Replays the readings, unless that is done for this table.
-    pub(super) fn replay_once(&mut self, now: Now, inputs: &Inputs<'_>, superseded: &Superseded, alarms: &Alarms) {
+    pub(super) fn replay_once(
+        &mut self,
+        now: Now,
+        inputs: &Inputs<'_>,
+        superseded: &SupersededQueues,
+        alarms: &Alarms,
+    ) {
         if !self.is_replayed {
             self.is_replayed = true;
             self.replayed = self.replay(now, inputs, superseded, alarms);
@@ -86,8 +92,16 @@ impl Recent {
     }
 
     /// The episodes of groups since the document with these alarms.
-    fn replay(&self, now: Now, inputs: &Inputs<'_>, superseded: &Superseded, alarms: &Alarms) -> Replayed {
-        let (Some(limits), Some(taken_at)) = (&self.limits, inputs.taken_at) else { return Replayed::default() };
+    fn replay(
+        &self,
+        now: Now,
+        inputs: &Inputs<'_>,
+        superseded: &SupersededQueues,
+        alarms: &Alarms,
+    ) -> ReplayedEpisodes {
+        let (Some(limits), Some(taken_at)) = (&self.limits, inputs.taken_at) else {
+            return ReplayedEpisodes::default();
+        };
 
         let decoded = |key: Key, value: &Value| {
             let is_watched = !inputs.cluster.is_remote(&key.origin) && limits.watch(&key, true);
@@ -128,7 +142,7 @@ impl Recent {
         }
 
         series.check_groups(limits, &mut groups, &newer, Granularity::Groups);
-        Replayed {
+        ReplayedEpisodes {
             ended: series.ended,
             open: series.open.into_values().filter(|episode| !episode.is_reported).collect(),
         }

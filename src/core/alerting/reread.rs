@@ -15,14 +15,14 @@ use sensorctl_values::reading::Reading;
 use sensorctl_values::time::Wall;
 
 #[derive(Debug, Default)]
-pub(super) struct Reread {
+pub(super) struct RereadFilter {
     /// Each channel's last write before the restart. It is remembered, since repeated readings replace the entry.
     last_writes: BTreeMap<Channel, Wall>,
     /// The entries that a start has replaced by readings from the history's tail. Those say nothing about the checks.
     replaced: BTreeMap<Channel, Option<Entry>>,
 }
 
-impl Reread {
+impl RereadFilter {
     /// A start is about to publish these readings from the tail.
     pub(super) fn on_tail_readings(&mut self, me: &NodeId, replica: &Replica, readings: &[(Channel, Reading)]) {
         for (channel, _) in readings {

@@ -10,9 +10,9 @@ use std::time::Duration;
 use crate::alerting::Inputs;
 use crate::alerting::downtime::Downtime;
 use crate::alerting::members::Members;
-use crate::alerting::other_readers::Superseded;
+use crate::alerting::other_readers::SupersededQueues;
 use crate::alerting::queue::Queue;
-use crate::alerting::raised::Raised;
+use crate::alerting::raised::RaisedAlarms;
 use crate::data::alarm::episode::{Episode, Granularity, Limits, Series};
 use crate::data::replica::Replica;
 use crate::data::state::entry::Key;
@@ -171,7 +171,7 @@ impl Uploads {
     }
 
     /// The episodes that wait for the end of their upload, as far as they show without sorting.
-    pub(super) fn unfinished(&self, raised: &Raised) -> impl Iterator<Item = &Episode> {
+    pub(super) fn unfinished(&self, raised: &RaisedAlarms) -> impl Iterator<Item = &Episode> {
         let fired = self.unsorted.open.values().filter(|episode| episode.is_due());
         let unsorted = self.unsorted.ended.iter().chain(fired);
         self.past.iter().chain(unsorted.filter(|episode| !raised.overlaps(episode)))
@@ -189,7 +189,7 @@ impl Uploads {
         &mut self,
         limits: &Limits,
         inputs: Option<&Inputs<'_>>,
-        superseded: &Superseded,
+        superseded: &SupersededQueues,
         now: Wall,
     ) {
         self.downtime.report.lapsed.extend(self.queue.evaluate(limits, &self.members, inputs, superseded));
@@ -240,14 +240,20 @@ impl Uploads {
     }
 
     /// Takes the episodes that have ended in this series and in the `live` one, unless they have had an alarm.
-    pub(super) fn collect_past(&mut self, live: impl Iterator<Item = Episode>, raised: &Raised) {
+    pub(super) fn collect_past(&mut self, live: impl Iterator<Item = Episode>, raised: &RaisedAlarms) {
         for episode in self.series.ended.drain(..).chain(live).filter(|episode| !raised.overlaps(episode)) {
             episode.into_past().merge_into(&mut self.past);
         }
     }
 
     /// Returns the episodes of the evaluated upload. What has arrived meanwhile becomes the next upload.
-    pub(super) fn finish(&mut self, limits: &Limits, ongoing: Vec<Episode>, raised: &Raised, now: Now) -> Vec<Episode> {
+    pub(super) fn finish(
+        &mut self,
+        limits: &Limits,
+        ongoing: Vec<Episode>,
+        raised: &RaisedAlarms,
+        now: Now,
+    ) -> Vec<Episode> {
         let mut episodes = raised.merge_unraised(std::mem::take(&mut self.past));
         // These are not merged with earlier ones, since the evaluator drops those that it fires for.
         let ongoing = ongoing.into_iter().filter(|episode| !raised.overlaps(episode) && !raised.began_during(episode));

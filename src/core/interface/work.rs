@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use crate::data::alarm::cache::{Cache, Changes, Evaluated};
+use crate::data::alarm::cache::{Cache, Changes, EvaluatedFindings};
 use crate::data::alarm::evaluation::{ARCHIVE_AGE, add_expired};
 use crate::data::alarm::finding::Findings;
 use crate::data::alarm::losses::Losses;
 use crate::data::alarm::queued;
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::scene::Scene;
-use crate::data::alarm::selection::{Alarmed, Aliases, Discarded, Selected, Wanted};
+use crate::data::alarm::selection::{AlarmedSubjects, Aliases, DiscardedFindings, FindingFilter, SelectedFindings};
 use crate::data::fusion::document::{Chosen, Fused, Summary, fuse_region, summarize};
 use crate::data::hlc::Hlc;
 use crate::data::ledger::body::{Body, BodyError, text_len};
@@ -44,7 +44,7 @@ pub enum Work {
     /// Like `Seal`, with separate blocks for the channels that these rules retain in this region.
     SealRetained { segments: Vec<Arc<Segment>>, rules: Arc<Rules>, region: RegionId },
     /// Evaluate the alarm rules.
-    Look(Box<EvaluationInput>),
+    Evaluate(Box<EvaluationInput>),
 }
 
 /// Readings that are to become a checkpoint.
@@ -70,7 +70,7 @@ pub struct Readings {
 #[derive(Clone, PartialEq)]
 pub struct EvaluationInput {
     /// The rules.
-    pub rules: Arc<[Checked]>,
+    pub rules: Arc<[CheckedRule]>,
     /// The time of this snapshot.
     pub at: Wall,
     /// The region.
@@ -92,22 +92,22 @@ pub struct EvaluationInput {
     /// The gateways that report the excursions of their own sensors.
     pub(crate) finders: BTreeSet<NodeId>,
     /// The subjects that have an alarm.
-    pub(crate) alarmed: Alarmed,
+    pub(crate) alarmed: AlarmedSubjects,
     /// What the last evaluation has kept.
     pub(crate) cache: Box<Cache>,
 }
 
 /// What the rules of alarms have found.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Looked {
+pub struct EvaluationOutput {
     /// The rules.
-    pub rules: Arc<[Checked]>,
+    pub rules: Arc<[CheckedRule]>,
     /// The evaluation time.
     pub at: Wall,
     /// What they found about the subjects that have an alarm, or may get one.
     pub found: Findings,
     /// What remains of their other findings.
-    pub discarded: Discarded,
+    pub discarded: DiscardedFindings,
     /// The sensors that several gateways read.
     pub(crate) aliases: Aliases,
     /// Limit violations since the last evaluation.
@@ -139,7 +139,7 @@ pub enum Done {
     /// Payloads, one for each day (UTC) that has samples.
     Sealed { sealed: Vec<Sealed> },
     /// The result of an alarm evaluation.
-    Looked(Looked),
+    Evaluation(EvaluationOutput),
 }
 
 fn seal(segments: &[Arc<Segment>], retention: impl Fn(&sensorctl_series::Source) -> Option<u64>) -> Done {
@@ -187,7 +187,7 @@ impl Work {
             Self::SealRetained { segments, rules, region } => {
                 seal(&segments, |(node, channel)| rules.keep_ms(&region, node, channel))
             }
-            Self::Look(input) => Done::Looked(input.evaluate()),
+            Self::Evaluate(input) => Done::Evaluation(input.evaluate()),
         }
     }
 
@@ -206,7 +206,7 @@ impl Work {
                 segments.iter().map(|segment| segment.samples.len()).sum::<usize>() * 100
             }
             // At worst, each reading is assigned to its group and included in its estimate, or compared with each rule.
-            Self::Look(input) => {
+            Self::Evaluate(input) => {
                 (input.entries.len() + input.changes.len()).saturating_mul((input.rules.len() * 100).max(3000))
             }
         };
@@ -227,7 +227,7 @@ impl fmt::Debug for EvaluationInput {
 }
 
 impl EvaluationInput {
-    fn evaluate(self) -> Looked {
+    fn evaluate(self) -> EvaluationOutput {
         let Self { mut rules, mut cache, at, .. } = self;
         let readings = recent_readings(&self.entries);
         let scene = Scene {
@@ -241,10 +241,13 @@ impl EvaluationInput {
         };
 
         // Expired readings can change a good finding about a group.
-        let wanted =
-            if self.expired.is_empty() { Wanted::Alarms(self.alarmed) } else { Wanted::AlarmsAndGroups(self.alarmed) };
+        let wanted = if self.expired.is_empty() {
+            FindingFilter::Alarms(self.alarmed)
+        } else {
+            FindingFilter::AlarmsAndGroups(self.alarmed)
+        };
         let changes = Changes { readings: &recent_readings(&self.changes), finders: &self.finders };
-        let Evaluated { mut selected, excursions } = cache.evaluate(&mut rules, &scene, changes, &wanted);
+        let EvaluatedFindings { mut selected, excursions } = cache.evaluate(&mut rules, &scene, changes, &wanted);
 
         if !self.expired.is_empty() {
             let still_read: VecSet<_> = readings.iter().filter_map(|(_, reading)| reading.device.as_ref()).collect();
@@ -254,8 +257,8 @@ impl EvaluationInput {
         }
 
         cache.keep(readings);
-        let Selected { found, discarded, aliases } = selected;
-        Looked { found, discarded, aliases, excursions, at, rules, cache }
+        let SelectedFindings { found, discarded, aliases } = selected;
+        EvaluationOutput { found, discarded, aliases, excursions, at, rules, cache }
     }
 }
 

@@ -198,7 +198,7 @@ impl Node {
             }
             Done::Compared { base, hash, difference } => self.archive.on_compared(base, hash, difference),
             Done::Sealed { sealed } => self.on_sealed(cx, sealed),
-            Done::Looked(evaluation) => self.on_evaluated(cx, evaluation),
+            Done::Evaluation(evaluation) => self.on_evaluated(cx, evaluation),
             Done::Found { held: Ok(held) } => {
                 self.clients.on_checkpointed(cx, held, self.replication.last_stamp());
 

@@ -14,7 +14,7 @@ use crate::cluster::consensus::Group;
 use crate::data::alarm::incident::Incident;
 use crate::data::alarm::losses::Loss;
 use crate::data::alarm::notification::Notification;
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::state::Alarms;
 use crate::data::ledger::document::Document;
 use crate::data::ledger::rules_report::RulesReport;
@@ -23,7 +23,7 @@ use crate::data::system::Outline;
 use crate::interface::cx::Cx;
 use crate::interface::event::{RefusedCommand, Reply};
 use crate::interface::view::Liveness;
-use crate::interface::work::Looked;
+use crate::interface::work::EvaluationOutput;
 use crate::node::commands::index_or_redirect;
 use crate::node::rules::RuleState;
 use crate::node::topology::{Topology, topology};
@@ -45,12 +45,12 @@ impl Node {
     }
 
     /// The alarm rules that count in this region: the agreed ones, and those of files.
-    pub fn alarm_rules(&self) -> Vec<Checked> {
+    pub fn alarm_rules(&self) -> Vec<CheckedRule> {
         self.with_rules_of_files(self.rule_state.applied.alarms.clone())
     }
 
     /// The alarm rules that count in another region. `None` if they are those of this one, as most often.
-    pub fn differing_alarm_rules(&self, region: &RegionId) -> Option<Vec<Checked>> {
+    pub fn differing_alarm_rules(&self, region: &RegionId) -> Option<Vec<CheckedRule>> {
         let set = self.rules_in_use();
         if set.tables.iter().all(|table| table.applies_in(region) == table.applies_in(&self.params.region)) {
             return None;
@@ -58,7 +58,7 @@ impl Node {
         Some(self.with_rules_of_files(set.checked_alarms(region, |_| true).ok()?))
     }
 
-    fn with_rules_of_files(&self, agreed: Arc<[Checked]>) -> Vec<Checked> {
+    fn with_rules_of_files(&self, agreed: Arc<[CheckedRule]>) -> Vec<CheckedRule> {
         let configs = self.alarms().map(|alarms| alarms.configs.clone()).unwrap_or_default();
         let units = self.alarms().map(|alarms| alarms.units.clone()).unwrap_or_default();
         Alarms { configs, units, agreed, ..Alarms::default() }.rules()
@@ -141,7 +141,7 @@ impl Node {
         self.with_alerting(cx, |alerting, cx, inputs| alerting.flush(cx.now, inputs));
     }
 
-    pub(super) fn on_evaluated(&mut self, cx: &mut Cx<'_>, evaluation: Looked) {
+    pub(super) fn on_evaluated(&mut self, cx: &mut Cx<'_>, evaluation: EvaluationOutput) {
         self.with_alerting(cx, |alerting, cx, inputs| alerting.on_evaluated(cx, inputs, evaluation));
     }
 

@@ -13,7 +13,7 @@ use crate::alerting::{Alerting, ByteBudget};
 use crate::cluster::archive::Archive;
 use crate::cluster::consensus::Group;
 use crate::cluster::hierarchy::Hierarchy;
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::state::{Alarm, Alarms, State};
 use crate::data::ledger::document::Document;
 use crate::data::ledger::rules::{RuleSet, RuleSetError};
@@ -201,7 +201,7 @@ impl RuleState {
 
     /// The rule set and the alarm rules to evaluate. A replacement gateway that is alone in its region has no document
     /// of the region, and then only the first of a new epoch, which has no rules. It takes those of the top level.
-    pub(crate) fn for_alerting(&self, region: &RegionId, committed: Option<Index>) -> (&RuleSet, Arc<[Checked]>) {
+    pub(crate) fn for_alerting(&self, region: &RegionId, committed: Option<Index>) -> (&RuleSet, Arc<[CheckedRule]>) {
         if committed.is_none_or(|index| index.epoch() > 0 && self.set.number == 0)
             && self.newest.number > self.set.number
             && let Ok(alarms) = self.newest.shared_alarms(region)

@@ -172,13 +172,13 @@ impl Message {
 
         let occasion = (kind == Kind::Single).then_some(alarm.since);
         let key = key_of(&json!([names.cluster(), region, alarm.rule, alarm.about.to_string(), occasion]));
-        let time = if alarm.news <= 1 { alarm.rang } else { alarm.news_at };
+        let time = if alarm.revision <= 1 { alarm.rang } else { alarm.revision_at };
         let fields = Fields {
             schema: SCHEMA,
             id,
             number: if id.is_some() { alarm.number } else { None },
             unconfirmed: notification.unconfirmed,
-            message: alarm.news,
+            message: alarm.revision,
             name: &alarm.rule,
             state: alarm.state,
             severity,
@@ -198,15 +198,15 @@ impl Message {
             limit: observation.limit,
             since: rfc3339(alarm.since),
             rang: alarm.rang.map(rfc3339),
-            over: alarm.over.map(rfc3339),
+            over: alarm.ended_at.map(rfc3339),
             page: context.page,
-            time: rfc3339(alarm.over.or(time).unwrap_or(alarm.since)),
+            time: rfc3339(alarm.ended_at.or(time).unwrap_or(alarm.since)),
             detail: observation.detail.as_deref().map(one_line),
             acknowledge,
         };
         let fields = serde_json::to_value(fields).expect("a message is JSON");
 
-        let when = match alarm.over {
+        let when = match alarm.ended_at {
             Some(over) if observation.is_undated() => {
                 format!("at some time between {} and {}", context.clock(alarm.since), context.clock(over))
             }
@@ -326,7 +326,7 @@ pub(crate) fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> 
 /// For an all-clear that rests on a reading from before the alarm, as when a lost gateway is back: the age of that.
 fn age_of_old_value(alarm: &Alarm) -> Option<Duration> {
     let read = alarm.evidence.filter(|time| *time < alarm.since && alarm.ended.is_none())?;
-    let age = Duration::from_millis(alarm.over?.millis_after(read).max(0).unsigned_abs());
+    let age = Duration::from_millis(alarm.ended_at?.millis_after(read).max(0).unsigned_abs());
     (age >= RESTART_MAX).then_some(age)
 }
 
@@ -413,13 +413,13 @@ mod tests {
         let minute = |minutes: u64| Wall::from_millis(1_700_000_000_000 + minutes * 60_000);
         let text = |read: u64| {
             let observation = Observation { value: Some(0.0), ..Observation::default() };
-            let (since, over, evidence) = (minute(180), Some(minute(185)), Some(minute(read)));
+            let (since, ended_at, evidence) = (minute(180), Some(minute(185)), Some(minute(read)));
             let alarm = Alarm {
                 rule: "water".into(),
                 state: State::Over,
                 observation,
                 since,
-                over,
+                ended_at,
                 evidence,
                 ..Alarm::default()
             };

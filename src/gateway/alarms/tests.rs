@@ -264,7 +264,7 @@ async fn an_alert_for_alertmanager_ends_only_when_it_is_resolved() {
 #[tokio::test]
 async fn an_all_clear_ends_each_alert_that_may_fire_in_alertmanager_and_no_other() {
     let mut repeated = notification(1, "warm");
-    repeated.alarm.news = 2;
+    repeated.alarm.revision = 2;
     let mut without_limit = repeated.clone();
     without_limit.alarm.observation.limit = None;
 

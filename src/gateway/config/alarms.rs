@@ -9,7 +9,7 @@ use crate::config::error::did_you_mean;
 use crate::config::findings::Findings;
 use crate::config::fusion::RawFusion;
 use crate::config::receivers::{self, SendConfig};
-use sensorctl_core::data::alarm::rule::{Checked, Rule, Severity, When};
+use sensorctl_core::data::alarm::rule::{CheckedRule, Rule, Severity, When};
 
 /// Maximum number of rules in a file, since they are gossiped in one message.
 const RULES_MAX: usize = 64;
@@ -106,7 +106,7 @@ impl RawAlarm {
 }
 
 /// Validates all alarms.
-pub(super) fn check(alarms: &[RawAlarm], f: &mut Findings<'_>) -> Vec<Checked> {
+pub(super) fn check(alarms: &[RawAlarm], f: &mut Findings<'_>) -> Vec<CheckedRule> {
     let mut names = BTreeSet::new();
     let mut rules = Vec::new();
     for (index, alarm) in alarms.iter().enumerate() {

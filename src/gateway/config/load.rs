@@ -13,7 +13,7 @@ use crate::config::raw::RawNode;
 use crate::config::sources::SourceConfig;
 use crate::config::units::{self, UnitRules};
 use crate::config::{access, alarms, check, fusion, paths, receivers};
-use sensorctl_core::data::alarm::rule::Checked;
+use sensorctl_core::data::alarm::rule::CheckedRule;
 use sensorctl_fusion::params::Rules;
 
 impl NodeConfig {
@@ -85,7 +85,7 @@ fn sources_of(file: &SettingsFile<'_>) -> Result<(Vec<SourceConfig>, Vec<String>
 }
 
 /// Reads a file's alarms, and its fusion rules if it has any. No other settings are required.
-pub fn alarms(path: &Path) -> Result<(Vec<Checked>, Option<Rules>), ConfigError> {
+pub fn alarms(path: &Path) -> Result<(Vec<CheckedRule>, Option<Rules>), ConfigError> {
     let file = SettingsFile::read(path)?;
     let (raw, mut f) = file.parse::<RawNode>()?;
     let rules = alarms::check(&raw.alarm, &mut f);

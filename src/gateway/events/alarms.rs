@@ -120,7 +120,7 @@ impl Logged {
         let id = self.firing.alarm.clone().unwrap_or_default();
 
         let cause =
-            if alarm.state == State::Ringing && alarm.unsure.is_none() { alarm.observation.cause } else { None };
+            if alarm.state == State::Ringing && alarm.lost_value.is_none() { alarm.observation.cause } else { None };
         let has_other_cause = cause.zip(self.cause).is_some_and(|(now, before)| now != before);
         self.cause = cause.or(self.cause);
 
@@ -145,7 +145,7 @@ impl Logged {
         if alarm.state == State::Over {
             let level = if alarm.ended.is_some() { EventLevel::Warn } else { EventLevel::Good };
             let mut event = self.next(level, EventKind::AlarmOver, sentence(&id, region, alarm, names));
-            event.state_since = alarm.over.map(rfc3339);
+            event.state_since = alarm.ended_at.map(rfc3339);
             self.end = Some(event.clone());
             events.push(event);
         }
@@ -220,10 +220,10 @@ mod tests {
             },
             number: (state != State::Waiting).then_some(7),
             rang: None,
-            over: None,
+            ended_at: None,
             seen: seen.then(Wall::default),
-            news: 1,
-            news_at: None,
+            revision: 1,
+            revision_at: None,
             ..Alarm::default()
         };
         Alarms { last: 7, alarms: vec![alarm], ..Alarms::default() }
@@ -283,13 +283,13 @@ mod tests {
     }
 
     /// Alarm 7, whose excursion began at `since` and was acknowledged at `seen`, after this many messages.
-    fn ringing_alarm(since: u64, seen: Option<u64>, news: u64) -> Alarms {
+    fn ringing_alarm(since: u64, seen: Option<u64>, revision: u64) -> Alarms {
         let mut alarms = alarm(State::Ringing, false);
         let alarm = &mut alarms.alarms[0];
         alarm.since = Wall::from_millis(since);
         alarm.seen = seen.map(Wall::from_millis);
         alarm.seen_by = seen.map(|time| format!("Jürgen {time}"));
-        alarm.news = news;
+        alarm.revision = revision;
         alarms
     }
 

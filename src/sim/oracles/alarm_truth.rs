@@ -137,7 +137,7 @@ impl AlarmTruth {
             }
             if alarm.ended == Some(Ending::Past) {
                 known.since = known.since.min(alarm.since);
-                known.until = alarm.over;
+                known.until = alarm.ended_at;
             }
             return Ok(());
         }
@@ -151,7 +151,7 @@ impl AlarmTruth {
             return Err(format!("{sensor} was beyond its limit at {evidence:?}, and is cleared by {reported:?}"));
         }
         if let Some(known) = known {
-            known.until = known.until.max(alarm.over);
+            known.until = known.until.max(alarm.ended_at);
         }
         Ok(())
     }

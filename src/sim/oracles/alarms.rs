@@ -81,16 +81,16 @@ impl Alarms {
                 *newest = index.max(*newest);
             }
             for (to, delivery) in &alarm.deliveries {
-                let done = self.done.entry((number.clone(), to.clone())).or_insert((index, delivery.news));
-                let is_forgotten = index > done.0 && delivery.news < done.1;
-                let was_forgotten = index < done.0 && delivery.news > done.1;
+                let done = self.done.entry((number.clone(), to.clone())).or_insert((index, delivery.revision));
+                let is_forgotten = index > done.0 && delivery.revision < done.1;
+                let was_forgotten = index < done.0 && delivery.revision > done.1;
                 if is_forgotten || was_forgotten {
                     return Err(format!("document {index} has forgotten that {to} was notified of alarm {number:?}"));
                 }
                 if index < done.0 {
                     continue;
                 }
-                *done = (index, delivery.news);
+                *done = (index, delivery.revision);
 
                 let due = (number.clone(), to.clone());
                 match held_behind(&alarms.alarms, alarm, to) {
@@ -116,7 +116,7 @@ impl Alarms {
         is_excused: impl Fn(Process) -> bool,
     ) -> OracleResult {
         let number = (region.clone(), notification.alarm.number.unwrap_or_default());
-        let first = self.sent.insert((number.clone(), notification.to.clone(), notification.alarm.news), by);
+        let first = self.sent.insert((number.clone(), notification.to.clone(), notification.alarm.revision), by);
         self.notified.insert((number, notification.to.clone()));
         match first.filter(|first| !is_excused(*first)) {
             Some(first) => {
@@ -151,7 +151,7 @@ impl Alarms {
         self.summaries.iter().any(|(region, to, summary)| {
             (region, to, &summary.rule, &summary.about) == (&number.0, receiver, rule, about)
                 && summary.since <= since
-                && summary.over.is_some_and(|over| since <= over)
+                && summary.ended_at.is_some_and(|ended_at| since <= ended_at)
         })
     }
 
@@ -173,9 +173,9 @@ impl Alarms {
     /// Whether this is an escalation that a later document no longer lists, and has as acknowledged. All other
     /// receivers are owed their first message.
     fn is_withdrawn(&self, due: &(Number, String)) -> bool {
-        let (listed, news) = self.done[due];
+        let (listed, revision) = self.done[due];
         let is_acknowledged = self.acknowledged.get(&due.0).is_some_and(|acknowledged| listed < *acknowledged);
-        news == 0 && is_acknowledged && self.escalation_receivers.contains(&due.1)
+        revision == 0 && is_acknowledged && self.escalation_receivers.contains(&due.1)
     }
 
     fn is_known(&self, due: &(Number, String)) -> bool {
@@ -201,7 +201,7 @@ fn held_behind(alarms: &[Alarm], alarm: &Alarm, to: &str) -> Option<u64> {
     if alarm.state != State::Ringing || !alarm.held.contains(to) {
         return None;
     }
-    let mut waiting = alarms.iter().filter(|earlier| earlier.hovers && earlier.held.contains(to));
+    let mut waiting = alarms.iter().filter(|earlier| earlier.is_end_held && earlier.held.contains(to));
     waiting.find(|earlier| earlier.rule == alarm.rule && earlier.about == alarm.about)?.number
 }
 
@@ -224,11 +224,11 @@ mod tests {
             observation: Observation::default(),
             number: Some(7),
             rang: None,
-            over: None,
+            ended_at: None,
             seen: None,
-            news: 1,
-            news_at: None,
-            deliveries: BTreeMap::from([("duty".into(), Delivery { news: notified, ..Delivery::default() })]),
+            revision: 1,
+            revision_at: None,
+            deliveries: BTreeMap::from([("duty".into(), Delivery { revision: notified, ..Delivery::default() })]),
             ..Alarm::default()
         }
     }
@@ -267,7 +267,8 @@ mod tests {
     fn a_held_alarm_is_not_owed_to_a_receiver_that_knows_the_one_before_it() {
         for (is_known, is_held) in [(true, true), (false, true), (true, false)] {
             let held = BTreeSet::from(["duty".to_owned()]);
-            let earlier = Alarm { state: State::Over, news: 2, hovers: true, held: held.clone(), ..alarm("warm", 1) };
+            let earlier =
+                Alarm { state: State::Over, revision: 2, is_end_held: true, held: held.clone(), ..alarm("warm", 1) };
             let later =
                 Alarm { number: Some(8), held: if is_held { held } else { BTreeSet::new() }, ..alarm("warm", 0) };
             let table = state::Alarms { alarms: vec![earlier, later], ..state::Alarms::default() };

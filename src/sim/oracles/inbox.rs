@@ -97,7 +97,8 @@ impl Measured {
         for spell in self.spells.get_mut(&member).into_iter().flatten().chain(late) {
             let values = value_at(spell.began, true)..=value_at(spell.to, true);
             let began = alarm.rang.map_or(alarm.since, |rang| rang.min(alarm.since));
-            let overlaps = began <= truth(spell.to) && alarm.over.is_some_and(|over| truth(spell.from) <= over);
+            let overlaps =
+                began <= truth(spell.to) && alarm.ended_at.is_some_and(|ended_at| truth(spell.from) <= ended_at);
             if overlaps || alarm.observation.value.is_some_and(|value| values.contains(&value)) {
                 spell.is_due = false;
             }

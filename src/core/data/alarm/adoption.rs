@@ -6,13 +6,13 @@
 use crate::data::alarm::about::{About, Observation};
 use crate::data::alarm::episode::Episode;
 use crate::data::alarm::evaluation::is_still_beyond;
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::state::{Alarm, Alarms, Delivery, Ending, State, end, fire, is_later, resolve};
 use sensorctl_values::time::Wall;
 
 /// An episode, and what the evaluator knows about it.
-pub(crate) struct Report<'a> {
-    pub rule: &'a Checked,
+pub(crate) struct EpisodeReport<'a> {
+    pub rule: &'a CheckedRule,
     pub episode: Episode,
     /// Its id, if a gateway has listed it.
     pub id: Option<u64>,
@@ -20,7 +20,7 @@ pub(crate) struct Report<'a> {
     pub aliases: &'a [About],
 }
 
-impl Report<'_> {
+impl EpisodeReport<'_> {
     fn is_about(&self, alarm: &Alarm) -> bool {
         alarm.rule == self.episode.rule && (alarm.about == self.episode.about || self.aliases.contains(&alarm.about))
     }
@@ -40,7 +40,7 @@ impl Report<'_> {
         }
 
         // An alarm that an earlier leader has left behind may be ended long after its condition.
-        let latest = if alarm.ended == Some(Ending::Past) { alarm.over } else { alarm.rang };
+        let latest = if alarm.ended == Some(Ending::Past) { alarm.ended_at } else { alarm.rang };
         alarm.since <= self.episode.until && latest.is_some_and(|latest| self.episode.since <= latest)
     }
 
@@ -71,7 +71,7 @@ impl Report<'_> {
             alarm.observation = self.episode.peak.clone();
             alarm.seen = None;
             // A minority may have used the next revision for the end, and receivers drop a revision that they have.
-            alarm.news += 1;
+            alarm.revision += 1;
             alarm.notify(now);
         }
     }
@@ -79,7 +79,7 @@ impl Report<'_> {
 
 impl Alarms {
     /// An episode has lasted for its rule's delay, and goes on.
-    pub(crate) fn adopt_start(&mut self, report: &Report<'_>, now: Wall) {
+    pub(crate) fn adopt_start(&mut self, report: &EpisodeReport<'_>, now: Wall) {
         if !is_still_beyond(report.rule, &report.episode.about, &report.episode.peak) {
             return;
         }
@@ -107,7 +107,7 @@ impl Alarms {
     }
 
     /// An episode whose start was adopted has ended.
-    pub(crate) fn adopt_end(&mut self, report: &Report<'_>, now: Wall) {
+    pub(crate) fn adopt_end(&mut self, report: &EpisodeReport<'_>, now: Wall) {
         let Episode { about, until, resolved, .. } = &report.episode;
         let its_alarm = self.alarms.iter_mut().find(|alarm| {
             alarm.is_on() && report.is_like(alarm) && alarm.about == *about && alarm.episode == report.id
@@ -122,7 +122,12 @@ impl Alarms {
 
     /// An episode has begun and ended. Receivers get its start and its end, or one notification about the past if the
     /// end could be taken for an all-clear that nobody can give.
-    pub(crate) fn adopt_whole(&mut self, report: &Report<'_>, is_silenced: impl Fn(&Alarm, Wall) -> bool, now: Wall) {
+    pub(crate) fn adopt_whole(
+        &mut self,
+        report: &EpisodeReport<'_>,
+        is_silenced: impl Fn(&Alarm, Wall) -> bool,
+        now: Wall,
+    ) {
         let Episode { about, since, until, peak, resolved, .. } = &report.episode;
         let is_single = !peak.is_summary();
         let has_had_alarm = is_single && self.alarms.iter().any(|alarm| report.has_ended_as(alarm));
@@ -154,7 +159,7 @@ impl Alarms {
         let fired = if is_undated { *until } else { (*since + report.rule.delay()).min(*until) };
         let mut alarm = report.alarm();
         fire(&mut alarm, fired, &mut self.last);
-        alarm = Alarm { state: State::Over, over: Some(*until), news_at: Some(now), ..alarm };
+        alarm = Alarm { state: State::Over, ended_at: Some(*until), revision_at: Some(now), ..alarm };
 
         // Its end is no all-clear while another alarm about the subject fires.
         let pending = active.filter(|index| self.alarms[*index].is_pending());
@@ -163,7 +168,7 @@ impl Alarms {
             Some(good) if !is_other_firing => {
                 let good = Observation { limit: peak.limit, ..good.clone() };
                 alarm.last_wrong = Some(std::mem::replace(&mut alarm.observation, good));
-                alarm.news += 1;
+                alarm.revision += 1;
             }
             _ => alarm.ended = Some(Ending::Past),
         }
@@ -177,7 +182,7 @@ impl Alarms {
     }
 
     /// The index of the pending or firing alarm about an episode's subject.
-    fn active_for(&self, report: &Report<'_>) -> Option<usize> {
+    fn active_for(&self, report: &EpisodeReport<'_>) -> Option<usize> {
         self.alarms.iter().position(|alarm| alarm.is_on() && report.is_about(alarm))
     }
 }

@@ -56,7 +56,7 @@ impl Alarms {
             let is_alike = alarm.has_subject_of(last) && alarm.has_cause_of(last);
             let is_in_period = receipt.since.is_some_and(|since| since <= alarm.since);
             if is_alike && is_in_period && alarm.is_missed_by(&receipt.to) {
-                let delivery = Delivery { news: alarm.news, at: Some(receipt.at), ..Delivery::default() };
+                let delivery = Delivery { revision: alarm.revision, at: Some(receipt.at), ..Delivery::default() };
                 alarm.deliveries.insert(receipt.to.clone(), delivery);
             }
         }
@@ -71,7 +71,7 @@ impl Alarm {
 
     /// Whether one of its receivers also lacks the notification before the latest one.
     fn has_skipped_revision(&self, receiver: &str) -> bool {
-        self.deliveries[receiver].news + 1 < self.news
+        self.deliveries[receiver].revision + 1 < self.revision
     }
 }
 
@@ -86,8 +86,8 @@ pub(super) fn next_message(backlog: &[&Alarm], receiver: &str) -> Alarm {
         Some(violation) if oldest.has_skipped_revision(receiver) => Alarm {
             state: State::Ringing,
             observation: violation,
-            news: alarm.news - 1,
-            over: None,
+            revision: alarm.revision - 1,
+            ended_at: None,
             ended: None,
             ..alarm
         },
@@ -118,7 +118,7 @@ fn summary(backlog: &[&Alarm], receiver: &str) -> Option<Alarm> {
 
     Some(Alarm {
         since: missed.iter().map(|alarm| alarm.since).fold(last.since, Ord::min),
-        over: missed.iter().filter_map(|alarm| alarm.over).max(),
+        ended_at: missed.iter().filter_map(|alarm| alarm.ended_at).max(),
         observation: Observation { detail: Some(Detail::SeveralTimes), ..worst.clone() },
         ended: Some(Ending::Past),
         last_wrong: None,

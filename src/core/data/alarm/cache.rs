@@ -10,13 +10,13 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::data::alarm::evaluation::{GroupFindings, excursions, select_beside, set_stops, update_groups};
+use crate::data::alarm::evaluation::{GroupFindings, excursions, select_with_groups, set_stops, update_groups};
 use crate::data::alarm::finding::Findings;
 use crate::data::alarm::index::AlarmIndex;
 use crate::data::alarm::limit_units::NewUnits;
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::scene::Scene;
-use crate::data::alarm::selection::{Selected, Wanted};
+use crate::data::alarm::selection::{FindingFilter, SelectedFindings};
 use crate::data::state::entry::Key;
 use sensorctl_fusion::groups::{Groups, SteadyCache};
 use sensorctl_fusion::partial::Sensor;
@@ -26,7 +26,7 @@ use sensorctl_values::reading::Reading;
 /// The inputs of the last evaluation, and what it has made of them.
 #[derive(Clone, Default)]
 pub(crate) struct Cache {
-    rules: Arc<[Checked]>,
+    rules: Arc<[CheckedRule]>,
     index: AlarmIndex,
     /// The readings and their groups, if a rule watches groups.
     readings: Vec<(Key, Reading)>,
@@ -35,8 +35,8 @@ pub(crate) struct Cache {
 }
 
 /// The result of an evaluation.
-pub(crate) struct Evaluated {
-    pub selected: Selected,
+pub(crate) struct EvaluatedFindings {
+    pub selected: SelectedFindings,
     /// The limit violations since the last evaluation.
     pub excursions: Findings,
 }
@@ -56,16 +56,16 @@ impl Cache {
     /// [`Cache::keep`] must follow.
     pub(crate) fn evaluate(
         &mut self,
-        rules: &mut Arc<[Checked]>,
+        rules: &mut Arc<[CheckedRule]>,
         scene: &Scene<'_>,
         changes: Changes<'_>,
-        wanted: &Wanted,
-    ) -> Evaluated {
+        wanted: &FindingFilter,
+    ) -> EvaluatedFindings {
         // An alarm shows its group's value, and so does its all-clear.
         self.findings.invalidate(|group| wanted.has_alarm_about(&group.about));
 
         let (evaluated, new_units) = self.evaluate_once(rules, scene, changes, wanted);
-        if !new_units.fix(Arc::make_mut(rules)) {
+        if !new_units.assign(Arc::make_mut(rules)) {
             return evaluated;
         }
 
@@ -80,11 +80,11 @@ impl Cache {
 
     fn evaluate_once(
         &mut self,
-        rules: &Arc<[Checked]>,
+        rules: &Arc<[CheckedRule]>,
         scene: &Scene<'_>,
         Changes { readings: changes, finders }: Changes<'_>,
-        wanted: &Wanted,
-    ) -> (Evaluated, NewUnits) {
+        wanted: &FindingFilter,
+    ) -> (EvaluatedFindings, NewUnits) {
         self.follow_rules(rules, scene);
         let indexed = self.index.with(rules);
 
@@ -104,12 +104,12 @@ impl Cache {
         }
 
         let wanted = wanted.clone().with(rules, excursions.keys());
-        let (selected, new_units) = select_beside(indexed, scene, &self.findings, &wanted);
-        (Evaluated { selected, excursions }, new_units)
+        let (selected, new_units) = select_with_groups(indexed, scene, &self.findings, &wanted);
+        (EvaluatedFindings { selected, excursions }, new_units)
     }
 
     /// Starts anew if the rules of alarms or of fusion have changed.
-    fn follow_rules(&mut self, rules: &Arc<[Checked]>, scene: &Scene<'_>) {
+    fn follow_rules(&mut self, rules: &Arc<[CheckedRule]>, scene: &Scene<'_>) {
         let has_other_fusion = self.groups.as_ref().is_some_and(|groups| groups.rules() != scene.rules);
         if self.rules == *rules && !has_other_fusion {
             return;
@@ -123,7 +123,7 @@ impl Cache {
         // present ones stand in: they are the same for each sensor without a change.
         let readings = if self.readings.is_empty() { scene.readings } else { &self.readings };
         let before = Scene { readings, ..scene.clone() };
-        self.groups = rules.iter().any(Checked::watches_groups).then(|| before.groups(rules));
+        self.groups = rules.iter().any(CheckedRule::watches_groups).then(|| before.groups(rules));
     }
 }
 

@@ -22,7 +22,7 @@ const ALARMS_PER_ENTRY: usize = 16;
 
 /// The value of an entry: some alarms, and the former cluster in which they fired.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Carried {
+pub(crate) struct CarriedAlarms {
     cluster: ClusterId,
     alarms: Vec<Alarm>,
 }
@@ -44,7 +44,8 @@ impl Alarms {
             delivery.postpone();
         }
 
-        let values = fired.chunks(ALARMS_PER_ENTRY).map(|part| Value::of(&Carried { cluster, alarms: part.to_vec() }));
+        let values =
+            fired.chunks(ALARMS_PER_ENTRY).map(|part| Value::of(&CarriedAlarms { cluster, alarms: part.to_vec() }));
         values
             .enumerate()
             .map(|(index, value)| (Channel::new(&channel(index)).expect("the name is valid"), value))
@@ -55,8 +56,8 @@ impl Alarms {
     ///
     /// With `awaits_rules`, it stops at the first alarm whose rule is not known yet, because that alarm would
     /// end immediately.
-    pub(crate) fn take_over(&mut self, entries: impl Iterator<Item = Carried>, awaits_rules: bool, now: Wall) {
-        for Carried { cluster, alarms } in entries {
+    pub(crate) fn take_over(&mut self, entries: impl Iterator<Item = CarriedAlarms>, awaits_rules: bool, now: Wall) {
+        for CarriedAlarms { cluster, alarms } in entries {
             for alarm in alarms {
                 // Several gateways carry the same alarms, and their entries are read more than once.
                 let last_taken = self.carried.get(&cluster).copied().unwrap_or_default();
@@ -82,7 +83,7 @@ mod tests {
 
     #[test]
     fn carried_alarms_wait_for_their_rules_keep_their_numbers_and_are_taken_once() {
-        let ended = |number| Alarm { number: Some(number), state: State::Over, news: 2, ..Alarm::default() };
+        let ended = |number| Alarm { number: Some(number), state: State::Over, revision: 2, ..Alarm::default() };
         let entries = Alarms { alarms: (5..40).map(ended).collect(), ..Alarms::default() }.to_carry(Hash::of(b"old"));
         let mut alarms = Alarms::default();
         for (awaits_rules, numbers) in [(true, 0..0), (false, 5..40), (false, 5..40)] {

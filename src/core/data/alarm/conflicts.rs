@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::data::alarm::about::is_switch_value;
 use crate::data::alarm::index::AlarmIndex;
 use crate::data::alarm::readers::are_of_same_sensor;
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::scene::Scene;
 use crate::data::state::entry::Key;
 use sensorctl_fusion::params::Rules;
@@ -22,7 +22,7 @@ const CHANNELS_MAX: usize = 64;
 /// current values contradict each other.
 pub fn device_conflicts<'a>(
     readings: &'a [(Key, Reading)],
-    rules: &[Checked],
+    rules: &[CheckedRule],
     fusion: &Rules,
     region: &RegionId,
     at: Wall,

@@ -13,9 +13,9 @@ use crate::data::alarm::evaluation::{of_groups_with, of_member_with, of_reading,
 use crate::data::alarm::finding::{Finding, Findings, Verdict};
 use crate::data::alarm::index::{IndexedRules, Watchers};
 use crate::data::alarm::queued;
-use crate::data::alarm::rule::{Checked, position_of};
+use crate::data::alarm::rule::{CheckedRule, position_of};
 use crate::data::alarm::scene::Scene;
-use crate::data::alarm::selection::{ALARMS_MAX, RESERVED_PER_RULE, Wanted};
+use crate::data::alarm::selection::{ALARMS_MAX, FindingFilter, RESERVED_PER_RULE};
 use crate::data::alarm::state::{Alarm, State, is_zero, next_state};
 use crate::data::state::entry::Key;
 use sensorctl_fusion::groups::Groups;
@@ -83,7 +83,7 @@ impl Episode {
             rule: alarm.rule.clone(),
             about: alarm.about.clone(),
             since: alarm.since,
-            until: alarm.over.unwrap_or(now),
+            until: alarm.ended_at.unwrap_or(now),
             peak: alarm.violation().clone(),
             is_pending: alarm.is_pending(),
             ..Self::default()
@@ -163,7 +163,7 @@ impl Episode {
     }
 
     /// Applies a verdict. Returns the next state, or `None` if the episode lapses.
-    fn advance(&mut self, rule: &Checked, verdict: Verdict, time: Wall) -> Option<State> {
+    fn advance(&mut self, rule: &CheckedRule, verdict: Verdict, time: Wall) -> Option<State> {
         let state = if self.is_pending { State::Waiting } else { State::Ringing };
         let next = next_state(state, verdict, self.since + rule.delay(), time)?;
         self.is_pending = next == State::Waiting;
@@ -174,7 +174,7 @@ impl Episode {
     }
 
     /// Lets the last reading count until `time`, as far as it is valid. Returns the time up to which it has counted.
-    fn hold(&mut self, rule: &Checked, time: Wall) -> Wall {
+    fn hold(&mut self, rule: &CheckedRule, time: Wall) -> Wall {
         let held = time.min(self.valid.unwrap_or_default()).max(self.until);
         self.advance(rule, Verdict::Wrong, held);
         held
@@ -185,18 +185,18 @@ impl Episode {
 #[derive(Debug)]
 pub(crate) struct Limits {
     /// Sorted by name.
-    pub rules: Vec<Checked>,
+    pub rules: Vec<CheckedRule>,
     pub region: RegionId,
     pub fusion: Arc<Rules>,
     watchers: Watchers,
 }
 
 impl Limits {
-    pub(crate) fn new(rules: Vec<Checked>, region: RegionId, fusion: Arc<Rules>) -> Self {
+    pub(crate) fn new(rules: Vec<CheckedRule>, region: RegionId, fusion: Arc<Rules>) -> Self {
         Self { watchers: Watchers::new(rules.clone(), &fusion), rules, region, fusion }
     }
 
-    pub(crate) fn rule(&self, name: &str) -> Option<&Checked> {
+    pub(crate) fn rule(&self, name: &str) -> Option<&CheckedRule> {
         Some(&self.rules[position_of(&self.rules, name)?])
     }
 
@@ -282,7 +282,7 @@ impl Series {
 
         let mut subject = (String::new(), About::of_sensor(key));
         let mut has_overflowed = false;
-        let concerns_episode = |rule: &Checked, is_beyond_limit: bool| {
+        let concerns_episode = |rule: &CheckedRule, is_beyond_limit: bool| {
             if self.open.is_empty() {
                 return is_beyond_limit;
             }
@@ -301,7 +301,7 @@ impl Series {
         self.apply(limits, found, key, reading, now.millis_after(reading.time).max(0) as u64);
     }
 
-    fn has_room_for(&self, rule: &Checked) -> bool {
+    fn has_room_for(&self, rule: &CheckedRule) -> bool {
         if self.open.len() < OPEN_MAX {
             return true;
         }
@@ -332,7 +332,7 @@ impl Series {
     }
 
     /// Begins an episode anew after a `good` value that another gateway has read between its readings.
-    fn split(&mut self, rule: &Checked, subject: &(String, About), other: &OtherReading<'_>, good: Observation) {
+    fn split(&mut self, rule: &CheckedRule, subject: &(String, About), other: &OtherReading<'_>, good: Observation) {
         let Some(whole) = self.open.remove(subject) else { return };
         let mut rest = Episode {
             since: other.beyond_since.map_or(whole.until, |since| since.min(whole.until)),
@@ -368,7 +368,7 @@ impl Series {
             }
             for (key, reading) in together {
                 let found =
-                    of_groups_with(limits.indexed(), Checked::has_limit, key, groups, &limits.scene(reading.time));
+                    of_groups_with(limits.indexed(), CheckedRule::has_limit, key, groups, &limits.scene(reading.time));
                 let is_quiet = self.open.is_empty() && found.values().all(|it| it.verdict == Verdict::Right);
                 if granularity == Granularity::Members && !is_quiet {
                     self.check_member(limits, groups, key, reading);
@@ -450,7 +450,7 @@ impl Series {
 
     /// Ends the episodes in queued readings whose subjects are no longer beyond their limits in the `newest` readings.
     pub(crate) fn check_newest(&mut self, limits: &Limits, newest: &[(Key, Reading)], now: Wall) {
-        let open = Wanted::Alarms(self.open.keys().map(|(rule, about)| (rule.as_str(), about)).collect());
+        let open = FindingFilter::Alarms(self.open.keys().map(|(rule, about)| (rule.as_str(), about)).collect());
         let (selected, _) = select(&limits.rules, &Scene { readings: newest, ..limits.scene(now) }, &open);
         for ((index, about), finding) in selected.found {
             let rule = &limits.rules[index];
@@ -482,7 +482,7 @@ impl Series {
 
         let mut groups = Groups::new((*limits.fusion).clone());
         groups.put(&limits.region, &key.origin, &key.channel, reading);
-        let found = of_groups_with(limits.indexed(), Checked::has_limit, key, &groups, &limits.scene(reading.time));
+        let found = of_groups_with(limits.indexed(), CheckedRule::has_limit, key, &groups, &limits.scene(reading.time));
         self.give_up(|episode| found.keys().any(|(_, about)| *about == episode.about.group_of_member()));
     }
 
@@ -530,7 +530,7 @@ impl Series {
     }
 
     /// Takes the finding about a reading of this `time`, which is current until `expiry`.
-    fn step(&mut self, rule: &Checked, about: About, finding: Finding, time: Wall, expiry: Wall, lag_ms: u64) {
+    fn step(&mut self, rule: &CheckedRule, about: About, finding: Finding, time: Wall, expiry: Wall, lag_ms: u64) {
         let subject = (rule.rule().name.clone(), about);
         let Finding { verdict, observation, .. } = finding;
         let is_beyond_limit = observation.is_beyond_limit();
@@ -576,7 +576,7 @@ impl Series {
     }
 
     /// Takes a queued reading. It fires nothing and gives no all-clear, since a newer one may follow at once.
-    fn step_queued(&mut self, rule: &Checked, about: About, finding: Finding, reading: &Reading, expiry: Wall) {
+    fn step_queued(&mut self, rule: &CheckedRule, about: About, finding: Finding, reading: &Reading, expiry: Wall) {
         let subject = (rule.rule().name.clone(), about);
         let time = reading.time;
         if !self.open.contains_key(&subject) && finding.observation.is_beyond_limit() {
@@ -600,7 +600,7 @@ impl Series {
     }
 
     /// Ends an episode at an unknown time up to `latest`. A pending one counts if it may have lasted for the delay.
-    fn close_undated(&mut self, rule: &Checked, mut episode: Episode, latest: Wall) {
+    fn close_undated(&mut self, rule: &CheckedRule, mut episode: Episode, latest: Wall) {
         if episode.is_pending {
             episode.since = *episode.earliest.get_or_insert(episode.since);
             episode.until = latest;

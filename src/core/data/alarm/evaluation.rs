@@ -13,9 +13,9 @@ use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::finding::{Combination, Finding, Findings, Verdict, violation};
 use crate::data::alarm::index::{AlarmIndex, IndexedRules};
 use crate::data::alarm::limit_units::NewUnits;
-use crate::data::alarm::rule::{Checked, Condition, Names, Selector};
+use crate::data::alarm::rule::{CheckedRule, Condition, NamePattern, Selector};
 use crate::data::alarm::scene::Scene;
-use crate::data::alarm::selection::{Alarmed, Selected, Selection, Wanted};
+use crate::data::alarm::selection::{AlarmedSubjects, FindingFilter, SelectedFindings, Selection};
 use crate::data::alarm::{gap, limit_units};
 use crate::data::state::entry::Key;
 use sensorctl_fusion::groups::{Groups, SteadyCache};
@@ -30,23 +30,23 @@ pub(super) use one_member::of_member_with;
 pub(crate) const ARCHIVE_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Evaluates the rules for all their subjects. The result grows with rules times sensors, so this is for a few rules.
-pub fn evaluate(rules: &[Checked], scene: &Scene<'_>) -> Findings {
-    select(rules, scene, &Wanted::All).0.found
+pub fn evaluate(rules: &[CheckedRule], scene: &Scene<'_>) -> Findings {
+    select(rules, scene, &FindingFilter::All).0.found
 }
 
 /// Like [`evaluate`]. A rule that states no unit first takes that of the values it is compared with, and keeps it.
-pub fn evaluate_with_units(rules: &mut [Checked], scene: &Scene<'_>) -> Findings {
-    select_with_units(rules, scene, &Wanted::All)
+pub fn evaluate_with_units(rules: &mut [CheckedRule], scene: &Scene<'_>) -> Findings {
+    select_with_units(rules, scene, &FindingFilter::All)
 }
 
 /// Like [`evaluate_with_units`], for any number of rules. It leaves out findings that an empty table has no use for.
-pub fn evaluate_violations(rules: &mut [Checked], scene: &Scene<'_>) -> Findings {
-    select_with_units(rules, scene, &Wanted::Alarms(Alarmed::default()))
+pub fn evaluate_violations(rules: &mut [CheckedRule], scene: &Scene<'_>) -> Findings {
+    select_with_units(rules, scene, &FindingFilter::Alarms(AlarmedSubjects::default()))
 }
 
-fn select_with_units(rules: &mut [Checked], scene: &Scene<'_>, wanted: &Wanted) -> Findings {
+fn select_with_units(rules: &mut [CheckedRule], scene: &Scene<'_>, wanted: &FindingFilter) -> Findings {
     let (selected, new_units) = select(rules, scene, wanted);
-    if !new_units.fix(rules) {
+    if !new_units.assign(rules) {
         return selected.found;
     }
 
@@ -55,19 +55,19 @@ fn select_with_units(rules: &mut [Checked], scene: &Scene<'_>, wanted: &Wanted) 
 }
 
 /// Evaluates the rules, and keeps the findings that are `wanted` or may begin an alarm.
-pub(super) fn select(rules: &[Checked], scene: &Scene<'_>, wanted: &Wanted) -> (Selected, NewUnits) {
+pub(super) fn select(rules: &[CheckedRule], scene: &Scene<'_>, wanted: &FindingFilter) -> (SelectedFindings, NewUnits) {
     let index = AlarmIndex::new(rules);
-    select_beside(index.with(rules), scene, &groups::of_all(index.with(rules), scene), wanted)
+    select_with_groups(index.with(rules), scene, &groups::of_all(index.with(rules), scene), wanted)
 }
 
 /// Like [`select`], given the current findings about groups.
-pub(super) fn select_beside(
+pub(super) fn select_with_groups(
     rules: IndexedRules<'_>,
     scene: &Scene<'_>,
     of_groups: &SteadyCache<GroupFindings>,
-    wanted: &Wanted,
-) -> (Selected, NewUnits) {
-    let mut selection = Selection::new(rules.all, wanted, Selected::default());
+    wanted: &FindingFilter,
+) -> (SelectedFindings, NewUnits) {
+    let mut selection = Selection::new(rules.all, wanted, SelectedFindings::default());
     groups::select(of_groups, &mut selection);
     sensors::select(rules, scene, &mut selection);
 
@@ -93,15 +93,15 @@ pub(super) fn select_beside(
 }
 
 /// The findings about the regions with these names, and about a named one that does not exist.
-fn of_regions(names: &Names, scene: &Scene<'_>) -> impl Iterator<Item = (About, Finding)> {
+fn of_regions(names: &NamePattern, scene: &Scene<'_>) -> impl Iterator<Item = (About, Finding)> {
     let matching = scene.regions.iter().filter(|(region, _)| names.matches(region.as_str()));
     let matching = matching.map(|(region, is_lost)| (region.to_string(), is_lost.then_some(Cause::Lost)));
-    let missing = names.one.iter().filter(|name| !scene.regions.keys().any(|region| region.as_str() == *name));
+    let missing = names.literal.iter().filter(|name| !scene.regions.keys().any(|region| region.as_str() == *name));
 
     matching.chain(missing.map(|name| (name.clone(), Some(Cause::CannotTell)))).map(|(region, cause)| {
         let verdict = match cause {
             None => Verdict::Right,
-            Some(_) if scene.begins_for_regions() => Verdict::Wrong,
+            Some(_) if scene.reports_other_regions() => Verdict::Wrong,
             Some(_) => Verdict::Between,
         };
         let about = About { other_region: Some(region), ..About::default() };
@@ -112,12 +112,12 @@ fn of_regions(names: &Names, scene: &Scene<'_>) -> impl Iterator<Item = (About, 
 /// Adds the subjects and the members of groups whose last readings have `expired`, and so are not in the scene. Their alarms
 /// become pending, so documents record them from then on. `selected` must have the findings about all groups.
 pub(crate) fn add_expired(
-    rules: &[Checked],
+    rules: &[CheckedRule],
     scene: &Scene<'_>,
     expired: &[(Key, Reading)],
-    wanted: &Wanted,
-    mut selected: Selected,
-) -> Selected {
+    wanted: &FindingFilter,
+    mut selected: SelectedFindings,
+) -> SelectedFindings {
     let index = AlarmIndex::new(rules);
     let indexed = index.with(rules);
     add_expired_members(indexed, scene, expired, &mut selected.found);
@@ -137,7 +137,7 @@ pub(crate) fn add_expired(
 }
 
 /// The finding about a subject whose readings have expired, given the `last` finding about those readings.
-fn of_expired(rule: &Checked, last: Finding) -> Option<Finding> {
+fn of_expired(rule: &CheckedRule, last: Finding) -> Option<Finding> {
     match rule.condition {
         // The sensor has been silent since its last reading. That reading must not resolve the alarm when its
         // gateway republishes it.
@@ -196,7 +196,7 @@ pub(super) fn excursions(
             && let Some(groups) = &mut groups
         {
             groups.put(scene.region, &key.origin, &key.channel, reading);
-            let of_groups = of_groups_with(rules, Checked::is_instant, key, groups, scene);
+            let of_groups = of_groups_with(rules, CheckedRule::is_instant, key, groups, scene);
             estimates += usize::from(!of_groups.is_empty());
             findings.extend(of_groups);
         }
@@ -220,7 +220,7 @@ pub(super) fn excursions(
 /// beyond the rule's limit, which takes much less time to find than a finding.
 pub(super) fn of_reading(
     rules: IndexedRules<'_>,
-    mut is_selected: impl FnMut(&Checked, bool) -> bool,
+    mut is_selected: impl FnMut(&CheckedRule, bool) -> bool,
     key: &Key,
     reading: &Reading,
     scene: &Scene<'_>,
@@ -239,7 +239,7 @@ pub(super) fn of_reading(
     found
 }
 
-fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
+fn of_sensor(rule: &CheckedRule, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
     let finding = if rule.condition == Condition::Silent {
         of_silence(rule, key, reading, scene)
     } else {
@@ -251,7 +251,7 @@ fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) ->
 }
 
 /// Whether a sensor is silent.
-fn of_silence(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
+fn of_silence(rule: &CheckedRule, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
     if reading.value.is_none() || reading.quality == Quality::Bad {
         let finding = violation(gap::without_value(key, reading, scene), Cause::Silent, None);
         return Finding { grace: gap::grace(reading.retry_s), ..finding };
@@ -267,7 +267,7 @@ fn of_silence(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -
 }
 
 /// Whether a sensor's value is beyond a limit, or is missing.
-fn of_limits(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
+fn of_limits(rule: &CheckedRule, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
     let is_difference = units::names_difference(key.channel.as_str());
     let is_current = scene.is_current(key, reading);
     if !scene.has_stopped(key, reading) && reading.usable_value().is_some() {
@@ -282,14 +282,14 @@ fn of_limits(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) ->
 }
 
 /// Whether a sensor has measured a value beyond the limit, even if that is doubted.
-fn shows_excursion(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> bool {
+fn shows_excursion(rule: &CheckedRule, key: &Key, reading: &Reading, scene: &Scene<'_>) -> bool {
     let is_difference = units::names_difference(key.channel.as_str());
     reading.quality != Quality::Bad
         && compare(rule, scene.observation(key, reading), is_difference).observation.is_beyond_limit()
 }
 
 /// Whether a value is beyond a limit in the rule's unit too. Its finder may not have known which unit the region chose.
-pub(super) fn is_still_beyond(rule: &Checked, about: &About, observation: &Observation) -> bool {
+pub(super) fn is_still_beyond(rule: &CheckedRule, about: &About, observation: &Observation) -> bool {
     let is_difference = about.sensor_key().is_some_and(|key| units::names_difference(key.channel.as_str()));
     about.sensor.is_none()
         || !observation.is_beyond_limit()
@@ -299,7 +299,7 @@ pub(super) fn is_still_beyond(rule: &Checked, about: &About, observation: &Obser
 }
 
 /// Compares a value with the limits. Without a value the cause is `CannotTell`.
-fn compare(rule: &Checked, observation: Observation, is_difference: bool) -> Finding {
+fn compare(rule: &CheckedRule, observation: Observation, is_difference: bool) -> Finding {
     let Condition::Beyond { above, until, .. } = rule.condition else {
         return Finding::new(Verdict::Between, observation);
     };
@@ -314,7 +314,7 @@ fn compare(rule: &Checked, observation: Observation, is_difference: bool) -> Fin
 }
 
 /// The limit that a value in the rule's unit is beyond, and on which side.
-fn crossed_limit(rule: &Checked, value: f64) -> Option<(Cause, f64)> {
+fn crossed_limit(rule: &CheckedRule, value: f64) -> Option<(Cause, f64)> {
     let Condition::Beyond { above, below, .. } = rule.condition else { return None };
     let too_high = above.filter(|limit| value > *limit).map(|limit| (Cause::Above, limit));
     too_high.or(below.filter(|limit| value < *limit).map(|limit| (Cause::Below, limit)))

@@ -73,7 +73,7 @@ pub struct Finding {
     /// Whether it rests on values that were queued for longer than their `ttl`. It resolves no alarm then.
     pub(crate) may_be_outdated: bool,
     /// Set if it rests on a bridge's cache.
-    pub(crate) cached: Option<Cached>,
+    pub(crate) cached: Option<CachedValues>,
     /// The members of a group under a rule with a limit. Those of a mean only if it violates the rule, or leaves out a probe
     /// that does.
     pub(crate) members: Option<Arc<Members>>,
@@ -172,7 +172,7 @@ pub(crate) struct LostSensors {
 
 /// The values from a bridge's cache on which a finding rests.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Cached {
+pub(crate) struct CachedValues {
     /// When they came.
     pub since: Wall,
 }

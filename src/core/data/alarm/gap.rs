@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::data::alarm::about::{DETAIL_CHARS_MAX, Observation};
 use crate::data::alarm::losses::LossState;
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::scene::Scene;
 use crate::data::state::entry::Key;
 use sensorctl_values::reading::{Quality, Reading};
@@ -34,13 +34,13 @@ pub(crate) fn is_soon(retry_s: u32) -> bool {
 }
 
 /// Whether a rule waits for the report after a failed one.
-pub(super) fn awaits_retries(rule: &Checked) -> bool {
+pub(super) fn awaits_retries(rule: &CheckedRule) -> bool {
     rule.delay().is_zero() || rule.delay() >= DELAY_WITH_GRACE_MIN
 }
 
 /// If a reading's value is missing because of a loss: the earliest time at which a rule fires for that. An expired `ttl`
 /// lets it fire as it would without the loss.
-pub(super) fn held_until(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Option<Wall> {
+pub(super) fn held_until(rule: &CheckedRule, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Option<Wall> {
     let loss = scene.loss_of(key, reading).filter(|_| reading.usable_value().is_some())?;
     let wait = if rule.delay().is_zero() { GRACE_MIN } else { rule.delay() };
     Some(loss.alarms_from().min(scene.expiry(key, reading) + wait))

@@ -12,7 +12,7 @@ pub(crate) struct Incident {
     pub region: RegionId,
     /// Empty for an acknowledgement, and for a pending alarm.
     pub receiver: String,
-    /// An unsent alarm that has ended is listed as firing, with `over`, so that older leaders send it too.
+    /// An unsent alarm that has ended is listed as firing, with `ended_at`, so that older leaders send it too.
     pub alarm: Alarm,
     /// The epoch of the region whose documents record the incident. `None` if it was unconfirmed, or may be superseded.
     pub epoch: Option<u64>,
@@ -39,11 +39,11 @@ pub(crate) struct Incident {
 impl Incident {
     /// An incident that no document records. It has only the fields of `alarm` that a merge needs.
     pub(crate) fn new(region: &RegionId, receiver: &str, alarm: &Alarm) -> Self {
-        let alarm = Alarm { deliveries: [].into(), last_wrong: None, over: None, missing: None, ..alarm.clone() };
+        let alarm = Alarm { deliveries: [].into(), last_wrong: None, ended_at: None, missing: None, ..alarm.clone() };
         Self {
             region: region.clone(),
             receiver: receiver.to_owned(),
-            alarm: Alarm { unsure: None, silenced: false, is_unverified: false, basis: None, ..alarm },
+            alarm: Alarm { lost_value: None, silenced: false, is_unverified: false, basis: None, ..alarm },
             epoch: None,
             may_be_overtaken: false,
             is_unanswered: false,
@@ -60,7 +60,7 @@ impl Incident {
         if !alarm.is_on() {
             let observation = alarm.violation().clone();
             incident.alarm =
-                Alarm { state: State::Ringing, observation, over: alarm.over, ended: None, ..incident.alarm };
+                Alarm { state: State::Ringing, observation, ended_at: alarm.ended_at, ended: None, ..incident.alarm };
         }
         incident
     }
@@ -77,14 +77,15 @@ impl Incident {
     /// The alarm as the incident's `writer` knows it, with the delivery to its receiver.
     pub(crate) fn to_alarm(&self, writer: &NodeId) -> Alarm {
         // Older versions list no revision for a firing alarm.
-        let mut alarm = Alarm { news: self.alarm.news.max(1), ..self.alarm.clone() };
-        if self.is_unanswered && alarm.over.is_some() {
-            alarm = Alarm { state: State::Over, ended: Some(Ending::Past), news: 1, ..alarm };
+        let mut alarm = Alarm { revision: self.alarm.revision.max(1), ..self.alarm.clone() };
+        if self.is_unanswered && alarm.ended_at.is_some() {
+            alarm = Alarm { state: State::Over, ended: Some(Ending::Past), revision: 1, ..alarm };
         }
-        let (news, at) = if self.is_unanswered { (0, None) } else { (alarm.news, alarm.news_at.or(alarm.rang)) };
+        let (revision, at) =
+            if self.is_unanswered { (0, None) } else { (alarm.revision, alarm.revision_at.or(alarm.rang)) };
         if !self.receiver.is_empty() {
             let by = (!self.is_unanswered).then(|| writer.clone());
-            alarm.deliveries.insert(self.receiver.clone(), Delivery { news, at, by, ..Delivery::default() });
+            alarm.deliveries.insert(self.receiver.clone(), Delivery { revision, at, by, ..Delivery::default() });
         }
         alarm
     }

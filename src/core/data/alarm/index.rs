@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::data::alarm::rule::{Checked, Selector};
+use crate::data::alarm::rule::{CheckedRule, Selector};
 use crate::data::state::entry::Key;
 use sensorctl_fusion::params::{RuleIndex, Rules};
 use sensorctl_values::id::RegionId;
@@ -20,14 +20,14 @@ pub(super) struct AlarmIndex {
 /// A list of rules, with its index.
 #[derive(Clone, Copy)]
 pub(super) struct IndexedRules<'a> {
-    pub all: &'a [Checked],
+    pub all: &'a [CheckedRule],
     index: &'a AlarmIndex,
 }
 
 /// Says which of some rules need a sensor's readings.
 #[derive(Debug)]
 pub struct Watchers {
-    rules: Vec<Checked>,
+    rules: Vec<CheckedRule>,
     index: AlarmIndex,
     /// The positions of the rules that may watch a derived value, in which any sensor can count.
     of_derived: Vec<usize>,
@@ -35,12 +35,12 @@ pub struct Watchers {
 
 impl Watchers {
     /// Indexes rules that apply beside these rules of fusion.
-    pub fn new(rules: Vec<Checked>, fusion: &Rules) -> Self {
+    pub fn new(rules: Vec<CheckedRule>, fusion: &Rules) -> Self {
         let of_derived = (0..rules.len()).filter(|at| rules[*at].may_watch_derived(fusion)).collect();
         Self { index: AlarmIndex::new(&rules), rules, of_derived }
     }
 
-    /// The positions of the rules for which [`Checked::watches_sensor`] holds, in order.
+    /// The positions of the rules for which [`CheckedRule::watches_sensor`] holds, in order.
     pub fn of(&self, region: &RegionId, key: &Key, fusion: &Rules) -> Vec<usize> {
         let mut found = self.indexed().of_sensor(region, key);
         found.extend(self.on_groups_of(region, key, fusion));
@@ -66,7 +66,7 @@ impl Watchers {
 }
 
 impl AlarmIndex {
-    pub(super) fn new(rules: &[Checked]) -> Self {
+    pub(super) fn new(rules: &[CheckedRule]) -> Self {
         let mut index = Self::default();
         let mut positions = BTreeMap::new();
         for (at, rule) in rules.iter().enumerate() {
@@ -87,7 +87,7 @@ impl AlarmIndex {
     }
 
     /// The rules from which this index was made, with it.
-    pub(super) fn with<'a>(&'a self, rules: &'a [Checked]) -> IndexedRules<'a> {
+    pub(super) fn with<'a>(&'a self, rules: &'a [CheckedRule]) -> IndexedRules<'a> {
         IndexedRules { all: rules, index: self }
     }
 }

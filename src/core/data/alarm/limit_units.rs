@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 
 use crate::data::alarm::about::Observation;
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use sensorctl_fusion::units::{self, Conversion};
 
 /// Maximum number of dimensions for which one rule keeps a unit.
 const UNITS_MAX: usize = 16;
 
-impl Checked {
+impl CheckedRule {
     /// The rule's limits `above` and `below`, converted to `unit` for display beside values in that unit.
     pub fn limits_in(&self, unit: Option<&str>, is_difference: bool) -> [Option<f64>; 2] {
         let mut own = self.rule().unit.iter().chain(&self.units);
@@ -23,7 +23,7 @@ impl Checked {
 
 /// Converts an observation to the unit of the rule's limits. The result has no value if the rule states a unit and the
 /// conversion is impossible.
-pub(super) fn convert(rule: &Checked, observation: Observation, is_difference: bool) -> Observation {
+pub(super) fn convert(rule: &CheckedRule, observation: Observation, is_difference: bool) -> Observation {
     let Some(from) = observation.unit.as_deref() else { return observation };
     let Some(to) = unit_for(rule, from) else { return observation };
     match Conversion::between(Some(from), to).map(|conversion| conversion.for_differences(is_difference)) {
@@ -41,7 +41,7 @@ pub(super) fn convert(rule: &Checked, observation: Observation, is_difference: b
 }
 
 /// The value that [`convert`] gives, without making an observation.
-pub(super) fn convert_value(rule: &Checked, observation: &Observation, is_difference: bool) -> Option<f64> {
+pub(super) fn convert_value(rule: &CheckedRule, observation: &Observation, is_difference: bool) -> Option<f64> {
     let value = observation.value?;
     let from = observation.unit.as_deref();
     let Some(to) = from.and_then(|from| unit_for(rule, from)) else { return Some(value) };
@@ -50,7 +50,7 @@ pub(super) fn convert_value(rule: &Checked, observation: &Observation, is_differ
 }
 
 /// The unit in which a rule compares values that are in the unit `from`. `None` if it has none for their dimension yet.
-pub(super) fn unit_for<'a>(rule: &'a Checked, from: &str) -> Option<&'a String> {
+pub(super) fn unit_for<'a>(rule: &'a CheckedRule, from: &str) -> Option<&'a String> {
     rule.rule().unit.as_ref().or_else(|| rule.units.iter().find(|to| is_convertible(from, to)))
 }
 
@@ -60,7 +60,7 @@ pub(super) struct NewUnits(BTreeMap<usize, BTreeMap<String, u64>>);
 
 impl NewUnits {
     /// Counts the unit of an observation that the rule with this index has compared.
-    pub(super) fn count(&mut self, index: usize, rule: &Checked, observation: &Observation) {
+    pub(super) fn count(&mut self, index: usize, rule: &CheckedRule, observation: &Observation) {
         let Some(unit) = &observation.unit else { return };
         if !rule.has_limit() || rule.rule().unit.is_some() || rule.units.contains(unit) {
             return;
@@ -74,8 +74,8 @@ impl NewUnits {
     }
 
     /// Assigns each rule the most common unit of each dimension that is new to it. Returns true if any was assigned.
-    pub(super) fn fix(self, rules: &mut [Checked]) -> bool {
-        let mut has_fixed = false;
+    pub(super) fn assign(self, rules: &mut [CheckedRule]) -> bool {
+        let mut has_assigned = false;
         for (index, mut counts) in self.0 {
             let rule = &mut rules[index];
             while rule.units.len() < UNITS_MAX
@@ -83,10 +83,10 @@ impl NewUnits {
             {
                 counts.retain(|other, _| !is_convertible(other, &unit));
                 rule.units.push(unit);
-                has_fixed = true;
+                has_assigned = true;
             }
         }
-        has_fixed
+        has_assigned
     }
 }
 

@@ -50,8 +50,8 @@ impl Alarms {
         let mut ended = self.alarms.iter_mut().rev().filter(|ours| !ours.is_on() && ours.has_subject_of(&theirs));
         if let Some(ours) = ended.find(|ours| ours.is_unsent_end_of(&theirs)) {
             for (receiver, their) in theirs.deliveries {
-                let news = their.news.min(ours.news.saturating_sub(1));
-                let delivery = ours.deliveries.entry(receiver).or_insert(Delivery { news, ..their });
+                let revision = their.revision.min(ours.revision.saturating_sub(1));
+                let delivery = ours.deliveries.entry(receiver).or_insert(Delivery { revision, ..their });
                 delivery.at = delivery.at.or(their.at);
             }
             if ours.seen.is_some() {
@@ -97,7 +97,7 @@ impl Alarms {
         debug_assert!(!alarm.is_on() || !self.active().contains(&(alarm.rule.as_str(), &alarm.about)));
         self.last += 1;
         let index = before.unwrap_or(self.alarms.len());
-        self.alarms.insert(index, Alarm { number: Some(self.last), news_at: Some(now), ..alarm });
+        self.alarms.insert(index, Alarm { number: Some(self.last), revision_at: Some(now), ..alarm });
         &mut self.alarms[index]
     }
 }
@@ -112,16 +112,16 @@ impl Alarm {
         self.has_subject_of(ended)
             && self.rang.is_some()
             && self.has_cause_of(ended)
-            && ended.over.is_some_and(|over| self.since <= over)
-            && self.over.or(self.evidence).is_none_or(|until| ended.since <= until)
+            && ended.ended_at.is_some_and(|ended_at| self.since <= ended_at)
+            && self.ended_at.or(self.evidence).is_none_or(|until| ended.since <= until)
     }
 
     /// A receiver that has the start of a `later` alarm must not get the end of this one.
     fn skip_end_before(&mut self, later: &Self) {
-        if self.over.is_some_and(|over| over < later.since) {
+        if self.ended_at.is_some_and(|ended_at| ended_at < later.since) {
             for (receiver, delivery) in &mut self.deliveries {
                 if delivery.is_known() && later.deliveries.get(receiver).is_some_and(Delivery::is_known) {
-                    delivery.news = self.news;
+                    delivery.revision = self.revision;
                 }
             }
         }
@@ -160,11 +160,12 @@ impl Alarm {
     fn is_unsent_end_of(&self, theirs: &Self) -> bool {
         let closes_nothing = self.ended == Some(Ending::Past) && theirs.is_known();
         let is_same = self.rang == theirs.rang && !closes_nothing;
-        let ends_after_their_start = self.last_wrong.is_some() && self.over.is_some_and(|over| over >= theirs.since);
+        let ends_after_their_start =
+            self.last_wrong.is_some() && self.ended_at.is_some_and(|ended_at| ended_at >= theirs.since);
         let all_lack_end = theirs
             .deliveries
             .keys()
-            .all(|to| self.deliveries.get(to).map_or(is_same, |delivery| delivery.news < self.news));
+            .all(|to| self.deliveries.get(to).map_or(is_same, |delivery| delivery.revision < self.revision));
 
         (is_same || ends_after_their_start) && all_lack_end
     }
@@ -185,21 +186,23 @@ impl Alarm {
 
         let is_same = self.rang == theirs.rang;
         if is_same {
-            self.raise_revision(theirs.news);
+            self.raise_revision(theirs.revision);
         }
         for (receiver, their) in theirs.deliveries {
             let delivery = self.deliveries.entry(receiver).or_default();
             delivery.at = delivery.at.or(their.at);
             // This table sends its own start, since it may have sent an earlier end after the other side's start.
-            if is_same && delivery.news > 0 {
-                delivery.news = delivery.news.max(their.news);
+            if is_same && delivery.revision > 0 {
+                delivery.revision = delivery.revision.max(their.revision);
             }
         }
 
         // A receiver gets the number of this alarm by one more message, unless somebody has acknowledged it.
         if self.seen.is_some() && !follows_end {
-            for delivery in self.deliveries.values_mut().filter(|delivery| delivery.news == 0 && delivery.is_known()) {
-                delivery.news = self.news;
+            for delivery in
+                self.deliveries.values_mut().filter(|delivery| delivery.revision == 0 && delivery.is_known())
+            {
+                delivery.revision = self.revision;
             }
         }
     }
@@ -211,11 +214,11 @@ impl Alarm {
             self.is_unverified |= theirs
                 .deliveries
                 .keys()
-                .any(|to| self.deliveries.get(to).is_some_and(|delivery| delivery.news == self.news));
+                .any(|to| self.deliveries.get(to).is_some_and(|delivery| delivery.revision == self.revision));
             return;
         }
 
-        if is_later(self.episode, theirs.episode) && self.news > theirs.news {
+        if is_later(self.episode, theirs.episode) && self.revision > theirs.revision {
             // It has been sent again for the next episode.
             return;
         }
@@ -223,17 +226,17 @@ impl Alarm {
         let is_same_episode = self.episode.is_some() && self.episode == theirs.episode;
         if is_same_episode && theirs.ended.is_none() && !is_later(self.evidence, theirs.evidence) {
             // The sensor's gateway has ended this episode.
-            self.raise_revision(theirs.news - 1);
+            self.raise_revision(theirs.revision - 1);
             resolve(self, theirs.observation, theirs.evidence, now);
-            self.over = self.evidence.or(self.over);
+            self.ended_at = self.evidence.or(self.ended_at);
             for (receiver, their) in theirs.deliveries {
-                self.deliveries.insert(receiver, Delivery { news: self.news, ..their });
+                self.deliveries.insert(receiver, Delivery { revision: self.revision, ..their });
             }
             return;
         }
 
         // If the condition holds again, it is a new excursion for the receivers.
-        self.raise_revision(theirs.news);
+        self.raise_revision(theirs.revision);
         self.seen.take_if(|seen| theirs.evidence.is_none_or(|resolved| *seen < resolved));
         self.evidence = self.evidence.max(theirs.evidence);
         self.has_reported_gap = false;
@@ -242,11 +245,11 @@ impl Alarm {
 
     /// Skips the revisions that the other side has used: receivers drop a message whose revision they have.
     fn raise_revision(&mut self, used: u64) {
-        let next = self.news.max(used);
-        for delivery in self.deliveries.values_mut().filter(|delivery| delivery.news == self.news) {
-            delivery.news = next;
+        let next = self.revision.max(used);
+        for delivery in self.deliveries.values_mut().filter(|delivery| delivery.revision == self.revision) {
+            delivery.revision = next;
         }
-        self.news = next;
+        self.revision = next;
     }
 }
 
@@ -261,15 +264,17 @@ mod tests {
 
     /// An alarm that fired at `second`, with the revision that each receiver has.
     fn firing(second: u64, deliveries: &[(&str, u64)]) -> Alarm {
-        let delivery = |news| Delivery { news, at: (news > 0).then_some(at(second)), ..Delivery::default() };
-        let deliveries = deliveries.iter().map(|(to, news)| ((*to).to_owned(), delivery(*news))).collect();
+        let delivery =
+            |revision| Delivery { revision, at: (revision > 0).then_some(at(second)), ..Delivery::default() };
+        let deliveries = deliveries.iter().map(|(to, revision)| ((*to).to_owned(), delivery(*revision))).collect();
         let (since, rang) = (at(second), Some(at(second)));
-        Alarm { state: State::Ringing, number: Some(1), news: 1, since, rang, deliveries, ..Alarm::default() }
+        Alarm { state: State::Ringing, number: Some(1), revision: 1, since, rang, deliveries, ..Alarm::default() }
     }
 
     #[test]
     fn the_order_of_merges_does_not_matter_and_a_repeated_one_changes_nothing() {
-        let past = Alarm { state: State::Over, ended: Some(Ending::Past), over: Some(at(5)), ..firing(1, &[("a", 0)]) };
+        let past =
+            Alarm { state: State::Over, ended: Some(Ending::Past), ended_at: Some(at(5)), ..firing(1, &[("a", 0)]) };
         let acknowledged = Alarm { seen: Some(at(30)), ..firing(20, &[]) };
         let sides = [firing(20, &[("a", 1)]), firing(20, &[("b", 0)]), acknowledged, past];
         for start in [None, Some(Alarm { since: at(25), ..Alarm::default() }), Some(firing(22, &[]))] {
@@ -280,7 +285,7 @@ mod tests {
                     alarms.merge(sides[side].clone(), at(100));
                 }
                 let unsent =
-                    |it: &Alarm| Vec::from_iter(it.deliveries.iter().map(|(to, it)| (to.clone(), it.news == 0)));
+                    |it: &Alarm| Vec::from_iter(it.deliveries.iter().map(|(to, it)| (to.clone(), it.revision == 0)));
                 let result: Vec<_> = alarms.alarms.iter().map(|it| (it.state, it.seen, unsent(it))).collect();
                 let expected = [
                     (State::Over, None, vec![("a".to_owned(), true)]),
@@ -294,7 +299,7 @@ mod tests {
     #[test]
     fn an_end_at_one_receiver_is_not_sent_to_another_that_has_the_next_alarm() {
         let agreed = Alarm { episode: Some(1), seen: Some(at(2)), ..firing(1, &[("a", 1), ("b", 1)]) };
-        let end = Alarm { state: State::Over, news: 2, evidence: Some(at(10)), seen: None, ..agreed.clone() };
+        let end = Alarm { state: State::Over, revision: 2, evidence: Some(at(10)), seen: None, ..agreed.clone() };
         let end = Alarm { deliveries: firing(1, &[("b", 2)]).deliveries, ..end };
         let next = Alarm { episode: Some(2), evidence: Some(at(15)), ..firing(15, &[("a", 1)]) };
         for sides in [[&end, &next], [&next, &end]] {
@@ -302,14 +307,18 @@ mod tests {
             for side in sides {
                 alarms.merge(side.clone(), at(100));
             }
-            assert!(!alarms.alarms.iter().any(|it| !it.is_on() && it.deliveries["a"].news < it.news), "{alarms:?}");
+            assert!(
+                !alarms.alarms.iter().any(|it| !it.is_on() && it.deliveries["a"].revision < it.revision),
+                "{alarms:?}"
+            );
             assert!(alarms.alarms.iter().any(|it| it.is_on() && it.seen.is_none()), "{alarms:?}");
         }
     }
 
     #[test]
     fn a_receiver_that_has_the_start_gets_an_end_and_not_only_a_message_about_the_past() {
-        let past = Alarm { state: State::Over, ended: Some(Ending::Past), over: Some(at(5)), ..firing(1, &[("a", 0)]) };
+        let past =
+            Alarm { state: State::Over, ended: Some(Ending::Past), ended_at: Some(at(5)), ..firing(1, &[("a", 0)]) };
         let mut alarms = Alarms::default();
         alarms.merge(past, at(6));
         assert!(alarms.merge(firing(1, &[("a", 1)]), at(7)).is_some());
@@ -317,10 +326,10 @@ mod tests {
 
     #[test]
     fn a_start_that_the_other_side_has_sent_is_sent_again_after_an_earlier_end() {
-        let ended = Alarm { state: State::Over, over: Some(at(5)), news: 2, ..firing(1, &[("a", 1)]) };
+        let ended = Alarm { state: State::Over, ended_at: Some(at(5)), revision: 2, ..firing(1, &[("a", 1)]) };
         let mut alarms = Alarms { alarms: vec![ended, firing(10, &[("a", 0)])], ..Alarms::default() };
         alarms.merge(Alarm { seen: Some(at(15)), ..firing(10, &[("a", 1)]) }, at(20));
-        assert_eq!(alarms.alarms[1].deliveries["a"].news, 0);
+        assert_eq!(alarms.alarms[1].deliveries["a"].revision, 0);
     }
 
     #[test]
@@ -332,12 +341,12 @@ mod tests {
 
     #[test]
     fn only_an_end_after_the_start_of_an_alarm_closes_it() {
-        for (over, alarms_after) in [(at(2), 2), (at(4), 1)] {
-            let ended = Alarm { state: State::Over, over: Some(over), news: 2, ..firing(1, &[("a", 1)]) };
+        for (ended_at, alarms_after) in [(at(2), 2), (at(4), 1)] {
+            let ended = Alarm { state: State::Over, ended_at: Some(ended_at), revision: 2, ..firing(1, &[("a", 1)]) };
             let ended = Alarm { last_wrong: Some(Observation::default()), ..ended };
             let mut alarms = Alarms { alarms: vec![ended], last: 1, ..Alarms::default() };
             alarms.merge(firing(3, &[("a", 1)]), at(5));
-            assert_eq!(alarms.alarms.len(), alarms_after, "{over:?}");
+            assert_eq!(alarms.alarms.len(), alarms_after, "{ended_at:?}");
         }
     }
 }

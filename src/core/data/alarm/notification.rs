@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::data::alarm::backlog;
 use crate::data::alarm::config::AlarmConfig;
 use crate::data::alarm::receipt::Receipt;
-use crate::data::alarm::rule::{Checked, Rule};
+use crate::data::alarm::rule::{CheckedRule, Rule};
 use crate::data::alarm::state::{Alarm, Alarms, Ending};
 use sensorctl_values::id::{NodeId, RegionId};
 use sensorctl_values::time::Wall;
@@ -87,12 +87,12 @@ pub struct Notification {
 impl Notification {
     /// Creates the receipt for this outcome.
     pub(crate) fn receipt(&self, at: Wall, outcome: Result<(), String>) -> Receipt {
-        let Alarm { number, news, .. } = self.alarm;
+        let Alarm { number, revision, .. } = self.alarm;
         let region = self.region.clone();
         let to = self.to.clone();
         let failed = outcome.err().map(|why| why.chars().take(FAILED_CHARS_MAX).collect());
         let since = (self.alarm.ended == Some(Ending::Past)).then_some(self.alarm.since);
-        Receipt { region, number: number.unwrap_or_default(), news, to, at, failed, fired: self.alarm.rang, since }
+        Receipt { region, number: number.unwrap_or_default(), revision, to, at, failed, fired: self.alarm.rang, since }
     }
 }
 
@@ -102,14 +102,14 @@ impl Receipt {
         let is_same = Some(self.number) == notification.alarm.number
             && self.region == notification.region
             && self.to == notification.to;
-        is_same && self.is_of(&notification.alarm) && self.news >= notification.alarm.news
+        is_same && self.is_of(&notification.alarm) && self.revision >= notification.alarm.revision
     }
 }
 
 impl Alarms {
     /// The effective rules, sorted by name: the agreed ones and those of files. If two files use one name, the one changed
     /// last wins.
-    pub fn rules(&self) -> Vec<Checked> {
+    pub fn rules(&self) -> Vec<CheckedRule> {
         let of_files = self.rules_of_files().filter_map(|rule| Some((&rule.name, rule.clone().check().ok()?)));
         let agreed = self.agreed.iter().map(|rule| (&rule.rule().name, rule.clone()));
         let by_name: VecMap<_, _> = of_files.chain(agreed).collect();
@@ -124,7 +124,7 @@ impl Alarms {
 
     /// The effective rules by name.
     pub(crate) fn rules_by_name(&self) -> BTreeMap<&str, &Rule> {
-        let all = self.rules_of_files().chain(self.agreed.iter().map(Checked::rule));
+        let all = self.rules_of_files().chain(self.agreed.iter().map(CheckedRule::rule));
         all.map(|rule| (rule.name.as_str(), rule)).collect()
     }
 
@@ -182,7 +182,7 @@ impl Alarms {
     pub(crate) fn has_updates_for(&self, document: &Self) -> bool {
         let [ours, theirs] = [self, document].map(|alarms| {
             let fired = alarms.alarms.iter().filter(|alarm| alarm.number.is_some());
-            fired.map(|alarm| (alarm.number, alarm.news, &alarm.deliveries, alarm.seen, alarm.silenced))
+            fired.map(|alarm| (alarm.number, alarm.revision, &alarm.deliveries, alarm.seen, alarm.silenced))
         });
         ours.ne(theirs)
     }
@@ -246,10 +246,10 @@ mod tests {
             observation: Observation::default(),
             number: Some(1),
             rang: Some(at(0)),
-            over: None,
+            ended_at: None,
             seen: None,
-            news: 1,
-            news_at: Some(at(0)),
+            revision: 1,
+            revision_at: Some(at(0)),
             ..Alarm::default()
         };
         let configs = configs.map(|(name, config)| (node(name), config)).into();

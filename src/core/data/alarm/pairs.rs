@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 
 use crate::data::alarm::evaluation::watching_rules;
 use crate::data::alarm::index::AlarmIndex;
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::scene::Scene;
 
 /// A change of rules may not raise the pairs of a region above this.
@@ -18,9 +18,9 @@ const NAMED_MAX: usize = 3;
 ///
 /// Rules may have passed the limit `before`, as when sensors came later. Then any change is allowed that adds no pairs.
 pub fn widest_beyond_limit<'a>(
-    (before, former_scene): (&[Checked], &Scene<'_>),
-    (after, scene): (&'a [Checked], &Scene<'_>),
-) -> Option<Vec<&'a Checked>> {
+    (before, former_scene): (&[CheckedRule], &Scene<'_>),
+    (after, scene): (&'a [CheckedRule], &Scene<'_>),
+) -> Option<Vec<&'a CheckedRule>> {
     let total = |counts: &[u64]| counts.iter().sum::<u64>();
     if total(&count(after, scene, PAIRS_MAX)) <= PAIRS_MAX {
         return None;
@@ -38,7 +38,7 @@ pub fn widest_beyond_limit<'a>(
 }
 
 /// The pairs of each rule. Counting stops once patterns have matched more than `enough` times.
-fn count(rules: &[Checked], scene: &Scene<'_>, enough: u64) -> Vec<u64> {
+fn count(rules: &[CheckedRule], scene: &Scene<'_>, enough: u64) -> Vec<u64> {
     let index = AlarmIndex::new(rules);
     let indexed = index.with(rules);
     let mut counts = vec![0; rules.len()];
@@ -60,7 +60,8 @@ fn count(rules: &[Checked], scene: &Scene<'_>, enough: u64) -> Vec<u64> {
         }
     }
 
-    let groups = if rules.iter().any(Checked::watches_groups) { scene.groups(rules).subjects() } else { Vec::new() };
+    let groups =
+        if rules.iter().any(CheckedRule::watches_groups) { scene.groups(rules).subjects() } else { Vec::new() };
     for (key, _) in groups.iter().filter(|(_, region)| region.is_some()) {
         if matches > enough {
             break;
@@ -112,17 +113,17 @@ mod tests {
         assert!(refused(&[], &on_rooms(1001)).is_some());
     }
 
-    fn rule(name: &str, sensor: Option<&str>, group: Option<&str>) -> Checked {
+    fn rule(name: &str, sensor: Option<&str>, group: Option<&str>) -> CheckedRule {
         let (sensor, group) = (sensor.map(str::to_owned), group.map(str::to_owned));
         Rule { name: name.into(), sensor, group, above: Some(30.0), ..Rule::default() }.check().unwrap()
     }
 
-    fn on_sensors(pattern: &str, count: usize) -> Vec<Checked> {
+    fn on_sensors(pattern: &str, count: usize) -> Vec<CheckedRule> {
         (0..count).map(|n| rule(&n.to_string(), Some(pattern), None)).collect()
     }
 
     /// The names in the refusal, at a site where each sensor has a room of its own.
-    fn refused(before: &[Checked], after: &[Checked]) -> Option<Vec<String>> {
+    fn refused(before: &[CheckedRule], after: &[CheckedRule]) -> Option<Vec<String>> {
         let key = |n| Key::new(NodeId::new("gw-1").unwrap(), Channel::new(&format!("kühlraum-{n}/temp")).unwrap());
         let readings = Vec::from_iter((0..SENSORS).map(|n| (key(n), Reading::new(4.0, Wall::default()))));
         let rooms = GroupRule { name: "{room}".into(), channels: vec!["{room}/temp".into()], ..GroupRule::default() };

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::data::alarm::finding::ProblemId;
 use crate::data::alarm::gap;
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::state::{Alarm, State};
 use sensorctl_values::time::Wall;
 
@@ -19,7 +19,7 @@ impl Alarm {
     /// Takes the present problems, each with its grace. If one is new, it has been there `since` that time.
     pub(super) fn note_problems(
         &mut self,
-        rule: &Checked,
+        rule: &CheckedRule,
         problems: BTreeMap<ProblemId, Duration>,
         since: Wall,
         now: Wall,
@@ -107,9 +107,9 @@ mod tests {
         };
         let problems = sources.iter().map(|name| (id(name), Duration::ZERO)).collect();
 
-        let before = alarm.news;
+        let before = alarm.revision;
         alarm.note_problems(&rule.check().unwrap(), problems, Wall::default(), Wall::default());
-        alarm.news > before
+        alarm.revision > before
     }
 
     #[test]

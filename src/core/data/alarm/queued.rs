@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::data::alarm::finding::{Cached, Finding, Verdict};
+use crate::data::alarm::finding::{CachedValues, Finding, Verdict};
 use crate::data::alarm::scene::Scene;
 use crate::data::state::entry::Key;
 use sensorctl_values::reading::fault::Fault;
@@ -74,5 +74,5 @@ pub(super) fn qualify<'a>(
     cached_since.sort_by(|a, b| b.cmp(a));
     finding.may_be_outdated = outdated >= decisive;
     let since = decisive.checked_sub(outdated + 1).and_then(|index| cached_since.get(index));
-    finding.cached = since.map(|since| Cached { since: *since });
+    finding.cached = since.map(|since| CachedValues { since: *since });
 }

@@ -39,7 +39,8 @@ pub struct Receipt {
     /// The number of its alarm.
     pub number: u64,
     /// The revision of the notification: its sequence number within the alarm.
-    pub news: u64,
+    #[serde(rename = "news")]
+    pub revision: u64,
     /// The receiver.
     pub to: String,
     /// When it was sent or given up.
@@ -67,7 +68,7 @@ impl Receipt {
         }
 
         let delivery =
-            Delivery { news: self.news, at: Some(self.at), failed: self.failed.clone(), ..Delivery::default() };
+            Delivery { revision: self.revision, at: Some(self.at), failed: self.failed.clone(), ..Delivery::default() };
         match alarm.deliveries.get_mut(&self.to) {
             Some(due) => *due = Delivery { by: due.by.take(), ..delivery },
             None => {
@@ -81,7 +82,7 @@ impl Receipt {
     /// Whether its alarm has yet to record it.
     pub(crate) fn is_new_to(&self, alarm: &Alarm) -> bool {
         match alarm.deliveries.get(&self.to) {
-            Some(delivery) => delivery.news < self.news,
+            Some(delivery) => delivery.revision < self.revision,
             // An acknowledgement has withdrawn an escalation that was under way. Its receiver is owed the end.
             None => alarm.seen.is_some(),
         }

@@ -28,7 +28,7 @@ const ALARM_ERROR_CHARS_MAX: usize = 100;
 impl Alarms {
     /// Assigns each due notification to the first gateway in `alive` that has the receiver.
     pub fn address(&mut self, alive: &[NodeId]) {
-        let newest = self.alarms.iter().filter_map(|alarm| alarm.news_at).max();
+        let newest = self.alarms.iter().filter_map(|alarm| alarm.revision_at).max();
         self.route(alive, &BTreeMap::new(), newest.unwrap_or_default());
     }
 
@@ -114,7 +114,7 @@ impl Alarms {
             let mut others = alarm.deliveries.iter().filter(|(to, _)| !failed.contains(to));
             // A merge may have brought the receipt of an earlier alarm, whose end the receiver has got since.
             !failed.is_empty()
-                && !others.any(|(_, delivery)| delivery.news > 0 || delivery.at.is_some_and(|at| at >= alarm.since))
+                && !others.any(|(_, delivery)| delivery.revision > 0 || delivery.at.is_some_and(|at| at >= alarm.since))
         })
     }
 
@@ -154,7 +154,7 @@ fn update_escalation(alarm: &mut Alarm, rule: &Rule, now: Wall) -> bool {
     }
     if !alarm.is_firing() {
         // An alarm that has ended escalates only if a failing receiver has never heard of it.
-        return undelivered(alarm, now).any(|(_, delivery)| delivery.news == 0);
+        return undelivered(alarm, now).any(|(_, delivery)| delivery.revision == 0);
     }
 
     let from_now = rule.escalate_after_ms.map(|after| now + Duration::from_millis(after));
@@ -217,7 +217,7 @@ impl<'a> Senders<'a> {
         let is_firing = alarm.is_firing();
         let held: Vec<String> = alarm.held.iter().filter(|to| alarm.is_held_from(to)).cloned().collect();
 
-        for (name, delivery) in alarm.deliveries.iter_mut().filter(|(_, delivery)| delivery.news < alarm.news) {
+        for (name, delivery) in alarm.deliveries.iter_mut().filter(|(_, delivery)| delivery.revision < alarm.revision) {
             let is_off_hours = self.is_off_hours(name);
             let awaits_hours = is_off_hours && (is_firing || !delivery.is_known());
             let is_silenced = is_firing && alarm.silenced;
@@ -228,9 +228,9 @@ impl<'a> Senders<'a> {
 
             if is_off_hours {
                 // The receiver gets the end of an alarm that it knows, without the repeats that it missed.
-                delivery.news = alarm.news - 1;
+                delivery.revision = alarm.revision - 1;
             }
-            debug_assert!(delivery.news < alarm.news, "only a receipt completes a notification");
+            debug_assert!(delivery.revision < alarm.revision, "only a receipt completes a notification");
             delivery.due = Some(delivery.due.map_or(now, |due| due.min(now)));
 
             // The sender stays the same while it works.

@@ -130,7 +130,7 @@ pub struct RuleError {
 
 /// A rule that can be applied. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Checked {
+pub struct CheckedRule {
     rule: Arc<Rule>,
     pub(super) selector: Arc<Selector>,
     pub(super) condition: Condition,
@@ -142,7 +142,7 @@ pub struct Checked {
     pub(crate) units: Vec<String>,
 }
 
-impl PartialEq for Checked {
+impl PartialEq for CheckedRule {
     fn eq(&self, other: &Self) -> bool {
         (Arc::ptr_eq(&self.rule, &other.rule) || self.rule == other.rule) && self.units == other.units
     }
@@ -151,10 +151,10 @@ impl PartialEq for Checked {
 /// What a rule watches.
 #[derive(Clone, Debug)]
 pub(super) enum Selector {
-    Groups(Names),
+    Groups(NamePattern),
     Sensors(Pattern),
-    Gateways(Names),
-    Regions(Names),
+    Gateways(NamePattern),
+    Regions(NamePattern),
 }
 
 /// A rule's condition.
@@ -174,17 +174,17 @@ pub(super) enum Condition {
 
 /// A name glob, in which `*` also matches `/`.
 #[derive(Clone, Debug)]
-pub(super) struct Names {
+pub(super) struct NamePattern {
     glob: Glob,
     /// The literal name, if the glob matches only one.
-    pub one: Option<String>,
+    pub literal: Option<String>,
 }
 
-impl Names {
+impl NamePattern {
     fn parse(key: &'static str, text: &str) -> Result<Self, RuleError> {
         let text = if text == "*" { "**" } else { text };
         let glob = Glob::new(text).map_err(|error| refuse(key, format!("is not a valid pattern: {}", error.msg)))?;
-        Ok(Self { glob, one: (!text.contains(['*', '?', '['])).then(|| text.to_owned()) })
+        Ok(Self { glob, literal: (!text.contains(['*', '?', '['])).then(|| text.to_owned()) })
     }
 
     pub(super) fn as_str(&self) -> &str {
@@ -192,12 +192,12 @@ impl Names {
     }
 
     pub(super) fn matches(&self, name: &str) -> bool {
-        self.one.as_deref().map_or_else(|| self.glob.matches(name), |one| one == name)
+        self.literal.as_deref().map_or_else(|| self.glob.matches(name), |one| one == name)
     }
 }
 
 /// The position of the rule with this name among `rules`, which are sorted by name.
-pub(crate) fn position_of(rules: &[Checked], name: &str) -> Option<usize> {
+pub(crate) fn position_of(rules: &[CheckedRule], name: &str) -> Option<usize> {
     rules.binary_search_by(|rule| rule.rule().name.as_str().cmp(name)).ok()
 }
 
@@ -207,7 +207,7 @@ fn refuse(key: &'static str, why: impl Into<String>) -> RuleError {
 
 impl Rule {
     /// Checks the rule and reads its patterns.
-    pub fn check(self) -> Result<Checked, RuleError> {
+    pub fn check(self) -> Result<CheckedRule, RuleError> {
         self.check_texts()?;
         let selector = self.selector()?;
         let condition = self.condition()?;
@@ -242,7 +242,7 @@ impl Rule {
         }
         self.check_escalation()?;
 
-        Ok(Checked {
+        Ok(CheckedRule {
             rule: self.into(),
             selector: selector.into(),
             condition,
@@ -297,12 +297,12 @@ impl Rule {
 
     fn selector(&self) -> Result<Selector, RuleError> {
         match (&self.group, &self.sensor, &self.gateway, &self.region) {
-            (Some(group), None, None, None) => Ok(Selector::Groups(Names::parse("group", group)?)),
+            (Some(group), None, None, None) => Ok(Selector::Groups(NamePattern::parse("group", group)?)),
             (None, Some(sensor), None, None) => Pattern::parse(sensor)
                 .map(Selector::Sensors)
                 .map_err(|error| refuse("sensor", format!("is refused: {error}"))),
-            (None, None, Some(gateway), None) => Ok(Selector::Gateways(Names::parse("gateway", gateway)?)),
-            (None, None, None, Some(region)) => Ok(Selector::Regions(Names::parse("region", region)?)),
+            (None, None, Some(gateway), None) => Ok(Selector::Gateways(NamePattern::parse("gateway", gateway)?)),
+            (None, None, None, Some(region)) => Ok(Selector::Regions(NamePattern::parse("region", region)?)),
             (None, None, None, None) => {
                 Err(refuse("group", "is missing; an alarm needs a group, a sensor, a gateway or a region"))
             }
@@ -354,7 +354,7 @@ impl Rule {
     }
 }
 
-impl Checked {
+impl CheckedRule {
     /// The source rule.
     pub fn rule(&self) -> &Rule {
         &self.rule
@@ -366,13 +366,13 @@ impl Checked {
     }
 
     /// The rule's subject if it names exactly one, which may not exist.
-    pub fn one(&self) -> Option<About> {
+    pub fn single_subject(&self) -> Option<About> {
         let Rule { sensor, quantity, .. } = &*self.rule;
         match &*self.selector {
             Selector::Groups(names) => {
-                Some(About { group: Some(names.one.clone()?), quantity: quantity.clone(), ..About::default() })
+                Some(About { group: Some(names.literal.clone()?), quantity: quantity.clone(), ..About::default() })
             }
-            Selector::Gateways(names) => Some(About { gateway: Some(names.one.clone()?), ..About::default() }),
+            Selector::Gateways(names) => Some(About { gateway: Some(names.literal.clone()?), ..About::default() }),
             // The evaluation of regions reports missing ones itself.
             Selector::Regions(_) => None,
             Selector::Sensors(_) => {
@@ -436,7 +436,7 @@ impl Checked {
     pub(super) fn may_watch_derived(&self, fusion: &Rules) -> bool {
         let Selector::Groups(names) = &*self.selector else { return false };
         fusion.params().derived.iter().any(|rule| names.matches(&rule.name))
-            || names.one.as_deref().map_or(fusion.has_derived_placeholders(), |name| fusion.is_derived(name))
+            || names.literal.as_deref().map_or(fusion.has_derived_placeholders(), |name| fusion.is_derived(name))
     }
 
     /// Whether it needs estimates of groups.
@@ -448,7 +448,7 @@ impl Checked {
     /// an exact match.
     pub fn watches_group(&self, name: &str, has_rule: bool, quantity: &str) -> bool {
         let Selector::Groups(names) = &*self.selector else { return false };
-        let is_named = if has_rule { names.matches(name) } else { names.one.as_deref() == Some(name) };
+        let is_named = if has_rule { names.matches(name) } else { names.literal.as_deref() == Some(name) };
         is_named && self.rule.quantity.as_deref().is_none_or(|wanted| is_meant(wanted, quantity))
     }
 
@@ -462,7 +462,7 @@ impl Checked {
 mod tests {
     use super::*;
 
-    fn rule(toml_like: Rule) -> Result<Checked, String> {
+    fn rule(toml_like: Rule) -> Result<CheckedRule, String> {
         Rule { name: "n".into(), ..toml_like }.check().map_err(|error| error.to_string())
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::data::alarm::about::Observation;
 use crate::data::alarm::losses::{Loss, Losses, NO_LOSSES};
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use crate::data::state::entry::Key;
 use sensorctl_fusion::groups::Groups;
 use sensorctl_fusion::params::Rules;
@@ -62,7 +62,7 @@ impl<'a> Scene<'a> {
     }
 
     /// The groups of its readings, as far as these rules may need them.
-    pub(super) fn groups(&self, rules: &[Checked]) -> Groups {
+    pub(super) fn groups(&self, rules: &[CheckedRule]) -> Groups {
         // Every sensor is also in the automatic group of its channel. Hardly any alarm watches those.
         let needs_automatic = rules.iter().any(|rule| rule.watches_any_sensor(self.region, self.rules));
         let fusion = self.rules.clone();
@@ -97,7 +97,7 @@ impl<'a> Scene<'a> {
 
     /// Whether this region raises alarms about regions. To avoid duplicates, only the first region that is not lost
     /// does.
-    pub(super) fn begins_for_regions(&self) -> bool {
+    pub(super) fn reports_other_regions(&self) -> bool {
         let first = self.regions.iter().find(|(_, is_lost)| !**is_lost);
         first.is_none_or(|(first, _)| first == self.region)
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::data::alarm::about::{About, Observation};
 use crate::data::alarm::finding::{Finding, Findings, Verdict, add_worst};
 use crate::data::alarm::limit_units::{self, NewUnits};
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use sensorctl_values::time::Wall;
 
 /// Maximum number of pending or firing alarms. Beyond it, each rule gets a few reserved alarms, and one overflow alarm
@@ -25,21 +25,21 @@ pub(crate) type Aliases = BTreeMap<About, Vec<About>>;
 
 /// The subjects that have an alarm, each with the names of its rules.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Alarmed(BTreeMap<About, BTreeSet<String>>);
+pub(crate) struct AlarmedSubjects(BTreeMap<About, BTreeSet<String>>);
 
 /// Which findings are kept, whatever their verdict.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Wanted {
+pub(crate) enum FindingFilter {
     All,
     /// Those about these alarms.
-    Alarms(Alarmed),
+    Alarms(AlarmedSubjects),
     /// Those about these alarms, and all about groups, whose verdicts may yet be corrected.
-    AlarmsAndGroups(Alarmed),
+    AlarmsAndGroups(AlarmedSubjects),
 }
 
 /// What remains of the findings that were not kept.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Discarded {
+pub struct DiscardedFindings {
     /// The indices of their rules.
     pub(crate) rules: BTreeSet<usize>,
     /// The violations among them, by the index of their rule.
@@ -58,17 +58,17 @@ pub(super) struct Overflow {
 
 /// The result of an evaluation.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Selected {
+pub(crate) struct SelectedFindings {
     pub found: Findings,
-    pub discarded: Discarded,
+    pub discarded: DiscardedFindings,
     pub aliases: Aliases,
 }
 
 /// Collects the findings of one evaluation.
 pub(super) struct Selection<'a> {
-    rules: &'a [Checked],
-    wanted: &'a Wanted,
-    pub selected: Selected,
+    rules: &'a [CheckedRule],
+    wanted: &'a FindingFilter,
+    pub selected: SelectedFindings,
     /// For each rule: how many of its reserved alarms have a violation.
     reserved: Vec<usize>,
     /// The first of the other violations, in the order in which the table admits them.
@@ -76,7 +76,7 @@ pub(super) struct Selection<'a> {
     new_units: NewUnits,
 }
 
-impl Alarmed {
+impl AlarmedSubjects {
     pub(crate) fn insert(&mut self, rule: &str, about: &About) {
         self.0.entry(about.clone()).or_default().insert(rule.to_owned());
     }
@@ -87,7 +87,7 @@ impl Alarmed {
     }
 }
 
-impl<'a> FromIterator<(&'a str, &'a About)> for Alarmed {
+impl<'a> FromIterator<(&'a str, &'a About)> for AlarmedSubjects {
     fn from_iter<T: IntoIterator<Item = (&'a str, &'a About)>>(alarms: T) -> Self {
         let mut alarmed = Self::default();
         for (rule, about) in alarms {
@@ -97,9 +97,9 @@ impl<'a> FromIterator<(&'a str, &'a About)> for Alarmed {
     }
 }
 
-impl Wanted {
+impl FindingFilter {
     /// Also wants the findings with these keys.
-    pub(super) fn with<'a>(mut self, rules: &[Checked], keys: impl Iterator<Item = &'a (usize, About)>) -> Self {
+    pub(super) fn with<'a>(mut self, rules: &[CheckedRule], keys: impl Iterator<Item = &'a (usize, About)>) -> Self {
         if let Self::Alarms(alarmed) | Self::AlarmsAndGroups(alarmed) = &mut self {
             for (index, about) in keys {
                 alarmed.insert(&rules[*index].rule().name, about);
@@ -126,7 +126,7 @@ impl Wanted {
         }
     }
 
-    fn has_group(&self, rule: &Checked, about: &About) -> bool {
+    fn has_group(&self, rule: &CheckedRule, about: &About) -> bool {
         match self {
             Self::All | Self::AlarmsAndGroups(_) => true,
             Self::Alarms(alarmed) => alarmed.rules_of(about).any(|name| name == rule.rule().name),
@@ -134,7 +134,7 @@ impl Wanted {
     }
 }
 
-impl Discarded {
+impl DiscardedFindings {
     /// Counts a violation of the rule with this index.
     pub(super) fn count(&mut self, index: usize, finding: &Finding) {
         let Finding { grace, held_until, .. } = *finding;
@@ -147,12 +147,12 @@ impl Discarded {
 
 impl<'a> Selection<'a> {
     /// Adds to what is `selected` already.
-    pub(super) fn new(rules: &'a [Checked], wanted: &'a Wanted, selected: Selected) -> Self {
+    pub(super) fn new(rules: &'a [CheckedRule], wanted: &'a FindingFilter, selected: SelectedFindings) -> Self {
         let reserved = vec![0; rules.len()];
         Self { rules, wanted, selected, reserved, candidates: Findings::new(), new_units: NewUnits::default() }
     }
 
-    pub(super) fn wanted(&self) -> &'a Wanted {
+    pub(super) fn wanted(&self) -> &'a FindingFilter {
         self.wanted
     }
 
@@ -164,8 +164,9 @@ impl<'a> Selection<'a> {
     /// Takes the only finding of a rule about a group.
     pub(super) fn offer_group(&mut self, index: usize, about: &About, finding: &Finding) {
         // Members get alarms of their own, and the hold of flapping alarms reads the other two fields.
-        let has_more_to_say = finding.members.is_some() || finding.has_only_switches || finding.worst_excess.is_some();
-        if finding.verdict != Verdict::Right || has_more_to_say || self.wanted.has_group(&self.rules[index], about) {
+        let has_needed_details =
+            finding.members.is_some() || finding.has_only_switches || finding.worst_excess.is_some();
+        if finding.verdict != Verdict::Right || has_needed_details || self.wanted.has_group(&self.rules[index], about) {
             self.keep(index, about, finding.clone());
         } else {
             self.discard(index, &finding.observation);
@@ -208,7 +209,7 @@ impl<'a> Selection<'a> {
     }
 
     /// The result, and the units in all findings that are new to their rules.
-    pub(super) fn finish(mut self) -> (Selected, NewUnits) {
+    pub(super) fn finish(mut self) -> (SelectedFindings, NewUnits) {
         for (subject, finding) in self.candidates {
             add_worst(&mut self.selected.found, subject, finding);
         }

@@ -5,9 +5,9 @@
 //! | here | in Prometheus and Alertmanager |
 //! |---|---|
 //! | `Waiting`, `Ringing`, `Over` | pending, firing, resolved |
-//! | `since`, `rang`, `over` | active at, fired at, resolved at |
+//! | `since`, `rang`, `ended_at` | active at, fired at, resolved at |
 //! | `about`, `observation` | the labels that identify an alert; its value and annotations |
-//! | `deliveries`, `news` | the notification log by receiver; the revision of a notification |
+//! | `deliveries`, `revision` | the notification log by receiver; the revision of a notification |
 //!
 //! Invariant: only evidence that is newer than an alarm resolves it. An alarm that ends for another reason has an [`Ending`],
 //! and is no all-clear.
@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::config::AlarmConfig;
 use crate::data::alarm::finding::{Finding, Verdict};
-use crate::data::alarm::rule::{Checked, Severity};
+use crate::data::alarm::rule::{CheckedRule, Severity};
 pub(crate) use crate::data::alarm::selection::ALARMS_MAX;
 use crate::data::state::entry::Value;
 use sensorctl_values::id::{ClusterId, NodeId};
@@ -66,7 +66,7 @@ pub struct Alarms {
     /// The cluster-wide alarm rules that apply in this region. Not serialized here, since documents store them in their
     /// rule set.
     #[serde(skip)]
-    pub agreed: Arc<[Checked]>,
+    pub agreed: Arc<[CheckedRule]>,
     /// The units of limits whose rules state none, by rule.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub units: BTreeMap<String, Vec<String>>,
@@ -123,8 +123,8 @@ pub struct Alarm {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rang: Option<Wall>,
     /// When it ended.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub over: Option<Wall>,
+    #[serde(default, rename = "over", skip_serializing_if = "Option::is_none")]
+    pub ended_at: Option<Wall>,
     /// When it was acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen: Option<Wall>,
@@ -132,11 +132,11 @@ pub struct Alarm {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen_by: Option<String>,
     /// Revision of its latest notification. Incremented when it fires, repeats and ends.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub news: u64,
+    #[serde(default, rename = "news", skip_serializing_if = "is_zero")]
+    pub revision: u64,
     /// When the latest notification became due.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub news_at: Option<Wall>,
+    #[serde(default, rename = "news_at", skip_serializing_if = "Option::is_none")]
+    pub revision_at: Option<Wall>,
     /// Delivery state per receiver, by `[[send]]` name.
     #[serde(default, rename = "told", skip_serializing_if = "BTreeMap::is_empty")]
     pub deliveries: BTreeMap<String, Delivery>,
@@ -144,8 +144,8 @@ pub struct Alarm {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub severity: Option<Severity>,
     /// Set while an alarm has lost its value: its cause, and the time when the value was lost.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unsure: Option<(Cause, Wall)>,
+    #[serde(default, rename = "unsure", skip_serializing_if = "Option::is_none")]
+    pub lost_value: Option<(Cause, Wall)>,
     /// Whether its receivers have been notified that it lost its value.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_reported_gap: bool,
@@ -190,8 +190,8 @@ pub struct Alarm {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interrupted: Option<Wall>,
     /// Whether its end waits, since its subject is flapping.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub hovers: bool,
+    #[serde(default, rename = "hovers", skip_serializing_if = "std::ops::Not::not")]
+    pub is_end_held: bool,
     /// The receivers for which its latest notification waits while its subject is flapping.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub held: BTreeSet<String>,
@@ -226,8 +226,8 @@ pub struct Delivery {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<NodeId>,
     /// The revision of the last completed notification.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub news: u64,
+    #[serde(rename = "news", skip_serializing_if = "is_zero")]
+    pub revision: u64,
     /// When it was sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at: Option<Wall>,
@@ -242,12 +242,12 @@ pub struct Delivery {
 impl Delivery {
     /// Whether the receiver knows that the alarm fires, if only by an unconfirmed message.
     pub(crate) fn is_known(&self) -> bool {
-        self.news > 0 || self.at.is_some()
+        self.revision > 0 || self.at.is_some()
     }
 
     /// Keeps only what the receiver has got. Nothing is sent until a sender is named again.
     pub(super) fn postpone(&mut self) {
-        *self = Self { news: self.news, at: self.at, ..Self::default() };
+        *self = Self { revision: self.revision, at: self.at, ..Self::default() };
     }
 }
 
@@ -269,7 +269,7 @@ pub enum State {
 }
 
 impl Alarm {
-    fn begin(rule: &Checked, about: About, finding: &Finding, now: Wall) -> Self {
+    fn begin(rule: &CheckedRule, about: About, finding: &Finding, now: Wall) -> Self {
         Self {
             rule: rule.rule().name.clone(),
             about,
@@ -314,7 +314,7 @@ impl Alarm {
 
     /// The receivers that lack its latest notification.
     pub(crate) fn unsent(&self) -> impl Iterator<Item = (&String, &Delivery)> {
-        self.deliveries.iter().filter(|(_, delivery)| delivery.news < self.news)
+        self.deliveries.iter().filter(|(_, delivery)| delivery.revision < self.revision)
     }
 
     /// What stands for its number while no document has one. It is the same on all gateways.
@@ -334,7 +334,7 @@ impl Alarm {
 
     /// Whether it has ended, and its all-clear waits because its subject is flapping.
     fn has_held_all_clear(&self) -> bool {
-        self.hovers && self.state == State::Over && self.ended.is_none()
+        self.is_end_held && self.state == State::Over && self.ended.is_none()
     }
 
     /// The last observation that violated its rule.
@@ -393,7 +393,7 @@ impl Alarm {
 
     /// Whether an alarm that is over stays in the list. `receivers` are those that some gateway has.
     fn is_retained(&self, receivers: &BTreeSet<&String>, now: Wall) -> bool {
-        let Some(ended) = self.news_at.or(self.over) else { return false };
+        let Some(ended) = self.revision_at.or(self.ended_at) else { return false };
         let owes_notification = self.unsent().any(|(to, _)| receivers.contains(to) || now < ended + RESOLVED_RETENTION);
         let shows_ending = self.ended.is_some() && now < ended + ENDING_LISTED_FOR;
         owes_notification || shows_ending
@@ -406,38 +406,38 @@ impl Alarm {
 
     /// Whether the notification that a receiver would get next is held back.
     pub(super) fn is_held_from(&self, to: &str) -> bool {
-        self.held.contains(to) && self.deliveries.get(to).is_some_and(|delivery| delivery.news + 1 == self.news)
+        self.held.contains(to) && self.deliveries.get(to).is_some_and(|delivery| delivery.revision + 1 == self.revision)
     }
 
     /// Whether all its receivers know its condition, whether or not they have its end.
     pub(crate) fn is_delivered(&self) -> bool {
-        let needed = self.news.saturating_sub(u64::from(self.last_wrong.is_some())).max(1);
-        !self.deliveries.is_empty() && self.deliveries.values().all(|delivery| delivery.news >= needed)
+        let needed = self.revision.saturating_sub(u64::from(self.last_wrong.is_some())).max(1);
+        !self.deliveries.is_empty() && self.deliveries.values().all(|delivery| delivery.revision >= needed)
     }
 
     /// Drops the repetitions that are due to receivers which have the alarm, since it is acknowledged.
     pub(crate) fn drop_repetitions(&mut self) {
         let is_on = self.is_on();
-        let last_firing = self.news.saturating_sub(u64::from(!is_on));
+        let last_firing = self.revision.saturating_sub(u64::from(!is_on));
 
         // The message about a further excursion, or about the loss of the value, is no repetition.
         let resumed = is_later(Some(self.since), self.rang).then_some(self.since);
-        let lost = if self.has_reported_gap { self.unsure.map(|(_, since)| since) } else { None };
+        let lost = if self.has_reported_gap { self.lost_value.map(|(_, since)| since) } else { None };
         let changed = resumed.max(lost);
 
-        for delivery in self.deliveries.values_mut().filter(|delivery| delivery.news < last_firing) {
+        for delivery in self.deliveries.values_mut().filter(|delivery| delivery.revision < last_firing) {
             // A receiver that another table has notified may have got the end of an earlier alarm since.
-            let has_alarm = if is_on { delivery.news > 0 } else { delivery.is_known() };
+            let has_alarm = if is_on { delivery.revision > 0 } else { delivery.is_known() };
             if has_alarm && !is_later(changed, delivery.at) {
                 *delivery =
-                    Delivery { by: delivery.by.take(), news: last_firing, at: delivery.at, ..Delivery::default() };
+                    Delivery { by: delivery.by.take(), revision: last_firing, at: delivery.at, ..Delivery::default() };
             }
         }
     }
 
     pub(crate) fn notify(&mut self, now: Wall) {
-        self.news += 1;
-        self.news_at = Some(now);
+        self.revision += 1;
+        self.revision_at = Some(now);
     }
 }
 

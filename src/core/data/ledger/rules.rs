@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::data::alarm::rule::{Checked, Rule};
+use crate::data::alarm::rule::{CheckedRule, Rule};
 use crate::data::alarm::silence::Silence;
 use crate::data::ledger::body::Body;
 use sensorctl_fusion::derived::DerivedRule;
@@ -234,7 +234,7 @@ impl RuleSet {
         &self,
         region: &RegionId,
         is_wanted: impl Fn(&str) -> bool,
-    ) -> Result<Arc<[Checked]>, RuleSetError> {
+    ) -> Result<Arc<[CheckedRule]>, RuleSetError> {
         let mut alarms = Vec::new();
         for table in self
             .tables

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use crate::data::fusion::document::Fused;
 use crate::data::ledger::body::Body;
 use crate::data::ledger::document::Document;
@@ -26,7 +26,7 @@ const KEY: &str = "hash";
 /// Sets, their fusion rules and their alarms. Each takes megabytes, and one process may run hundreds of gateways.
 static SETS: Shared<RuleSet> = Shared::new();
 static COMPILED: Shared<Rules> = Shared::new();
-static ALARMS: Shared<[Checked]> = Shared::new();
+static ALARMS: Shared<[CheckedRule]> = Shared::new();
 
 /// The text of a body. A change of silences leaves it as it is.
 #[derive(Serialize, Deserialize)]
@@ -41,7 +41,7 @@ struct Contents<T, P> {
 pub(crate) struct Compiled {
     /// Its fusion rules with those of the file.
     pub fusion: Arc<Rules>,
-    pub alarms: Arc<[Checked]>,
+    pub alarms: Arc<[CheckedRule]>,
     /// Held so that the cache has it when the members change.
     _in_all_regions: Arc<Rules>,
 }
@@ -53,7 +53,7 @@ impl Compiled {
         Self { fusion: fusion.clone(), alarms: Arc::default(), _in_all_regions: fusion }
     }
 
-    pub(crate) fn with_alarms(&self, alarms: Arc<[Checked]>) -> Self {
+    pub(crate) fn with_alarms(&self, alarms: Arc<[CheckedRule]>) -> Self {
         Self { alarms, ..self.clone() }
     }
 }
@@ -130,7 +130,7 @@ impl RuleSet {
     }
 
     /// The alarms of a region that this version can apply.
-    pub(crate) fn shared_alarms(&self, region: &RegionId) -> Result<Arc<[Checked]>, RuleSetError> {
+    pub(crate) fn shared_alarms(&self, region: &RegionId) -> Result<Arc<[CheckedRule]>, RuleSetError> {
         self.cached(&ALARMS, region, || self.checked_alarms(region, |_| true))
     }
 

@@ -26,7 +26,7 @@ fn regions(names: &[&str], rule: Rule) -> World {
 /// The notifications sent: the alarm, and the number of its message.
 fn notified(world: &World) -> Vec<(String, u64)> {
     let mut notified: Vec<_> =
-        world.notified.iter().map(|(_, notification)| (notification.id.clone(), notification.alarm.news)).collect();
+        world.notified.iter().map(|(_, notification)| (notification.id.clone(), notification.alarm.revision)).collect();
     notified.sort();
     notified
 }
@@ -44,7 +44,7 @@ fn a_region_delegates_notifications_without_confusing_alarm_numbers() {
     let is_over = |w: &World, node: &str| w.nodes[node].alarms().is_some_and(|alarms| alarms.alarms.is_empty());
     world.run_until(SECONDS(60), |w| is_over(w, "a") && is_over(w, "b"));
     let expected = [("a:1", 1), ("a:1", 2), ("b:1", 1), ("b:1", 2)];
-    assert_eq!(notified(&world), expected.map(|(id, news)| (id.to_owned(), news)));
+    assert_eq!(notified(&world), expected.map(|(id, revision)| (id.to_owned(), revision)));
     assert!(world.notified.iter().all(|(by, _)| by == "a"), "only a has a way to notify somebody");
     let asks = |w: &World| {
         w.nodes["b"].replica().of_channel(system::DELEGATIONS).any(|(_, e)| e.value.as_str().contains("duty"))

@@ -24,7 +24,7 @@ use sensorctl_api::text::first_few;
 use sensorctl_core::data::alarm::Watchers;
 use sensorctl_core::data::alarm::about::About;
 use sensorctl_core::data::alarm::finding::IgnoredProbe;
-use sensorctl_core::data::alarm::rule::Checked;
+use sensorctl_core::data::alarm::rule::CheckedRule;
 use sensorctl_core::data::state::entry::Key;
 use sensorctl_fusion::groups::Groups;
 use sensorctl_fusion::params::Rules;
@@ -53,7 +53,7 @@ const LISTED_MAX: usize = 10;
 pub(crate) const EXCURSIONS_MAX: usize = 100_000;
 
 /// A rule, and the regions in which it applies; all if there are none.
-pub(crate) type ScopedRule = (Checked, BTreeSet<RegionId>);
+pub(crate) type ScopedRule = (CheckedRule, BTreeSet<RegionId>);
 
 /// What all rules of a backtest share.
 pub(crate) struct Backtest {
@@ -161,7 +161,7 @@ struct Run<'a> {
     readings: Cursor,
     gaps: Gaps,
     /// Each rule by its index, with the units that its limits have in a region.
-    regional: BTreeMap<(usize, RegionId), Checked>,
+    regional: BTreeMap<(usize, RegionId), CheckedRule>,
     trials: Vec<Trial>,
     indices: BTreeMap<(usize, RegionId, Subject), usize>,
     /// By gateway and channel.
@@ -436,7 +436,7 @@ impl Run<'_> {
 
 /// The subjects of a rule that depend on a sensor which it watches, and which is in `groups`.
 fn subjects(
-    rule: &Checked,
+    rule: &CheckedRule,
     groups: &Groups,
     region: &RegionId,
     sensor: &Sensor,

@@ -12,7 +12,7 @@ use sensorctl_core::data::alarm::SEEN_WITHIN;
 use sensorctl_core::data::alarm::about::{About, Cause, Observation};
 use sensorctl_core::data::alarm::evaluation::evaluate_with_units;
 use sensorctl_core::data::alarm::finding::{Finding, Findings, IgnoredProbe, Verdict};
-use sensorctl_core::data::alarm::rule::{Checked, Rule, When};
+use sensorctl_core::data::alarm::rule::{CheckedRule, Rule, When};
 use sensorctl_core::data::alarm::scene::Scene;
 use sensorctl_core::data::alarm::state::{Alarm, Alarms, State, due};
 use sensorctl_core::data::state::entry::Key;
@@ -62,7 +62,7 @@ impl Course {
         if !alarm.is_on() {
             return;
         }
-        if alarm.unsure.is_some() || observation.cause == Some(Cause::CannotTell) {
+        if alarm.lost_value.is_some() || observation.cause == Some(Cause::CannotTell) {
             self.unmeasured_at = Some(at);
         } else if self.is_exceeded_by(observation) {
             match &mut self.beyond {
@@ -99,7 +99,7 @@ impl Course {
 }
 
 pub(super) struct Trial {
-    rule: Checked,
+    rule: CheckedRule,
     fusion: Rules,
     region: RegionId,
     subject: Subject,
@@ -125,7 +125,7 @@ pub(super) struct Trial {
 }
 
 impl Trial {
-    pub(super) fn new(rule: Checked, fusion: Rules, region: RegionId, subject: Subject, since: Wall) -> Self {
+    pub(super) fn new(rule: CheckedRule, fusion: Rules, region: RegionId, subject: Subject, since: Wall) -> Self {
         Self {
             // A subject without any readings has no trial, and is reported as unmatched.
             rule: rule.among_regions(|_| false),
@@ -383,7 +383,7 @@ impl Trial {
                 });
 
                 observation.cause.map(Cause::as_str).unwrap_or_default().clone_into(&mut excursion.cause);
-                excursion.until = alarm.over.map(rfc3339);
+                excursion.until = alarm.ended_at.map(rfc3339);
                 excursion.rang_ms = at.millis_after(from).unsigned_abs();
                 excursion.duration_ms = at.millis_after(start).unsigned_abs();
                 let is_silent = observation.cause == Some(Cause::Silent);
@@ -400,7 +400,7 @@ impl Trial {
 
 /// Evaluates one rule for these readings. A limit without a unit takes theirs.
 pub(super) fn evaluate_rule(
-    rule: &mut Checked,
+    rule: &mut CheckedRule,
     rules: &Rules,
     region: &RegionId,
     at: Wall,

@@ -26,7 +26,7 @@ use sensorctl_api::request::Call;
 use sensorctl_api::rules::SilenceRow;
 use sensorctl_api::{Time, endpoints, rfc3339};
 use sensorctl_core::data::alarm::about::Cause;
-use sensorctl_core::data::alarm::rule::Checked;
+use sensorctl_core::data::alarm::rule::CheckedRule;
 use sensorctl_core::data::alarm::silence::Silence;
 use sensorctl_core::data::alarm::state::{Alarm, HANDLE_BIT, State as Ring};
 use sensorctl_core::data::ledger::rules::ALARM;
@@ -282,7 +282,7 @@ fn leader_of(view: &View, region: &RegionId) -> Option<NodeId> {
 }
 
 /// When a pending alarm fires if its value stays beyond the limit. Other causes have a grace that only evaluation knows.
-fn due(alarm: &Alarm, rules: &[Checked]) -> Option<Time> {
+fn due(alarm: &Alarm, rules: &[CheckedRule]) -> Option<Time> {
     if alarm.state != Ring::Waiting || !matches!(alarm.observation.cause, Some(Cause::Above | Cause::Below)) {
         return None;
     }
@@ -311,7 +311,7 @@ fn row(alarm: &Alarm, region: &RegionId, is_alone: bool, unconfirmed: bool) -> A
         since: rfc3339(alarm.since),
         due: None,
         rang: alarm.rang.map(rfc3339),
-        over: alarm.over.map(rfc3339),
+        over: alarm.ended_at.map(rfc3339),
         seen: alarm.seen.map(rfc3339),
         changed_since_seen: alarm.state == Ring::Ringing && alarm.seen.is_some() && alarm.seen <= alarm.missing,
         deliveries: deliveries.collect(),

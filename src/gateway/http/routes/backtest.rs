@@ -113,7 +113,7 @@ fn by_scope(alarms: Vec<ScopedRule>, fusion: &Rules, known: &Regions) -> BTreeMa
         let patterns = match &rule.rule().sensor {
             Some(pattern) => vec![pattern.clone()],
             None => {
-                let group = rule.one().and_then(|about| about.group);
+                let group = rule.single_subject().and_then(|about| about.group);
                 members::patterns(fusion, &EstimateFilter { group, ..EstimateFilter::default() }, known)
             }
         };

@@ -11,7 +11,7 @@ use crate::http::state::Api;
 use sensorctl_core::data::alarm::evaluation::evaluate_violations;
 use sensorctl_core::data::alarm::losses::NO_LOSSES;
 use sensorctl_core::data::alarm::pairs::{PAIRS_MAX, widest_beyond_limit};
-use sensorctl_core::data::alarm::rule::{Checked, Rule};
+use sensorctl_core::data::alarm::rule::{CheckedRule, Rule};
 use sensorctl_core::data::alarm::scene::Scene;
 use sensorctl_core::data::ledger::rules::{ALARM, RuleSet};
 use sensorctl_core::data::state::entry::Key;
@@ -91,7 +91,7 @@ pub(super) async fn evaluate(api: &Api, set: &RuleSet) -> Result<(), Failure> {
     Ok(())
 }
 
-fn try_alarms(mut alarms: Vec<Checked>, set: &RuleSet, scene: &Scene<'_>) {
+fn try_alarms(mut alarms: Vec<CheckedRule>, set: &RuleSet, scene: &Scene<'_>) {
     let findings = evaluate_violations(&mut alarms, scene);
     for silence in &set.silences {
         for (index, about) in findings.keys() {
@@ -100,12 +100,12 @@ fn try_alarms(mut alarms: Vec<Checked>, set: &RuleSet, scene: &Scene<'_>) {
     }
 }
 
-fn in_region(alarms: &[ScopedRule], region: &RegionId) -> Vec<Checked> {
+fn in_region(alarms: &[ScopedRule], region: &RegionId) -> Vec<CheckedRule> {
     let applying = alarms.iter().filter(|(_, regions)| regions.is_empty() || regions.contains(region));
     applying.map(|(alarm, _)| alarm.clone()).collect()
 }
 
-fn too_many_pairs(region: &RegionId, widest: &[&Checked]) -> Failure {
+fn too_many_pairs(region: &RegionId, widest: &[&CheckedRule]) -> Failure {
     let names = Vec::from_iter(widest.iter().map(|rule| format!("{:?}", rule.rule().name)));
     let why = format!(
         "the alarms of region {} would watch more than {PAIRS_MAX} pairs of rule and sensor; the widest are {}",

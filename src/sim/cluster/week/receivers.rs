@@ -99,7 +99,7 @@ impl Cluster {
     /// Records a notification that is long overdue. It extends the backlog about its subject, or begins a new one.
     fn note_backlog(&mut self, alarm: &Alarm) {
         let now = self.queue.now();
-        if alarm.news_at.is_some_and(|due| due < truth(now.saturating_sub(SETTLED_AFTER))) {
+        if alarm.revision_at.is_some_and(|due| due < truth(now.saturating_sub(SETTLED_AFTER))) {
             let times = self.week.backlog.entry(alarm.about.clone()).or_insert(now..now);
             *times = if now < times.end + BACKLOG_PAUSE_MAX { times.start..now } else { now..now };
         }

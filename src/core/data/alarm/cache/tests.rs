@@ -8,7 +8,7 @@ use crate::data::alarm::evaluation::evaluate_with_units;
 use crate::data::alarm::finding::Verdict;
 use crate::data::alarm::losses::{Loss, Losses, NO_LOSSES, RESTART_MAX};
 use crate::data::alarm::rule::{Rule, When};
-use crate::data::alarm::selection::Alarmed;
+use crate::data::alarm::selection::AlarmedSubjects;
 use crate::data::alarm::state::Alarms;
 use sensorctl_fusion::derived::{DerivedRule, Operation};
 use sensorctl_fusion::params::{FusionParams, GroupRule, Rules};
@@ -98,7 +98,7 @@ struct Site {
     rng: Rng,
     now: Wall,
     fusion: Rules,
-    rules: Arc<[Checked]>,
+    rules: Arc<[CheckedRule]>,
     readings: BTreeMap<Key, Reading>,
     /// The readings since the last evaluation.
     changes: Vec<(Key, Reading)>,
@@ -184,7 +184,7 @@ impl Site {
 
     /// Evaluates a scene without a cache. `before` are the readings of the last evaluation. Also returns the rules, with
     /// the units that they have adopted.
-    fn evaluate_anew(&self, scene: &Scene<'_>, before: &[(Key, Reading)]) -> (Vec<Checked>, Evaluated) {
+    fn evaluate_anew(&self, scene: &Scene<'_>, before: &[(Key, Reading)]) -> (Vec<CheckedRule>, EvaluatedFindings) {
         let mut rules = self.rules.to_vec();
         let found = evaluate_with_units(&mut rules, scene);
 
@@ -195,7 +195,7 @@ impl Site {
         }
         let excursions =
             excursions(AlarmIndex::new(&rules).with(&rules), scene, Some(&mut groups), &self.changes, NO_FINDERS);
-        (rules, Evaluated { selected: Selected { found, ..Selected::default() }, excursions })
+        (rules, EvaluatedFindings { selected: SelectedFindings { found, ..SelectedFindings::default() }, excursions })
     }
 }
 
@@ -242,7 +242,7 @@ fn random_fusion(rng: &mut Rng) -> Rules {
 }
 
 /// About half of a list of rules: on groups and on sensors, with and without a delay.
-fn random_rules(rng: &mut Rng) -> Arc<[Checked]> {
+fn random_rules(rng: &mut Rng) -> Arc<[CheckedRule]> {
     let group = |name: &str| Rule { group: Some(name.into()), ..Rule::default() };
     let sensor = |name: &str| Rule { sensor: Some(name.into()), ..Rule::default() };
     let all = [
@@ -257,8 +257,8 @@ fn random_rules(rng: &mut Rng) -> Arc<[Checked]> {
     chosen.map(|(index, rule)| Rule { name: index.to_string(), ..rule }.check().unwrap()).collect()
 }
 
-fn advance(alarms: &mut Alarms, rules: &[Checked], evaluated: Evaluated, now: Wall) {
-    let Evaluated { selected: Selected { mut found, discarded, .. }, excursions } = evaluated;
+fn advance(alarms: &mut Alarms, rules: &[CheckedRule], evaluated: EvaluatedFindings, now: Wall) {
+    let EvaluatedFindings { selected: SelectedFindings { mut found, discarded, .. }, excursions } = evaluated;
     alarms.add_excursions(rules, &mut found, excursions);
     alarms.advance_selected(rules, found, discarded, now);
 }
@@ -322,7 +322,8 @@ fn alarms_are_the_same_as_without_a_cache_after_any_readings_rules_losses_and_ti
             // Most steps keep all findings about groups, since only those show whether the cache is right.
             let alarmed = alarms.active().into_iter().collect();
             let keeps_groups = step % 4 != 0;
-            let wanted = if keeps_groups { Wanted::AlarmsAndGroups(alarmed) } else { Wanted::Alarms(alarmed) };
+            let wanted =
+                if keeps_groups { FindingFilter::AlarmsAndGroups(alarmed) } else { FindingFilter::Alarms(alarmed) };
             let changes = Changes { readings: &site.changes, finders: NO_FINDERS };
             let evaluated = cache.evaluate(&mut site.rules, &scene, changes, &wanted);
 
@@ -341,7 +342,7 @@ fn alarms_are_the_same_as_without_a_cache_after_any_readings_rules_losses_and_ti
             assert_eq!(alarms, expected_alarms, "seed {seed}, step {step}");
 
             // An evaluation that watches no groups keeps no readings.
-            before = if rules.iter().any(Checked::watches_groups) { readings.clone() } else { Vec::new() };
+            before = if rules.iter().any(CheckedRule::watches_groups) { readings.clone() } else { Vec::new() };
             cache.keep(readings);
         }
         fired += alarms.last;
@@ -395,7 +396,7 @@ fn replayed_excursions(
     let scene = Scene { at, region, rules: fusion, readings, gateways, regions, losses: &NO_LOSSES };
 
     let changes = Changes { readings: changes, finders: NO_FINDERS };
-    let evaluated = cache.evaluate(&mut rules, &scene, changes, &Wanted::Alarms(Alarmed::default()));
+    let evaluated = cache.evaluate(&mut rules, &scene, changes, &FindingFilter::Alarms(AlarmedSubjects::default()));
     cache.keep(readings.to_vec());
     evaluated.excursions.into_values().filter_map(|finding| finding.observation.value).collect()
 }

@@ -11,9 +11,9 @@ use crate::data::alarm::about::{About, Cause, DETAIL_CHARS_MAX, Observation, is_
 use crate::data::alarm::contradiction::Contradiction;
 use crate::data::alarm::finding::{Combination, Finding, Findings, LostSensors, Members, Verdict, violation};
 use crate::data::alarm::index::IndexedRules;
-use crate::data::alarm::rule::{Checked, Condition};
+use crate::data::alarm::rule::{CheckedRule, Condition};
 use crate::data::alarm::scene::Scene;
-use crate::data::alarm::selection::{Selected, Selection, Wanted};
+use crate::data::alarm::selection::{FindingFilter, SelectedFindings, Selection};
 use crate::data::alarm::{gap, queued};
 use crate::data::state::entry::Key;
 use sensorctl_fusion::derived::Operation;
@@ -39,7 +39,7 @@ pub(in crate::data::alarm) struct GroupFindings {
 
 /// The findings about groups, the unitless ones included.
 pub(super) fn all_findings(rules: IndexedRules<'_>, scene: &Scene<'_>) -> Findings {
-    let mut selection = Selection::new(rules.all, &Wanted::All, Selected::default());
+    let mut selection = Selection::new(rules.all, &FindingFilter::All, SelectedFindings::default());
     select(&of_all(rules, scene), &mut selection);
     selection.selected.found
 }
@@ -47,7 +47,7 @@ pub(super) fn all_findings(rules: IndexedRules<'_>, scene: &Scene<'_>) -> Findin
 /// Evaluates each group of a scene.
 pub(super) fn of_all(rules: IndexedRules<'_>, scene: &Scene<'_>) -> SteadyCache<GroupFindings> {
     let mut of_groups = SteadyCache::default();
-    if rules.all.iter().any(Checked::watches_groups) {
+    if rules.all.iter().any(CheckedRule::watches_groups) {
         let mut groups = scene.groups(rules.all);
         set_stops(&mut groups, scene);
         update_groups(rules, scene, &groups, &mut of_groups);
@@ -212,7 +212,7 @@ fn evaluate_group<'a>(
 /// Adds the members to the finding about a limit. If the group has no reliable value, some of them may still show a violation.
 fn with_members<'a, 'b: 'a>(
     finding: Finding,
-    rule: &Checked,
+    rule: &CheckedRule,
     estimate: &Estimate,
     has_only_switches: bool,
     inputs: impl Fn() -> &'a [Input<'b>],
@@ -248,7 +248,7 @@ fn inputs<'a>(
 }
 
 /// Whether a rule is satisfied by every value that a steady estimate can take as its readings age.
-fn stays_right(rule: &Checked, estimate: &Estimate, steady: &Steady) -> bool {
+fn stays_right(rule: &CheckedRule, estimate: &Estimate, steady: &Steady) -> bool {
     let is_right = |value: f64| {
         let observation =
             Observation { value: Some(value), unit: estimate.subject.unit.clone(), ..Observation::default() };
@@ -266,7 +266,7 @@ impl GroupFindings {
 /// Sets how long a group with these `current` sensors may be without a value.
 fn qualify_missing(
     finding: &mut Finding,
-    rule: &Checked,
+    rule: &CheckedRule,
     estimate: &Estimate,
     current: &[&(Key, Reading)],
     retry_s: Option<u32>,
@@ -295,7 +295,7 @@ fn is_contradiction(estimate: &Estimate) -> bool {
 /// Delays a violation that a group may have only because some of its `stale` sensors are at a lost gateway, and names those.
 fn hold_for_losses(
     finding: &mut Finding,
-    rule: &Checked,
+    rule: &CheckedRule,
     estimate: &Estimate,
     current: &[&(Key, Reading)],
     stale: &[&(Key, Reading)],
@@ -326,7 +326,7 @@ fn hold_for_losses(
 }
 
 /// Those of a group's `stale` sensors that a loss has stopped. `None` if there are none.
-fn lost_among(stale: &[&(Key, Reading)], rule: &Checked, scene: &Scene<'_>) -> Option<LostSensors> {
+fn lost_among(stale: &[&(Key, Reading)], rule: &CheckedRule, scene: &Scene<'_>) -> Option<LostSensors> {
     let (lost, times): (Vec<&(Key, Reading)>, Vec<Wall>) =
         stale.iter().filter_map(|sensor| Some((*sensor, gap::held_until(rule, &sensor.0, &sensor.1, scene)?))).unzip();
     Some(LostSensors { text: gap::describe_all(&lost, scene)?, held_until: times.into_iter().max()? })
@@ -345,7 +345,7 @@ fn is_stale(part: &Contribution) -> bool {
 
 /// The latest expiry time among the `expired` readings that could contradict a good estimate.
 fn contradicted_until(
-    rule: &Checked,
+    rule: &CheckedRule,
     estimate: &Estimate,
     expired: &[&(Key, Reading)],
     scene: &Scene<'_>,
@@ -377,7 +377,7 @@ fn expiry((key, reading): &(Key, Reading), scene: &Scene<'_>) -> Wall {
 /// Evaluates the selected rules for a sensor's groups.
 pub(in crate::data::alarm) fn of_groups_with(
     rules: IndexedRules<'_>,
-    is_selected: fn(&Checked) -> bool,
+    is_selected: fn(&CheckedRule) -> bool,
     key: &Key,
     groups: &Groups,
     scene: &Scene<'_>,
@@ -416,7 +416,7 @@ pub(super) fn about_group(key: &GroupKey, region: &RegionId) -> About {
 }
 
 fn of_group<'a>(
-    rule: &Checked,
+    rule: &CheckedRule,
     estimate: &Estimate,
     parts: impl Fn() -> &'a [Contribution],
     left_out: impl Fn() -> &'a [LeftOut],
@@ -428,7 +428,7 @@ fn of_group<'a>(
     left_out::qualify(finding, rule, estimate, left_out())
 }
 
-fn of_estimate<'a>(rule: &Checked, estimate: &Estimate, parts: impl Fn() -> &'a [Contribution]) -> Finding {
+fn of_estimate<'a>(rule: &CheckedRule, estimate: &Estimate, parts: impl Fn() -> &'a [Contribution]) -> Finding {
     let is_sure = estimate.status == Status::Ok;
     let observation = Observation {
         value: if is_sure { estimate.value } else { None },
@@ -449,7 +449,7 @@ fn of_estimate<'a>(rule: &Checked, estimate: &Estimate, parts: impl Fn() -> &'a 
 }
 
 /// The finding for sensors that contradict each other. It has a value if it is the same whichever of them is right.
-fn of_differing(rule: &Checked, estimate: &Estimate, parts: &[Contribution], blank: &Observation) -> Finding {
+fn of_differing(rule: &CheckedRule, estimate: &Estimate, parts: &[Contribution], blank: &Observation) -> Finding {
     let of = |value| compare(rule, Observation { value, ..blank.clone() }, estimate.is_difference());
     let Some(interval) = estimate.interval else { return of(None) };
 

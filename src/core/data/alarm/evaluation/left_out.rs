@@ -12,7 +12,7 @@ use super::compare;
 use crate::data::alarm::about::{Cause, Detail, Observation};
 use crate::data::alarm::finding::{Finding, IgnoredProbe, Verdict, violation};
 use crate::data::alarm::gap;
-use crate::data::alarm::rule::{Checked, Condition};
+use crate::data::alarm::rule::{CheckedRule, Condition};
 use crate::data::state::entry::Key;
 use sensorctl_fusion::estimate::{Estimate, Status};
 use sensorctl_fusion::groups::LeftOut;
@@ -31,7 +31,7 @@ const NAME_CHARS_MAX: usize = 48;
 const REASON_CHARS_MAX: usize = 24;
 
 /// Adds what follows from the probes that an estimate leaves out, if the estimate itself does not violate the rule.
-pub(super) fn qualify(finding: Finding, rule: &Checked, estimate: &Estimate, left_out: &[LeftOut]) -> Finding {
+pub(super) fn qualify(finding: Finding, rule: &CheckedRule, estimate: &Estimate, left_out: &[LeftOut]) -> Finding {
     let current = left_out.iter().filter(|probe| probe.rejection() != Rejection::Stale);
     if rule.has_limit() {
         return name_ignored(finding, rule, estimate, current);
@@ -57,7 +57,7 @@ pub(super) fn contradicts(probe: &LeftOut) -> bool {
 /// Names the probes that are beyond the limit, the worst first.
 fn name_ignored<'a>(
     mut finding: Finding,
-    rule: &Checked,
+    rule: &CheckedRule,
     estimate: &Estimate,
     probes: impl Iterator<Item = &'a LeftOut>,
 ) -> Finding {

@@ -6,7 +6,7 @@ use super::{compare, of_sensor};
 use crate::data::alarm::about::{Cause, Observation};
 use crate::data::alarm::finding::{Combination, Finding, Member, Members, Verdict, violation};
 use crate::data::alarm::queued;
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::scene::Scene;
 use crate::data::state::entry::Key;
 use sensorctl_fusion::estimate::{Contribution, Estimate, Status};
@@ -40,7 +40,7 @@ struct Candidate<'a> {
 impl Members {
     /// `is_count` says that the value of the `group` is the number of members that are on.
     pub(super) fn of(
-        rule: &Checked,
+        rule: &CheckedRule,
         group: &Estimate,
         combination: Combination,
         is_count: bool,
@@ -90,7 +90,7 @@ impl Members {
     /// For a group without a reliable value: the violation that the members with a value show by themselves.
     pub(super) fn violation_of_the_rest(
         &self,
-        rule: &Checked,
+        rule: &CheckedRule,
         group: &Estimate,
         inputs: &[Input<'_>],
     ) -> Option<Finding> {
@@ -124,7 +124,7 @@ impl Candidate<'_> {
         (self.has_value(), self.part.rejection().is_none(), is_current, self.reading.time)
     }
 
-    fn own_finding(&self, rule: &Checked, scene: &Scene<'_>) -> Finding {
+    fn own_finding(&self, rule: &CheckedRule, scene: &Scene<'_>) -> Finding {
         // The estimate decides when a reading has expired, so that the group and its member change together.
         let is_stale = self.part.rejection() == Some(Rejection::Stale);
         let then = if is_stale { scene.clone() } else { scene.when_read(self.reading) };
@@ -152,13 +152,13 @@ fn of_switch(value: Option<f64>) -> Finding {
     Finding::new(Verdict::Right, Observation { value, cause, ..Observation::default() })
 }
 
-pub(super) fn of_value(rule: &Checked, input: &Estimate, value: Option<f64>) -> Finding {
+pub(super) fn of_value(rule: &CheckedRule, input: &Estimate, value: Option<f64>) -> Finding {
     let observation = Observation { value, unit: input.subject.unit.clone(), ..Observation::default() };
     compare(rule, observation, input.is_difference())
 }
 
 /// Compares a mean that is an input of an extreme, which also counts the probes that the mean leaves out.
-fn of_mean_input(rule: &Checked, probes: &[Candidate<'_>]) -> Finding {
+fn of_mean_input(rule: &CheckedRule, probes: &[Candidate<'_>]) -> Finding {
     let input = probes[0].input;
     let mean = of_value(rule, input, if input.status == Status::Ok { input.value } else { None });
     if mean.observation.is_beyond_limit() || input.status != Status::Ok {

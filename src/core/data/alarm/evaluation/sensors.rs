@@ -6,7 +6,7 @@ use crate::data::alarm::finding::Finding;
 use crate::data::alarm::index::IndexedRules;
 use crate::data::alarm::losses::NO_LOSSES;
 use crate::data::alarm::readers::{self, Sensor};
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::selection::Selection;
 use crate::data::alarm::{limit_units, queued};
@@ -41,7 +41,7 @@ pub(super) fn select_expired(rules: IndexedRules<'_>, scene: &Scene<'_>, selecti
 
 /// Evaluates the rules with these `indices` for one sensor.
 fn select_sensor(
-    rules: &[Checked],
+    rules: &[CheckedRule],
     indices: &[usize],
     about: &About,
     sensor: &Sensor<'_>,
@@ -59,7 +59,7 @@ fn select_sensor(
     let has_value = *has_live_reader && scene.is_current(key, reading);
     let observation = scene.observation(key, reading);
     let is_difference = units::names_difference(key.channel.as_str());
-    let is_within_limits = |rule: &Checked| {
+    let is_within_limits = |rule: &CheckedRule| {
         let value = limit_units::convert_value(rule, &observation, is_difference);
         has_value && rule.has_limit() && value.is_some_and(|value| crossed_limit(rule, value).is_none())
     };
@@ -76,7 +76,7 @@ fn select_sensor(
     }
 }
 
-fn finding_of(rule: &Checked, sensor: &Sensor<'_>, scene: &Scene<'_>) -> Finding {
+fn finding_of(rule: &CheckedRule, sensor: &Sensor<'_>, scene: &Scene<'_>) -> Finding {
     let Sensor { key, reading, aliases, has_live_reader } = sensor;
     let scene = &Scene { losses: if *has_live_reader { &NO_LOSSES } else { scene.losses }, ..scene.clone() };
     let mut finding = Finding { aliases: aliases.clone(), ..of_sensor(rule, key, reading, scene) };

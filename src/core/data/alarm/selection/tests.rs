@@ -21,7 +21,7 @@ const TOO_WARM: f64 = 90.0;
 /// A table, and the rules with the units that they have adopted.
 struct Table {
     alarms: Alarms,
-    rules: Vec<Checked>,
+    rules: Vec<CheckedRule>,
     keeps_all: bool,
 }
 
@@ -45,12 +45,12 @@ impl Table {
         let (region, gateways, regions) = (&RegionId::new("main").unwrap(), &BTreeMap::new(), &BTreeMap::new());
         let scene = Scene { at, region, rules: &Rules::default(), readings, gateways, regions, losses: &NO_LOSSES };
         let alarmed = self.alarms.active().into_iter().collect();
-        let wanted = if self.keeps_all { Wanted::All } else { Wanted::AlarmsAndGroups(alarmed) };
+        let wanted = if self.keeps_all { FindingFilter::All } else { FindingFilter::AlarmsAndGroups(alarmed) };
 
         let (_, new_units) = select(&self.rules, &scene, &wanted);
-        new_units.fix(&mut self.rules);
+        new_units.assign(&mut self.rules);
         let (selected, _) = select(&self.rules, &scene, &wanted);
-        let Selected { found, discarded, .. } = add_expired(&self.rules, &scene, expired, &wanted, selected);
+        let SelectedFindings { found, discarded, .. } = add_expired(&self.rules, &scene, expired, &wanted, selected);
 
         let kept = found.len();
         self.alarms.advance_selected(&self.rules, found, discarded, at);

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::finding::{Finding, Findings, Verdict};
 use crate::data::alarm::gap;
-use crate::data::alarm::rule::Checked;
-use crate::data::alarm::selection::{Discarded, Overflow, RESERVED_PER_RULE};
+use crate::data::alarm::rule::CheckedRule;
+use crate::data::alarm::selection::{DiscardedFindings, Overflow, RESERVED_PER_RULE};
 use crate::data::alarm::state::transition::{end, fire, step};
 use crate::data::alarm::state::{ALARMS_MAX, Alarm, Alarms, Delivery, Ending, State, is_later};
 use sensorctl_values::time::Wall;
@@ -14,16 +14,16 @@ use sensorctl_values::vec_map::{VecMap, VecSet};
 
 impl Alarms {
     /// Advances the alarms to `now`, given all findings of the rules.
-    pub fn advance(&mut self, rules: &[Checked], found: Findings, now: Wall) {
-        self.advance_selected(rules, found, Discarded::default(), now);
+    pub fn advance(&mut self, rules: &[CheckedRule], found: Findings, now: Wall) {
+        self.advance_selected(rules, found, DiscardedFindings::default(), now);
     }
 
     /// Advances the alarms to `now`, given the findings that a selection has kept, and what remains of the others.
     pub(crate) fn advance_selected(
         &mut self,
-        rules: &[Checked],
+        rules: &[CheckedRule],
         mut found: Findings,
-        mut discarded: Discarded,
+        mut discarded: DiscardedFindings,
         now: Wall,
     ) {
         let indices: VecMap<&str, usize> =
@@ -37,7 +37,9 @@ impl Alarms {
         let with_alarm: VecSet<usize> = active.filter_map(|alarm| indices.get(alarm.rule.as_str()).copied()).collect();
         for (index, rule) in rules.iter().enumerate() {
             if rule.is_expected && !matched.contains(&index) && !with_alarm.contains(&index) {
-                found.extend(rule.one().map(|about| ((index, about), Finding::missing(&Observation::default()))));
+                found.extend(
+                    rule.single_subject().map(|about| ((index, about), Finding::missing(&Observation::default()))),
+                );
             }
         }
 
@@ -60,7 +62,7 @@ impl Alarms {
     /// name, and `matched` those of the rules that have found any subject.
     fn advance_listed(
         &mut self,
-        rules: &[Checked],
+        rules: &[CheckedRule],
         indices: &VecMap<&str, usize>,
         matched: &BTreeSet<usize>,
         found: &mut Findings,
@@ -86,10 +88,13 @@ impl Alarms {
             let rule = &rules[index];
             let own = found.remove(&(index, alarm.about.clone()));
             // The alarm is about a subject that the rule names, and that has appeared under its full name.
-            let has_appeared = own.is_none() && matched.contains(&index) && rule.one().as_ref() == Some(&alarm.about);
+            let has_appeared =
+                own.is_none() && matched.contains(&index) && rule.single_subject().as_ref() == Some(&alarm.about);
             // Its rule would raise the alarm again at once.
-            let is_required =
-                rule.is_expected && rule.one().is_some() && !matched.contains(&index) && !alarm.about.is_member();
+            let is_required = rule.is_expected
+                && rule.single_subject().is_some()
+                && !matched.contains(&index)
+                && !alarm.about.is_member();
             // Only an acknowledgement given after the subject went missing confirms that the subject is gone.
             let is_confirmed_gone = alarm.missing.is_some() && is_later(alarm.seen, alarm.missing);
 
@@ -139,7 +144,7 @@ impl Alarms {
 
     /// Gives each sensor that several gateways read the name under which it has an alarm. A sensor that got alarms under
     /// several names, while its readers were not known to share it, keeps the one that fired first.
-    fn keep_subject_names(&mut self, rules: &[Checked], found: &mut Findings, now: Wall) {
+    fn keep_subject_names(&mut self, rules: &[CheckedRule], found: &mut Findings, now: Wall) {
         let active = self.alarms.iter().filter(|alarm| alarm.is_on());
         let ranks: VecMap<_, _> = active
             .map(|alarm| ((alarm.rule.as_str(), &alarm.about), (alarm.rang.is_none(), alarm.rang, alarm.since)))
@@ -172,7 +177,7 @@ impl Alarms {
     }
 
     /// Opens an alarm for each violation that fits, and counts the others in `discarded`.
-    fn admit(&mut self, rules: &[Checked], found: Findings, discarded: &mut Discarded, now: Wall) {
+    fn admit(&mut self, rules: &[CheckedRule], found: Findings, discarded: &mut DiscardedFindings, now: Wall) {
         let mut of_rule: BTreeMap<String, usize> = BTreeMap::new();
         for alarm in self.alarms.iter().filter(|alarm| alarm.is_on() && !alarm.is_overflow()) {
             *of_rule.entry(alarm.rule.clone()).or_default() += 1;
@@ -203,7 +208,7 @@ impl Alarms {
 
     /// Maintains one overflow alarm for each rule with omitted violations. The overflow alarm becomes pending and fires
     /// like any other alarm of the rule.
-    fn count_omitted(&mut self, rules: &[Checked], discarded: &Discarded, now: Wall) {
+    fn count_omitted(&mut self, rules: &[CheckedRule], discarded: &DiscardedFindings, now: Wall) {
         let listed = self.alarms.iter().filter(|alarm| alarm.is_overflow());
         let listed: VecSet<String> = listed.map(|alarm| alarm.rule.clone()).collect();
 
@@ -258,7 +263,7 @@ impl Alarms {
                 ..Alarm::default()
             });
             *summary.observation.value.get_or_insert(0.0) += alarm.observation.alarm_count();
-            summary.over = summary.over.max(alarm.over);
+            summary.ended_at = summary.ended_at.max(alarm.ended_at);
             summary.deliveries.extend(alarm.unsent().map(|(to, _)| (to.clone(), Delivery::default())));
         }
 
@@ -272,7 +277,7 @@ impl Alarms {
 
     /// Adds to `found` the excursions that began and ended between two evaluations. Subjects with a firing alarm keep
     /// their finding in `found`, unless that alarm is only held.
-    pub fn add_excursions(&self, rules: &[Checked], found: &mut Findings, excursions: Findings) {
+    pub fn add_excursions(&self, rules: &[CheckedRule], found: &mut Findings, excursions: Findings) {
         let is_held = |alarm: &Alarm| alarm.basis.is_some() && alarm.observation.is_outdated();
         let firing = self.alarms.iter().filter(|alarm| alarm.is_firing() && !is_held(alarm));
         let firing: VecSet<_> = firing.map(|alarm| (alarm.rule.as_str(), &alarm.about)).collect();

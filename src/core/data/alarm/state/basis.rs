@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::finding::{Combination, Finding, Findings, Member, Members, Verdict};
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::state::{Alarm, Alarms, Ending, flapping, is_zero};
 use crate::data::state::entry::Key;
 use sensorctl_values::spelling::written;
@@ -88,7 +88,7 @@ pub(super) struct Group {
 impl Alarms {
     /// Replaces the findings that would end an alarm that is held, and adds those about members. The result is for
     /// [`Alarms::update_bases`].
-    pub(super) fn add_members(&self, rules: &[Checked], found: &mut Findings) -> Vec<Group> {
+    pub(super) fn add_members(&self, rules: &[CheckedRule], found: &mut Findings) -> Vec<Group> {
         let active = self.alarms.iter().filter(|alarm| alarm.is_on() && alarm.about.group.is_some());
         let active: VecMap<_, _> = active.map(|alarm| ((alarm.rule.as_str(), &alarm.about), alarm)).collect();
 
@@ -128,7 +128,7 @@ impl Alarms {
     }
 
     /// After the findings were applied: notes what the alarms rest on, and sends those again that have a further excursion.
-    pub(super) fn update_bases(&mut self, rules: &[Checked], groups: &[Group], now: Wall) {
+    pub(super) fn update_bases(&mut self, rules: &[CheckedRule], groups: &[Group], now: Wall) {
         let groups: BTreeMap<_, _> =
             groups.iter().map(|group| ((rules[group.rule].rule().name.as_str(), &group.about), group)).collect();
 
@@ -300,7 +300,7 @@ impl Group {
         found
     }
 
-    fn update(&self, alarm: &mut Alarm, rule: &Checked, now: Wall) {
+    fn update(&self, alarm: &mut Alarm, rule: &CheckedRule, now: Wall) {
         let combination = self.members.combination;
         let was_sent = self.number.is_some() && self.number == alarm.number && self.basis.is_some();
         if combination == Combination::Mean && !was_sent {
@@ -340,7 +340,7 @@ impl Group {
                 alarm.basis = Some(Basis { further: Some(since), ..basis });
                 return;
             }
-            send_anew(alarm, since, added, now);
+            notify_further_excursion(alarm, since, added, now);
             extended.resent += 1;
         }
         alarm.basis = Some(Basis { was_within: false, further: None, ..extended });
@@ -399,7 +399,7 @@ impl Group {
     /// by which its flapping would be noticed.
     fn further_due(&self, alarm: &Alarm, basis: &Basis, lasted: Wall) -> Wall {
         let is_flapping = !self.finding.has_only_switches && basis.resent + 1 >= flapping::ENDS_MAX as u64;
-        match alarm.news_at {
+        match alarm.revision_at {
             Some(last) if is_flapping => lasted.max(last + flapping::HOLD),
             _ => lasted,
         }
@@ -407,7 +407,7 @@ impl Group {
 }
 
 /// Lets a firing alarm stand for a further excursion, which has to be acknowledged too.
-fn send_anew(alarm: &mut Alarm, since: Wall, member: Option<&Member>, now: Wall) {
+fn notify_further_excursion(alarm: &mut Alarm, since: Wall, member: Option<&Member>, now: Wall) {
     if let Some(member) = member {
         alarm.observation.detail.get_or_insert_with(|| format!("now at {}", written(member.name())).into());
     }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::data::alarm::about::{About, Detail, Observation, is_switch_value};
 use crate::data::alarm::finding::Findings;
-use crate::data::alarm::rule::{Checked, Rule, position_of};
+use crate::data::alarm::rule::{CheckedRule, Rule, position_of};
 use crate::data::alarm::selection::Aliases;
 use crate::data::alarm::state::{ALARMS_MAX, Alarm, Alarms, Ending, State, is_zero};
 use sensorctl_values::time::Wall;
@@ -44,7 +44,7 @@ pub struct Flapping {
     sent_excess: Option<f64>,
     /// The alarms that have ended while they were held.
     #[serde(skip_serializing_if = "Option::is_none")]
-    unsent: Option<Unsent>,
+    unsent: Option<UnsentAlarms>,
     /// How long the held alarms have rung, neither acknowledged nor silenced, and up to when that is counted.
     #[serde(skip_serializing_if = "is_zero")]
     rung_ms: u64,
@@ -53,13 +53,13 @@ pub struct Flapping {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Unsent {
+struct UnsentAlarms {
     count: u64,
     worst: Observation,
 }
 
 /// What is noted before an evaluation is applied, to see afterwards what has changed.
-pub(crate) struct Before {
+pub(crate) struct Baseline {
     last: u64,
     firing: BTreeSet<u64>,
     /// For groups whose sensors contradict each other: how far the worst of them is beyond the limit.
@@ -70,8 +70,8 @@ pub(crate) struct Before {
     switch_groups: BTreeSet<About>,
 }
 
-impl Before {
-    pub(crate) fn new(alarms: &Alarms, rules: &[Checked], found: &Findings, aliases: &Aliases) -> Self {
+impl Baseline {
+    pub(crate) fn new(alarms: &Alarms, rules: &[CheckedRule], found: &Findings, aliases: &Aliases) -> Self {
         let firing = alarms.alarms.iter().filter(|alarm| alarm.is_firing());
         let mut excesses = BTreeMap::new();
         let mut switch_groups = BTreeSet::new();
@@ -117,7 +117,7 @@ impl Before {
 
 impl Alarms {
     /// Decides which messages wait, after an evaluation was applied. The rules are sorted by name.
-    pub(crate) fn hold_flapping(&mut self, rules: &[Checked], before: &Before, now: Wall) {
+    pub(crate) fn hold_flapping(&mut self, rules: &[CheckedRule], before: &Baseline, now: Wall) {
         let mut subjects: BTreeMap<Subject, Flapping> = self.flapping.drain(..).collect();
         let mut by_subject = BTreeMap::<Subject, Vec<&mut Alarm>>::new();
         for alarm in &mut self.alarms {
@@ -129,10 +129,10 @@ impl Alarms {
             let (mut past, mut present): (Vec<_>, Vec<_>) =
                 alarms.into_iter().partition(|alarm| alarm.ended == Some(Ending::Past));
             let flapping = subjects.entry(subject).or_default();
-            if rule.is_some_and(Checked::has_limit) {
+            if rule.is_some_and(CheckedRule::has_limit) {
                 flapping.count_all_clears(&mut present, before, now);
             }
-            flapping.hold_present(&mut present, rule.map(Checked::rule), before, now);
+            flapping.hold_present(&mut present, rule.map(CheckedRule::rule), before, now);
             flapping.hold_past(&mut past, before, now);
         }
 
@@ -151,18 +151,18 @@ impl Flapping {
     }
 
     /// Marks the all-clears that are to wait.
-    fn count_all_clears(&mut self, alarms: &mut [&mut Alarm], before: &Before, now: Wall) {
+    fn count_all_clears(&mut self, alarms: &mut [&mut Alarm], before: &Baseline, now: Wall) {
         for alarm in alarms {
             if before.has_just_ended(alarm) && alarm.ended.is_none() && !before.is_switch(alarm) {
-                alarm.hovers = count(&mut self.all_clears, now);
+                alarm.is_end_held = count(&mut self.all_clears, now);
                 self.past.clear();
             }
         }
     }
 
     /// Holds or releases the messages of a subject's alarms, which are in the order of their starts.
-    fn hold_present(&mut self, alarms: &mut [&mut Alarm], rule: Option<&Rule>, before: &Before, now: Wall) {
-        let waiting = alarms.iter().position(|alarm| alarm.hovers && alarm.state == State::Over);
+    fn hold_present(&mut self, alarms: &mut [&mut Alarm], rule: Option<&Rule>, before: &Baseline, now: Wall) {
+        let waiting = alarms.iter().position(|alarm| alarm.is_end_held && alarm.state == State::Over);
         let (earlier, rest) = alarms.split_at_mut(waiting.unwrap_or(alarms.len()));
         for alarm in earlier {
             self.release(alarm, before);
@@ -188,8 +188,8 @@ impl Flapping {
             self.hold_behind(first, alarm, before);
         }
 
-        let is_settled =
-            !unsent.iter().any(|alarm| alarm.is_on()) && first.over.is_none_or(|over| !is_within(over, HOLD, now));
+        let is_settled = !unsent.iter().any(|alarm| alarm.is_on())
+            && first.ended_at.is_none_or(|ended_at| !is_within(ended_at, HOLD, now));
         if urgent.is_some() {
             first.ended = Some(Ending::Replaced);
         } else if !is_settled {
@@ -200,7 +200,7 @@ impl Flapping {
         let rung = self.take_rung();
         let unanswered = if first.seen.is_some() { Duration::ZERO } else { rung };
         let has_held = !first.held.is_empty();
-        first.hovers = false;
+        first.is_end_held = false;
         first.held.clear();
         if let Some(unsent) = self.unsent.take() {
             let left_out = first.observation.left_out().map(|probes| format!("{probes}; ")).unwrap_or_default();
@@ -220,13 +220,13 @@ impl Flapping {
     }
 
     /// Adds the time for which held alarms have rung since the last evaluation.
-    fn count_rung(&mut self, held: &[&mut Alarm], before: &Before, now: Wall) {
+    fn count_rung(&mut self, held: &[&mut Alarm], before: &Baseline, now: Wall) {
         let counted_until = self.counted_until;
         for alarm in held.iter().filter(|alarm| alarm.is_firing() || before.has_just_ended(alarm)) {
             self.counted_until = Some(now);
             let is_unattended = alarm.seen.is_none() && !alarm.silenced;
             if is_unattended && let Some(from) = alarm.rang.max(counted_until) {
-                let rung_ms = alarm.over.unwrap_or(now).millis_after(from).max(0).unsigned_abs();
+                let rung_ms = alarm.ended_at.unwrap_or(now).millis_after(from).max(0).unsigned_abs();
                 self.rung_ms = self.rung_ms.saturating_add(rung_ms);
             }
         }
@@ -246,7 +246,7 @@ impl Flapping {
     }
 
     /// Lets an alarm be sent, and notes its value if receivers get that now.
-    fn release(&mut self, alarm: &mut Alarm, before: &Before) {
+    fn release(&mut self, alarm: &mut Alarm, before: &Baseline) {
         let was_held = alarm.is_firing() && !alarm.held.is_empty();
         if was_held || before.has_just_fired(alarm) {
             self.sent_excess = before.excess(alarm);
@@ -255,7 +255,7 @@ impl Flapping {
     }
 
     /// Whether an alarm must not wait behind the all-clear of `first`.
-    fn is_urgent(&self, alarm: &Alarm, first: &Alarm, rule: Option<&Rule>, before: &Before, now: Wall) -> bool {
+    fn is_urgent(&self, alarm: &Alarm, first: &Alarm, rule: Option<&Rule>, before: &Baseline, now: Wall) -> bool {
         // Nobody is notified of a silenced alarm, so it cannot replace `first`: the receivers would never get an all-clear.
         if alarm.silenced && alarm.ended.is_none() {
             return false;
@@ -266,24 +266,24 @@ impl Flapping {
             State::Waiting => false,
             State::Ringing => {
                 let has_lasted = alarm.rang.is_none_or(|rang| !is_within(rang, HOLD, now));
-                is_other || alarm.news > 1 || has_lasted || self.has_rung_too_long(rule)
+                is_other || alarm.revision > 1 || has_lasted || self.has_rung_too_long(rule)
             }
             State::Over | State::Unknown => before.has_just_ended(alarm) && (is_other || alarm.ended.is_some()),
         }
     }
 
     /// Holds an alarm for the receivers that wait for the all-clear of `first`. Its end becomes part of that all-clear.
-    fn hold_behind(&mut self, first: &mut Alarm, alarm: &mut Alarm, before: &Before) {
+    fn hold_behind(&mut self, first: &mut Alarm, alarm: &mut Alarm, before: &Baseline) {
         alarm.held.clone_from(&first.held);
         if alarm.is_on() {
             return;
         }
-        alarm.hovers = false;
+        alarm.is_end_held = false;
         alarm.held.clear();
         alarm.deliveries.retain(|to, delivery| delivery.is_known() || !first.held.contains(to));
 
         if before.has_just_ended(alarm) {
-            first.over = first.over.max(alarm.over);
+            first.ended_at = first.ended_at.max(alarm.ended_at);
             first.observation = alarm.observation.clone();
             let unsent = self.unsent.get_or_insert_default();
             unsent.count += 1;
@@ -294,10 +294,10 @@ impl Flapping {
     }
 
     /// From the fourth message about the past on, one waits for a while, and takes in those like it that follow.
-    fn hold_past(&mut self, alarms: &mut [&mut Alarm], before: &Before, now: Wall) {
-        for alarm in alarms.iter_mut().filter(|alarm| alarm.hovers) {
-            if self.past.is_empty() || alarm.news_at.is_none_or(|due| !is_within(due, HOLD, now)) {
-                alarm.hovers = false;
+    fn hold_past(&mut self, alarms: &mut [&mut Alarm], before: &Baseline, now: Wall) {
+        for alarm in alarms.iter_mut().filter(|alarm| alarm.is_end_held) {
+            if self.past.is_empty() || alarm.revision_at.is_none_or(|due| !is_within(due, HOLD, now)) {
+                alarm.is_end_held = false;
                 alarm.held.clear();
             }
         }
@@ -310,20 +310,20 @@ impl Flapping {
 
             let waiting = earlier
                 .iter_mut()
-                .find(|earlier| earlier.hovers && earlier.observation.cause == alarm.observation.cause);
+                .find(|earlier| earlier.is_end_held && earlier.observation.cause == alarm.observation.cause);
             if !count(&mut self.past, now) || self.is_clearly_worse(alarm.observation.excess()) {
                 self.sent_excess = alarm.observation.excess();
             } else if let Some(waiting) = waiting {
                 merge_past(waiting, alarm);
             } else {
                 alarm.held = alarm.deliveries.keys().cloned().collect();
-                alarm.hovers = !alarm.held.is_empty();
+                alarm.is_end_held = !alarm.held.is_empty();
             }
         }
     }
 }
 
-impl Unsent {
+impl UnsentAlarms {
     fn describe(&self) -> String {
         let alarms = if self.count == 1 {
             "1 further alarm was".to_owned()
@@ -339,7 +339,7 @@ impl Unsent {
 
 fn merge_past(waiting: &mut Alarm, alarm: &mut Alarm) {
     waiting.since = waiting.since.min(alarm.since);
-    waiting.over = waiting.over.max(alarm.over);
+    waiting.ended_at = waiting.ended_at.max(alarm.ended_at);
     if alarm.observation.is_worse_than(&waiting.observation) {
         waiting.observation = alarm.observation.clone();
     }

@@ -30,7 +30,7 @@ fn shown(alarms: &Alarms) -> Option<(State, Option<u64>)> {
     alarms.alarms.first().map(|alarm| (alarm.state, alarm.number))
 }
 
-fn checked(rule: Rule) -> Vec<Checked> {
+fn checked(rule: Rule) -> Vec<CheckedRule> {
     vec![rule.check().unwrap()]
 }
 
@@ -113,7 +113,7 @@ fn an_acknowledged_alarm_about_a_missing_subject_that_its_rule_names_does_not_co
         alarms.advance(&rules, Findings::new(), at(minute));
         alarms.acknowledge(1, None, at(minute));
     }
-    assert_eq!((shown(&alarms), alarms.alarms[0].news), (Some((State::Ringing, Some(1))), 1));
+    assert_eq!((shown(&alarms), alarms.alarms[0].revision), (Some((State::Ringing, Some(1))), 1));
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn an_acknowledgement_expires_if_the_rule_says_so() {
     let notifications = [0, 59, 60].map(|minute| {
         alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(minute));
         alarms.acknowledge(1, None, at(minute));
-        alarms.alarms[0].news
+        alarms.alarms[0].revision
     });
     assert_eq!(notifications, [1, 1, 2]);
 }
@@ -171,7 +171,7 @@ fn unsent_alarms_wait_for_weeks_and_those_without_room_are_counted() {
     alarms.advance(&rules, found(Verdict::Right, Some(1.0)), at(30 * 24 * 60));
     let (summary, single) = alarms.alarms.split_first().unwrap();
     assert_eq!((summary.observation.value, single.len()), (Some(512.0), 1100 - 512));
-    assert!(summary.deliveries["duty"].news < summary.news);
+    assert!(summary.deliveries["duty"].revision < summary.revision);
 }
 
 #[test]
@@ -210,12 +210,12 @@ fn an_alarm_that_loses_its_value_stays_acknowledged_and_says_so_once_after_the_d
     let steps = [(12, None), (13, Some(13.0)), (14, None), (24, None), (25, Some(13.0)), (26, None), (40, None)];
     let revisions = steps.map(|(minute, value)| {
         alarms.advance(&rules, found(Verdict::Wrong, value), at(minute));
-        let Alarm { observation, seen, news, .. } = &alarms.alarms[0];
+        let Alarm { observation, seen, revision, .. } = &alarms.alarms[0];
         assert_eq!(
             (observation.cause, observation.is_outdated(), seen.is_some()),
             (Some(Cause::Above), value.is_none(), true)
         );
-        *news
+        *revision
     });
     assert_eq!(revisions, [1, 1, 1, 2, 2, 2, 2]);
 }
@@ -316,7 +316,7 @@ fn an_alarm_is_repeated_until_it_is_acknowledged() {
     let (rules, mut alarms) = (checked(Rule { repeat_ms: Some(60 * MINUTE), ..warm() }), Alarms::default());
     let go = |alarms: &mut Alarms, minute| {
         alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(minute));
-        alarms.alarms[0].news
+        alarms.alarms[0].revision
     };
     assert_eq!([0, 10, 69, 70, 71, 130].map(|minute| go(&mut alarms, minute)), [0, 1, 1, 2, 2, 3]);
     alarms.acknowledge(1, None, at(131));
@@ -332,7 +332,7 @@ fn an_end_is_kept_until_it_is_delivered_and_a_new_alarm_has_a_number_of_its_own(
     alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(2));
     let states = |alarms: &Alarms| alarms.alarms.iter().map(|alarm| (alarm.state, alarm.number)).collect::<Vec<_>>();
     assert_eq!(states(&alarms), [(State::Over, Some(1)), (State::Ringing, Some(2))]);
-    alarms.alarms[0].deliveries.insert("duty".into(), Delivery { news: 2, ..Delivery::default() });
+    alarms.alarms[0].deliveries.insert("duty".into(), Delivery { revision: 2, ..Delivery::default() });
     alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(3));
     assert_eq!(states(&alarms), [(State::Ringing, Some(2))]);
     // No gateway has this receiver.

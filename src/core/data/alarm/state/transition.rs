@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::data::alarm::about::{Cause, Observation};
 use crate::data::alarm::finding::{Finding, Verdict};
 use crate::data::alarm::gap;
-use crate::data::alarm::rule::Checked;
+use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::state::{Alarm, Delivery, Ending, State};
 use sensorctl_values::time::Wall;
 
@@ -24,7 +24,7 @@ pub(crate) fn next_state(state: State, verdict: Verdict, due: Wall, now: Wall) -
 }
 
 /// Advances an active alarm by one step. Returns false if it is to be dropped.
-pub(super) fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &mut u64) -> bool {
+pub(super) fn step(alarm: &mut Alarm, rule: &CheckedRule, finding: Finding, now: Wall, last: &mut u64) -> bool {
     let was_firing = alarm.is_firing();
     if !was_firing {
         alarm.severity = rule.rule().severity;
@@ -75,7 +75,7 @@ pub(super) fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wal
             let not_back = rule.rule().until.map(|until| format!("not yet back at {until}").into());
             let detail = not_back.or(finding.observation.detail);
             alarm.observation = Observation { cause, limit, detail, ..finding.observation };
-            alarm.unsure = None;
+            alarm.lost_value = None;
         }
         Verdict::Wrong
             if was_firing && !alarm.is_provisional() && finding.observation.cause != alarm.observation.cause =>
@@ -90,7 +90,7 @@ pub(super) fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wal
 
             alarm.was_beyond_limit |= alarm.observation.is_beyond_limit() && !finding.observation.is_beyond_limit();
             if was_firing || next == State::Ringing || finding.observation.is_beyond_limit() {
-                alarm.unsure = None;
+                alarm.lost_value = None;
             }
             alarm.observation = finding.observation;
             alarm.note_problems(rule, finding.problems, fault_since, now);
@@ -118,7 +118,7 @@ pub(super) fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wal
 }
 
 /// A finding's verdict as far as it counts for an alarm. A sensor of its group may have failed at `fault_since`.
-fn trusted_verdict(alarm: &Alarm, rule: &Checked, finding: &Finding, fault_since: Wall, now: Wall) -> Verdict {
+fn trusted_verdict(alarm: &Alarm, rule: &CheckedRule, finding: &Finding, fault_since: Wall, now: Wall) -> Verdict {
     if finding.verdict == Verdict::Wrong {
         return Verdict::Wrong;
     }
@@ -153,10 +153,10 @@ fn notify_if_confirmed(alarm: &mut Alarm, finding: &Finding, now: Wall) {
 }
 
 /// Sends a firing alarm again when its acknowledgement expires, and at the rule's interval while it has none.
-pub(crate) fn repeat(alarm: &mut Alarm, rule: &Checked, now: Wall) {
+pub(crate) fn repeat(alarm: &mut Alarm, rule: &CheckedRule, now: Wall) {
     let (since, interval_ms) = match alarm.seen {
         Some(seen) => (Some(seen), rule.rule().seen_for_ms),
-        None => (alarm.news_at, rule.rule().repeat_ms),
+        None => (alarm.revision_at, rule.rule().repeat_ms),
     };
 
     let Some(interval) = interval_ms.map(Duration::from_millis) else { return };
@@ -172,23 +172,23 @@ fn value_lost_at(alarm: &mut Alarm, finding: &Finding, now: Wall) -> Option<Wall
         return None;
     }
     if alarm.observation.is_beyond_limit() {
-        alarm.unsure = alarm.observation.cause.map(|cause| (cause, now));
+        alarm.lost_value = alarm.observation.cause.map(|cause| (cause, now));
     }
 
-    let (_, lost) = alarm.unsure.as_mut()?;
+    let (_, lost) = alarm.lost_value.as_mut()?;
     // It may have been lost by a clock that was ahead.
     *lost = now.min(*lost);
     Some(*lost)
 }
 
 /// How long a rule waits for the report after a failed one. Zero if it does not, or none has failed.
-fn retry_grace(rule: &Checked, finding: &Finding) -> Duration {
+fn retry_grace(rule: &CheckedRule, finding: &Finding) -> Duration {
     if finding.awaits_retry && gap::awaits_retries(rule) { finding.grace } else { Duration::ZERO }
 }
 
 /// When a condition will have lasted for the rule's delay and its grace. Never, while it is a contradiction that one
 /// reading explains.
-pub fn due(since: Wall, rule: &Checked, finding: &Finding, now: Wall) -> Wall {
+pub fn due(since: Wall, rule: &CheckedRule, finding: &Finding, now: Wall) -> Wall {
     if finding.contradiction.as_ref().is_some_and(|contradiction| contradiction.may_be_spike(since, now)) {
         return Wall::from_millis(u64::MAX);
     }
@@ -206,9 +206,9 @@ pub(crate) fn fire(alarm: &mut Alarm, now: Wall, last: &mut u64) {
 
 /// A firing alarm keeps its cause and its acknowledgement when it loses its value. It says so after the rule's delay,
 /// and only once, so that a sensor with gaps does not page repeatedly.
-fn note_lost_value(alarm: &mut Alarm, rule: &Checked, finding: &Finding, now: Wall) {
+fn note_lost_value(alarm: &mut Alarm, rule: &CheckedRule, finding: &Finding, now: Wall) {
     let Some(cause) = alarm.observation.cause else { return };
-    let (_, since) = *alarm.unsure.get_or_insert((cause, now));
+    let (_, since) = *alarm.lost_value.get_or_insert((cause, now));
     alarm.observation.mark_outdated(finding.observation.detail.as_deref());
     if !alarm.has_reported_gap && due(since, rule, finding, now) <= now {
         alarm.has_reported_gap = true;
@@ -230,14 +230,14 @@ pub(crate) fn end(alarm: &mut Alarm, ending: Option<Ending>, now: Wall) -> bool 
     }
 
     alarm.state = State::Over;
-    alarm.over = Some(now);
+    alarm.ended_at = Some(now);
     alarm.ended = ending;
-    alarm.unsure = None;
+    alarm.lost_value = None;
 
     if alarm.silenced {
         // Repeats that the silence held back are dropped.
         for delivery in alarm.deliveries.values_mut().filter(|delivery| delivery.is_known()) {
-            delivery.news = alarm.news;
+            delivery.revision = alarm.revision;
         }
     }
     // A silenced alarm lists only receivers that were due before the silence. A delivery to them may be in flight.

@@ -1,7 +1,7 @@
 //! A value that crosses its limit again and again sends few messages, and hides no clear change.
 
 use super::*;
-use crate::data::alarm::state::flapping::Before;
+use crate::data::alarm::state::flapping::Baseline;
 use crate::data::alarm::state::{Alarm, Alarms};
 use State::{Over, Ringing};
 
@@ -168,7 +168,7 @@ fn an_all_clear_that_a_released_version_holds_is_sent() {
     let rules = [warm().check().unwrap()];
 
     let due = [14, 16].map(|minute| {
-        let before = Before::new(&alarms, &rules, &BTreeMap::new(), &BTreeMap::new());
+        let before = Baseline::new(&alarms, &rules, &BTreeMap::new(), &BTreeMap::new());
         alarms.hold_flapping(&rules, &before, Wall::from_millis(minute * 60_000));
         alarms.notifications("").count()
     });

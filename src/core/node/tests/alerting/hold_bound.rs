@@ -6,7 +6,7 @@ use crate::data::alarm::evaluation::evaluate;
 use crate::data::alarm::losses::NO_LOSSES;
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::silence::Silence;
-use crate::data::alarm::state::flapping::Before;
+use crate::data::alarm::state::flapping::Baseline;
 use crate::data::alarm::state::{Alarm, Alarms};
 
 /// The time between two evaluations.
@@ -43,7 +43,7 @@ impl Table {
             &rules,
             &Scene { at: now, region, rules: &self.fusion, readings: &readings, gateways, regions, losses: &NO_LOSSES },
         );
-        let before = Before::new(&self.alarms, &rules, &found, &Default::default());
+        let before = Baseline::new(&self.alarms, &rules, &found, &Default::default());
         self.alarms.advance(&rules, found, now);
         self.alarms.hold_flapping(&rules, &before, now);
         self.alarms.silence(&self.silences, region, &(), now);

@@ -263,7 +263,7 @@ fn an_alarm_that_fires_again_after_an_unconfirmed_end_is_a_new_unacknowledged_me
     THREE.iter().for_each(|node| fleet.restart(node));
     fleet.put("gw-1", 9.0);
     fleet.world.pass(SECONDS(20));
-    let messages: Vec<_> = fleet.world.notified.iter().map(|(_, it)| (it.alarm.state, it.alarm.news)).collect();
+    let messages: Vec<_> = fleet.world.notified.iter().map(|(_, it)| (it.alarm.state, it.alarm.revision)).collect();
     assert_eq!(messages, [(State::Over, 2), (State::Ringing, 1)]);
     assert_eq!((fleet.world.notified[1].1.alarm.number, fleet.world.notified[1].1.alarm.seen), (Some(2), None));
 }

@@ -65,7 +65,7 @@ fn a_queued_excursion_is_sent_without_a_duration_if_it_may_have_lasted() {
                 assert_eq!((alarm.ended, alarm.observation.value), (Some(Ending::Past), Some(peak)));
                 assert!(alarm.observation.is_undated());
                 let outage = [arrival - SECONDS(queued_s.into()), arrival];
-                for (stated, bound) in [alarm.since, alarm.over.unwrap()].into_iter().zip(outage) {
+                for (stated, bound) in [alarm.since, alarm.ended_at.unwrap()].into_iter().zip(outage) {
                     assert!(stated.millis_after(bound).abs() < 2000, "{stated} is not {bound}");
                 }
             }

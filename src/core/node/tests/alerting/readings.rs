@@ -32,7 +32,7 @@ fn late_readings_give_one_notification_about_the_past() {
     fleet.restart("gw-1");
     fleet.world.pass(SECONDS(20));
     let sent: Vec<_> =
-        fleet.world.notified.iter().map(|(_, it)| (it.alarm.ended, it.alarm.since, it.alarm.over)).collect();
+        fleet.world.notified.iter().map(|(_, it)| (it.alarm.ended, it.alarm.since, it.alarm.ended_at)).collect();
     assert_eq!(sent, [(Some(Ending::Past), now - SECONDS(4 * 3600), Some(now - SECONDS(3600)))]);
 }
 
@@ -83,7 +83,7 @@ fn alarms_of_requests(for_s: u64, requests: &[Request<'_>]) -> Vec<f64> {
             fleet.put_batch(node, values);
         }
         fleet.world.pass(SECONDS(15));
-        let first = fleet.world.notified.iter().filter(|(_, it)| it.alarm.news == 1);
+        let first = fleet.world.notified.iter().filter(|(_, it)| it.alarm.revision == 1);
         first.filter_map(|(_, it)| it.alarm.observation.value).collect::<Vec<_>>()
     });
     assert!(others.iter().all(|other| *other == first), "{first:?}, {others:?}");

@@ -228,7 +228,7 @@ fn an_excursion_of_a_group_that_goes_on_is_not_merged_with_an_earlier_one_in_the
     let now = fleet.world.now.wall;
     fleet.put_batch("gw-1", &[(9.0, 65), (9.0, 45), (1.0, 40), (9.0, 35), (9.0, 12), (9.0, 0)]);
     fleet.world.pass(SECONDS(15));
-    let mut times: Vec<_> = fleet.world.notified.iter().map(|(_, it)| (it.alarm.since, it.alarm.over)).collect();
+    let mut times: Vec<_> = fleet.world.notified.iter().map(|(_, it)| (it.alarm.since, it.alarm.ended_at)).collect();
     times.sort();
     assert_eq!(times, [(now - SECONDS(65), Some(now - SECONDS(40))), (now - SECONDS(35), None)]);
 }

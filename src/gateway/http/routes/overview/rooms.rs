@@ -11,7 +11,7 @@ use crate::http::ringing_groups::RingingGroups;
 use crate::status::rooms::rounded;
 use sensorctl_api::kinds::EstimateStatus;
 use sensorctl_api::overview::{DoubtedRow, LimitRow, Line, PartRow, RoomRow};
-use sensorctl_core::data::alarm::rule::Checked;
+use sensorctl_core::data::alarm::rule::CheckedRule;
 use sensorctl_core::node::Node;
 use sensorctl_fusion::estimate::{Contribution, Estimate, Status};
 use sensorctl_fusion::partial::Sensor;
@@ -146,8 +146,8 @@ pub(super) fn row(view: EstimateView, past: Option<Line>, now: Wall) -> RoomRow 
 #[derive(Default)]
 pub(super) struct RulesByRegion {
     /// Those of this gateway's region, and of all that `differing` lacks.
-    own: Vec<Checked>,
-    differing: BTreeMap<RegionId, Vec<Checked>>,
+    own: Vec<CheckedRule>,
+    differing: BTreeMap<RegionId, Vec<CheckedRule>>,
 }
 
 impl RulesByRegion {
@@ -227,7 +227,7 @@ mod tests {
         estimates(&["hall/**"], &sensors)
     }
 
-    fn above(limit: f64) -> Vec<Checked> {
+    fn above(limit: f64) -> Vec<CheckedRule> {
         let group = Some("hall".into());
         let rule = Rule { name: "warm".into(), group, quantity: Some("temp".into()), ..Rule::default() };
         vec![Rule { above: Some(limit), ..rule }.check().unwrap()]

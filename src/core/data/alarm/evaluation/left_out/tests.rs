@@ -7,7 +7,7 @@ use crate::data::alarm::evaluation::evaluate;
 use crate::data::alarm::losses::NO_LOSSES;
 use crate::data::alarm::rule::{Rule, When};
 use crate::data::alarm::scene::Scene;
-use crate::data::alarm::state::flapping::Before;
+use crate::data::alarm::state::flapping::Baseline;
 use crate::data::alarm::state::{Alarm, Alarms, State};
 use sensorctl_fusion::params::{FusionParams, GroupRule, Rules, SensorRule};
 use sensorctl_values::id::{Channel, NodeId, RegionId};
@@ -16,7 +16,7 @@ use sensorctl_values::time::Wall;
 
 /// A room with one rule, whose probes are named by their position.
 struct Room {
-    rule: Checked,
+    rule: CheckedRule,
     fusion: Rules,
     unit: &'static str,
     now: Wall,
@@ -78,7 +78,7 @@ impl Room {
     fn step(&mut self, values: &str) -> Option<Alarm> {
         let found = self.read(values).findings();
         let rules = slice::from_ref(&self.rule);
-        let before = Before::new(&self.alarms, rules, &found, &Default::default());
+        let before = Baseline::new(&self.alarms, rules, &found, &Default::default());
         self.alarms.advance(rules, found, self.now);
         self.alarms.hold_flapping(rules, &before, self.now);
         self.alarms.alarms.iter().rfind(|alarm| alarm.number.is_some()).cloned()
@@ -112,7 +112,7 @@ fn an_alarm_names_the_probe_that_got_warmer_and_holds_it() {
     let mut room = Room::with_limit();
     room.step("3.5 4.2 4.9 8.6");
     let held = room.step("3.5 4.2 4.9 11.5").unwrap();
-    assert_eq!((held.state, held.news), (State::Ringing, 1));
+    assert_eq!((held.state, held.revision), (State::Ringing, 1));
     assert!(detail(&held.observation).ends_with("beyond the limit: gw:3/value at 11.5 °C (outlier)"), "{held:?}");
 }
 
@@ -128,7 +128,7 @@ fn an_all_clear_names_the_probe_that_stayed_warm_and_a_real_excursion_rings_anew
     assert_eq!(room.step("3.5 4.2 4.9 11.5"), None, "the limit ignores the probe");
 
     let again = room.step("6 6.2 6.4 11.5").unwrap();
-    assert_eq!((again.state, again.number, again.news), (State::Ringing, Some(2), 1));
+    assert_eq!((again.state, again.number, again.revision), (State::Ringing, Some(2), 1));
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn an_all_clear_that_was_held_back_still_names_the_probe() {
     for _ in 0..5 {
         room.step("10 10.5 11 11.5");
         for alarm in &mut room.alarms.alarms {
-            alarm.deliveries.entry("duty".into()).or_default().news = 1;
+            alarm.deliveries.entry("duty".into()).or_default().revision = 1;
         }
         room.step("3.5 4.2 4.9 11.5");
     }
@@ -214,7 +214,7 @@ fn disagree_names_the_hot_probe_and_ends_only_when_it_is_back() {
     let mut room = Room::with_hot_probe();
     for last in ["40", "41:drift", "45:spike", "42:noise", "28:drift"] {
         let alarm = room.step(&format!("21 22.5 24 {last}")).unwrap();
-        assert_eq!((alarm.state, alarm.news), (State::Ringing, 1), "{last}");
+        assert_eq!((alarm.state, alarm.revision), (State::Ringing, 1), "{last}");
         assert!(detail(&alarm.observation).starts_with("left out: gw:3/value at "), "{last}: {alarm:?}");
         assert!(detail(&alarm.observation).ends_with("; the others show 22.5 °C"), "{last}: {alarm:?}");
     }
