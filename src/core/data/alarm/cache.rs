@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use crate::data::alarm::evaluation::{GroupFindings, excursions, select_with_groups, set_stops, update_groups};
 use crate::data::alarm::finding::Findings;
-use crate::data::alarm::index::AlarmIndex;
+use crate::data::alarm::index::IndexedRules;
 use crate::data::alarm::limit_units::NewUnits;
 use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::scene::Scene;
@@ -26,8 +26,7 @@ use sensorctl_values::reading::Reading;
 /// The inputs of the last evaluation, and what it has made of them.
 #[derive(Clone, Default)]
 pub(crate) struct Cache {
-    rules: Arc<[CheckedRule]>,
-    index: AlarmIndex,
+    rules: IndexedRules,
     /// The readings and their groups, if a rule watches groups.
     readings: Vec<(Key, Reading)>,
     groups: Option<Groups>,
@@ -86,7 +85,7 @@ impl Cache {
         wanted: &FindingFilter,
     ) -> (EvaluatedFindings, NewUnits) {
         self.follow_rules(rules, scene);
-        let indexed = self.index.with(rules);
+        let indexed = &self.rules;
 
         let replays_groups = rules.iter().any(|rule| rule.is_instant() && rule.watches_groups());
         let mut replay_into = if replays_groups { self.groups.as_mut() } else { None };
@@ -111,12 +110,11 @@ impl Cache {
     /// Starts anew if the rules of alarms or of fusion have changed.
     fn follow_rules(&mut self, rules: &Arc<[CheckedRule]>, scene: &Scene<'_>) {
         let has_other_fusion = self.groups.as_ref().is_some_and(|groups| groups.rules() != scene.rules);
-        if self.rules == *rules && !has_other_fusion {
+        if self.rules.all == *rules && !has_other_fusion {
             return;
         }
 
-        self.rules = rules.clone();
-        self.index = AlarmIndex::new(rules);
+        self.rules = IndexedRules::new(rules.clone());
         self.findings = SteadyCache::default();
 
         // The changes are applied to the groups as they were at the last evaluation. If that has kept no readings, the
@@ -174,6 +172,6 @@ impl PartialEq for Cache {
 
 impl fmt::Debug for Cache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Cache({} rules, {} readings)", self.rules.len(), self.readings.len())
+        write!(f, "Cache({} rules, {} readings)", self.rules.all.len(), self.readings.len())
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::data::alarm::about::is_switch_value;
-use crate::data::alarm::index::AlarmIndex;
+use crate::data::alarm::index::IndexedRules;
 use crate::data::alarm::readers::are_of_same_sensor;
 use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::scene::Scene;
@@ -39,9 +39,9 @@ pub fn device_conflicts<'a>(
     }
 
     // One device may measure a temperature and a dew point. That does no harm while no alarm or group has both.
-    let index = AlarmIndex::new(rules);
+    let indexed = IndexedRules::new(rules.into());
     let count_as_one = |a: (&Key, &Reading), b: (&Key, &Reading)| {
-        let [alarms, other_alarms] = [a, b].map(|(key, _)| index.with(rules).of_sensor(region, key));
+        let [alarms, other_alarms] = [a, b].map(|(key, _)| indexed.of_sensor(region, key));
         let share_alarm = alarms.iter().any(|alarm| other_alarms.contains(alarm));
         are_of_same_sensor(a, b) || share_alarm || share_group(a, b, &scene)
     };

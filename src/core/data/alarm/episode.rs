@@ -216,7 +216,7 @@ impl Limits {
         watching.all(|index| self.rules[index].watches_sensor(&self.region, other, &self.fusion))
     }
 
-    fn indexed(&self) -> IndexedRules<'_> {
+    fn indexed(&self) -> &IndexedRules {
         self.watchers.indexed()
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::finding::{Combination, Finding, Findings, Verdict, violation};
-use crate::data::alarm::index::{AlarmIndex, IndexedRules};
+use crate::data::alarm::index::IndexedRules;
 use crate::data::alarm::limit_units::NewUnits;
 use crate::data::alarm::rule::{CheckedRule, Condition, NamePattern, Selector};
 use crate::data::alarm::scene::Scene;
@@ -56,18 +56,18 @@ fn select_with_units(rules: &mut [CheckedRule], scene: &Scene<'_>, wanted: &Find
 
 /// Evaluates the rules, and keeps the findings that are `wanted` or may begin an alarm.
 pub(super) fn select(rules: &[CheckedRule], scene: &Scene<'_>, wanted: &FindingFilter) -> (SelectedFindings, NewUnits) {
-    let index = AlarmIndex::new(rules);
-    select_with_groups(index.with(rules), scene, &groups::of_all(index.with(rules), scene), wanted)
+    let indexed = &IndexedRules::new(rules.into());
+    select_with_groups(indexed, scene, &groups::of_all(indexed, scene), wanted)
 }
 
 /// Like [`select`], given the current findings about groups.
 pub(super) fn select_with_groups(
-    rules: IndexedRules<'_>,
+    rules: &IndexedRules,
     scene: &Scene<'_>,
     of_groups: &SteadyCache<GroupFindings>,
     wanted: &FindingFilter,
 ) -> (SelectedFindings, NewUnits) {
-    let mut selection = Selection::new(rules.all, wanted, SelectedFindings::default());
+    let mut selection = Selection::new(&rules.all, wanted, SelectedFindings::default());
     groups::select(of_groups, &mut selection);
     sensors::select(rules, scene, &mut selection);
 
@@ -118,8 +118,7 @@ pub(crate) fn add_expired(
     wanted: &FindingFilter,
     mut selected: SelectedFindings,
 ) -> SelectedFindings {
-    let index = AlarmIndex::new(rules);
-    let indexed = index.with(rules);
+    let indexed = &IndexedRules::new(rules.into());
     add_expired_members(indexed, scene, expired, &mut selected.found);
 
     for (subject, last) in groups::all_findings(indexed, &Scene { readings: expired, ..scene.clone() }) {
@@ -151,7 +150,7 @@ fn of_expired(rule: &CheckedRule, last: Finding) -> Option<Finding> {
 }
 
 /// Lets the groups whose members do not stand in for each other have the `expired` sensors as failed members.
-fn add_expired_members(rules: IndexedRules<'_>, scene: &Scene<'_>, expired: &[(Key, Reading)], found: &mut Findings) {
+fn add_expired_members(rules: &IndexedRules, scene: &Scene<'_>, expired: &[(Key, Reading)], found: &mut Findings) {
     let needs_all = |finding: &Finding| finding.members.as_ref().is_some_and(|it| it.combination != Combination::Mean);
     if !found.values().any(needs_all) {
         return;
@@ -178,7 +177,7 @@ const EXCURSION_ESTIMATES_MAX: usize = 2000;
 /// The limit violations of rules without delay that occur while `changes` arrive, in order. They are put into `groups`,
 /// which hold the readings from before them. The gateways in `finders` report the excursions of their own sensors.
 pub(super) fn excursions(
-    rules: IndexedRules<'_>,
+    rules: &IndexedRules,
     scene: &Scene<'_>,
     mut groups: Option<&mut Groups>,
     changes: &[(Key, Reading)],
@@ -219,7 +218,7 @@ pub(super) fn excursions(
 /// Evaluates the selected limits on a sensor for one reading. `is_selected` is also told whether the reading's value is
 /// beyond the rule's limit, which takes much less time to find than a finding.
 pub(super) fn of_reading(
-    rules: IndexedRules<'_>,
+    rules: &IndexedRules,
     mut is_selected: impl FnMut(&CheckedRule, bool) -> bool,
     key: &Key,
     reading: &Reading,

@@ -1,72 +1,66 @@
 //! Finds the rules that watch a sensor or a group, so that a reading costs no more with 10,000 rules than with one.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::data::alarm::rule::{CheckedRule, Selector};
 use crate::data::state::entry::Key;
 use sensorctl_fusion::params::{RuleIndex, Rules};
 use sensorctl_values::id::RegionId;
 
-/// The positions of rules in their list, by what their patterns name.
+/// A list of rules, indexed by the sensors and groups that their patterns name.
 #[derive(Clone, Debug, Default)]
-pub(super) struct AlarmIndex {
-    /// The rules on sensors, in one list for each pattern. Rules with the same pattern share the work of matching it.
+pub(super) struct IndexedRules {
+    pub all: Arc<[CheckedRule]>,
+    /// The positions of the rules on sensors, in one list for each pattern. Each pattern is matched only once.
     by_pattern: Vec<Vec<usize>>,
-    /// The positions of those lists.
+    /// Maps a sensor to the positions in `by_pattern` of the patterns that may match it.
     patterns: RuleIndex,
+    /// Maps a group's name to the positions of the rules that may match it.
     groups: RuleIndex,
 }
 
-/// A list of rules, with its index.
-#[derive(Clone, Copy)]
-pub(super) struct IndexedRules<'a> {
-    pub all: &'a [CheckedRule],
-    index: &'a AlarmIndex,
-}
-
-/// Says which of some rules need a sensor's readings.
+/// Finds the rules that need a sensor's readings, for the sensor itself or for one of its groups.
 #[derive(Debug)]
 pub struct Watchers {
-    rules: Vec<CheckedRule>,
-    index: AlarmIndex,
+    rules: IndexedRules,
     /// The positions of the rules that may watch a derived value, in which any sensor can count.
     of_derived: Vec<usize>,
 }
 
 impl Watchers {
-    /// Indexes rules that apply beside these rules of fusion.
+    /// Indexes alarm rules. The fusion rules say which groups are derived values.
     pub fn new(rules: Vec<CheckedRule>, fusion: &Rules) -> Self {
         let of_derived = (0..rules.len()).filter(|at| rules[*at].may_watch_derived(fusion)).collect();
-        Self { index: AlarmIndex::new(&rules), rules, of_derived }
+        Self { rules: IndexedRules::new(rules.into()), of_derived }
     }
 
     /// The positions of the rules for which [`CheckedRule::watches_sensor`] holds, in order.
     pub fn of(&self, region: &RegionId, key: &Key, fusion: &Rules) -> Vec<usize> {
-        let mut found = self.indexed().of_sensor(region, key);
+        let mut found = self.rules.of_sensor(region, key);
         found.extend(self.on_groups_of(region, key, fusion));
         found.sort_unstable();
         found.dedup();
         found
     }
 
-    /// Those among them that watch groups, in any order.
+    /// The positions of the rules on groups in which this sensor can count, in any order.
     pub(super) fn on_groups_of(&self, region: &RegionId, key: &Key, fusion: &Rules) -> Vec<usize> {
-        let indexed = self.indexed();
-        let mut found = indexed.of_group(region.as_str());
-        found.retain(|at| self.rules[*at].watches_any_sensor(region, fusion));
+        let mut found = self.rules.of_group(region.as_str());
+        found.retain(|at| self.rules.all[*at].watches_any_sensor(region, fusion));
 
         found.extend(&self.of_derived);
-        found.extend(fusion.groups_of(&key.origin, &key.channel).flat_map(|(name, _)| indexed.of_group(&name)));
+        found.extend(fusion.groups_of(&key.origin, &key.channel).flat_map(|(name, _)| self.rules.of_group(&name)));
         found
     }
 
-    pub(super) fn indexed(&self) -> IndexedRules<'_> {
-        self.index.with(&self.rules)
+    pub(super) fn indexed(&self) -> &IndexedRules {
+        &self.rules
     }
 }
 
-impl AlarmIndex {
-    pub(super) fn new(rules: &[CheckedRule]) -> Self {
+impl IndexedRules {
+    pub(super) fn new(rules: Arc<[CheckedRule]>) -> Self {
         let mut index = Self::default();
         let mut positions = BTreeMap::new();
         for (at, rule) in rules.iter().enumerate() {
@@ -83,18 +77,11 @@ impl AlarmIndex {
                 Selector::Gateways(_) | Selector::Regions(_) => {}
             }
         }
-        index
+        Self { all: rules, ..index }
     }
 
-    /// The rules from which this index was made, with it.
-    pub(super) fn with<'a>(&'a self, rules: &'a [CheckedRule]) -> IndexedRules<'a> {
-        IndexedRules { all: rules, index: self }
-    }
-}
-
-impl<'a> IndexedRules<'a> {
     /// The positions of the rules on sensors that watch this one, in order.
-    pub(super) fn of_sensor(self, region: &RegionId, key: &Key) -> Vec<usize> {
+    pub(super) fn of_sensor(&self, region: &RegionId, key: &Key) -> Vec<usize> {
         let patterns = self.patterns_of(region, key);
         let mut found: Vec<usize> = patterns.iter().flat_map(|pattern| &self.by_pattern()[*pattern]).copied().collect();
         found.sort_unstable();
@@ -102,14 +89,14 @@ impl<'a> IndexedRules<'a> {
     }
 
     /// The positions of the rules on sensors, in one list for each pattern.
-    pub(super) fn by_pattern(self) -> &'a [Vec<usize>] {
-        &self.index.by_pattern
+    pub(super) fn by_pattern(&self) -> &[Vec<usize>] {
+        &self.by_pattern
     }
 
     /// The positions in [`by_pattern`](Self::by_pattern) of the patterns that match this sensor.
-    pub(super) fn patterns_of(self, region: &RegionId, key: &Key) -> Vec<usize> {
+    pub(super) fn patterns_of(&self, region: &RegionId, key: &Key) -> Vec<usize> {
         let (node, channel) = (key.origin.as_str(), key.channel.written());
-        let mut found = self.index.patterns.candidates(node, &channel);
+        let mut found = self.patterns.candidates(node, &channel);
         found.retain(|position| {
             let first_rule = &self.all[self.by_pattern()[*position][0]];
             matches!(&*first_rule.selector, Selector::Sensors(pattern) if pattern.matches(region.as_str(), node, &channel))
@@ -118,8 +105,8 @@ impl<'a> IndexedRules<'a> {
     }
 
     /// The positions of the rules on groups whose patterns match this name, in order.
-    pub(super) fn of_group(self, name: &str) -> Vec<usize> {
-        let mut found = self.index.groups.candidates("", name);
+    pub(super) fn of_group(&self, name: &str) -> Vec<usize> {
+        let mut found = self.groups.candidates("", name);
         found.retain(|at| matches!(&*self.all[*at].selector, Selector::Groups(names) if names.matches(name)));
         found
     }

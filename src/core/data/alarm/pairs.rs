@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 
 use crate::data::alarm::evaluation::watching_rules;
-use crate::data::alarm::index::AlarmIndex;
+use crate::data::alarm::index::IndexedRules;
 use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::scene::Scene;
 
@@ -39,8 +39,7 @@ pub fn widest_beyond_limit<'a>(
 
 /// The pairs of each rule. Counting stops once patterns have matched more than `enough` times.
 fn count(rules: &[CheckedRule], scene: &Scene<'_>, enough: u64) -> Vec<u64> {
-    let index = AlarmIndex::new(rules);
-    let indexed = index.with(rules);
+    let indexed = &IndexedRules::new(rules.into());
     let mut counts = vec![0; rules.len()];
     let mut matches = 0;
 

@@ -194,7 +194,7 @@ impl Site {
             groups.put(scene.region, &key.origin, &key.channel, reading);
         }
         let excursions =
-            excursions(AlarmIndex::new(&rules).with(&rules), scene, Some(&mut groups), &self.changes, NO_FINDERS);
+            excursions(&IndexedRules::new(rules[..].into()), scene, Some(&mut groups), &self.changes, NO_FINDERS);
         (rules, EvaluatedFindings { selected: SelectedFindings { found, ..SelectedFindings::default() }, excursions })
     }
 }

@@ -38,17 +38,17 @@ pub(in crate::data::alarm) struct GroupFindings {
 }
 
 /// The findings about groups, the unitless ones included.
-pub(super) fn all_findings(rules: IndexedRules<'_>, scene: &Scene<'_>) -> Findings {
-    let mut selection = Selection::new(rules.all, &FindingFilter::All, SelectedFindings::default());
+pub(super) fn all_findings(rules: &IndexedRules, scene: &Scene<'_>) -> Findings {
+    let mut selection = Selection::new(&rules.all, &FindingFilter::All, SelectedFindings::default());
     select(&of_all(rules, scene), &mut selection);
     selection.selected.found
 }
 
 /// Evaluates each group of a scene.
-pub(super) fn of_all(rules: IndexedRules<'_>, scene: &Scene<'_>) -> SteadyCache<GroupFindings> {
+pub(super) fn of_all(rules: &IndexedRules, scene: &Scene<'_>) -> SteadyCache<GroupFindings> {
     let mut of_groups = SteadyCache::default();
     if rules.all.iter().any(CheckedRule::watches_groups) {
-        let mut groups = scene.groups(rules.all);
+        let mut groups = scene.groups(&rules.all);
         set_stops(&mut groups, scene);
         update_groups(rules, scene, &groups, &mut of_groups);
     }
@@ -93,7 +93,7 @@ pub(super) fn select(of_groups: &SteadyCache<GroupFindings>, selection: &mut Sel
 
 /// Brings the findings about `groups`, which hold the readings of the scene, up to date.
 pub(in crate::data::alarm) fn update_groups(
-    rules: IndexedRules<'_>,
+    rules: &IndexedRules,
     scene: &Scene<'_>,
     groups: &Groups,
     findings: &mut SteadyCache<GroupFindings>,
@@ -113,7 +113,7 @@ pub(in crate::data::alarm) fn update_groups(
 /// The findings about a group, and for how long they stay as they are. `has_queued` is false if no reading of any group has
 /// waited at a broker or in a cache.
 fn evaluate_group<'a>(
-    rules: IndexedRules<'_>,
+    rules: &IndexedRules,
     scene: &Scene<'a>,
     groups: &Groups,
     key: &GroupKey,
@@ -376,7 +376,7 @@ fn expiry((key, reading): &(Key, Reading), scene: &Scene<'_>) -> Wall {
 
 /// Evaluates the selected rules for a sensor's groups.
 pub(in crate::data::alarm) fn of_groups_with(
-    rules: IndexedRules<'_>,
+    rules: &IndexedRules,
     is_selected: fn(&CheckedRule) -> bool,
     key: &Key,
     groups: &Groups,
@@ -402,7 +402,7 @@ pub(in crate::data::alarm) fn of_groups_with(
 }
 
 /// The indexes of the rules that watch a group.
-pub(in crate::data::alarm) fn watching_rules(rules: IndexedRules<'_>, key: &GroupKey, region: &RegionId) -> Vec<usize> {
+pub(in crate::data::alarm) fn watching_rules(rules: &IndexedRules, key: &GroupKey, region: &RegionId) -> Vec<usize> {
     let name = key.rule.as_deref().unwrap_or(region.as_str());
     let mut indices = rules.of_group(name);
     indices.retain(|index| rules.all[*index].watches_group(name, key.rule.is_some(), &key.quantity));

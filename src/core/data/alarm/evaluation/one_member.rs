@@ -15,7 +15,7 @@ use sensorctl_fusion::rejection::Rejection;
 /// For the extremes and the rooms of switches in which a reading counts: the finding of each rule about its member alone.
 /// The subject is the group's, and comes with the member's names.
 pub(in crate::data::alarm) fn of_member_with(
-    rules: IndexedRules<'_>,
+    rules: &IndexedRules,
     key: &Key,
     groups: &Groups,
     scene: &Scene<'_>,

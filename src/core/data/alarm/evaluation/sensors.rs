@@ -13,16 +13,16 @@ use crate::data::alarm::{limit_units, queued};
 use sensorctl_fusion::units;
 
 /// Gives `selection` the findings about the sensors of a scene.
-pub(super) fn select(rules: IndexedRules<'_>, scene: &Scene<'_>, selection: &mut Selection<'_>) {
+pub(super) fn select(rules: &IndexedRules, scene: &Scene<'_>, selection: &mut Selection<'_>) {
     for (indices, sensors) in by_pattern(rules, scene) {
         for (about, sensor) in &sensors {
-            select_sensor(rules.all, indices, about, sensor, scene, selection);
+            select_sensor(&rules.all, indices, about, sensor, scene, selection);
         }
     }
 }
 
 /// Gives `selection` the findings about sensors of which the scene has the last readings, which have expired.
-pub(super) fn select_expired(rules: IndexedRules<'_>, scene: &Scene<'_>, selection: &mut Selection<'_>) {
+pub(super) fn select_expired(rules: &IndexedRules, scene: &Scene<'_>, selection: &mut Selection<'_>) {
     for (indices, sensors) in by_pattern(rules, scene) {
         for (about, sensor) in &sensors {
             let wanted = selection.wanted().rules_of_sensor([about].into_iter());
@@ -86,7 +86,7 @@ fn finding_of(rule: &CheckedRule, sensor: &Sensor<'_>, scene: &Scene<'_>) -> Fin
 
 /// For each pattern: the indices of its rules, and its sensors in the order of their names.
 fn by_pattern<'a>(
-    rules: IndexedRules<'a>,
+    rules: &'a IndexedRules,
     scene: &Scene<'a>,
 ) -> impl Iterator<Item = (&'a [usize], Vec<(About, Sensor<'a>)>)> + use<'a> {
     let mut matching = vec![Vec::new(); rules.by_pattern().len()];

@@ -85,7 +85,7 @@ fn a_value_that_is_back_before_the_next_look_is_found_by_rules_without_delay() {
     let scene = Scene { at: NOW, region: &region, rules: &rules, readings: &[], gateways, regions, losses: &NO_LOSSES };
     let changes = [0.0, 1.0, 0.0].map(|value| reading("gw-1", "door", value, 0));
     let found = excursions(
-        AlarmIndex::new(&checked).with(&checked),
+        &IndexedRules::new(checked[..].into()),
         &scene,
         Some(&mut scene.groups(&checked)),
         &changes,
