@@ -57,7 +57,7 @@ impl About {
 
     /// The group to which it belongs, if it is a member of one. Any other subject stays as it is.
     pub(crate) fn group_of_member(&self) -> Self {
-        Self { sensor: self.sensor.clone().filter(|_| self.group.is_none()), ..self.clone() }
+        if self.group.is_some() { Self { sensor: None, ..self.clone() } } else { self.clone() }
     }
 
     pub(crate) fn gateway_id(&self) -> Option<NodeId> {

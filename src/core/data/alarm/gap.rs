@@ -41,7 +41,10 @@ pub(super) fn awaits_retries(rule: &CheckedRule) -> bool {
 /// If a reading's value is missing because of a loss: the earliest time at which a rule fires for that. An expired `ttl`
 /// lets it fire as it would without the loss.
 pub(super) fn held_until(rule: &CheckedRule, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Option<Wall> {
-    let loss = scene.loss_of(key, reading).filter(|_| reading.usable_value().is_some())?;
+    // A reading without a usable value would be missing without the loss too.
+    reading.usable_value()?;
+
+    let loss = scene.loss_of(key, reading)?;
     let wait = if rule.delay().is_zero() { GRACE_MIN } else { rule.delay() };
     Some(loss.alarms_from().min(scene.expiry(key, reading) + wait))
 }

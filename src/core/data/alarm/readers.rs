@@ -53,7 +53,9 @@ pub(super) fn sensors<'a>(readings: impl Iterator<Item = &'a (Key, Reading)>, sc
 pub fn replaced_sensors(scene: &Scene<'_>) -> Vec<Key> {
     let mut live: BTreeMap<&str, Vec<(&Key, &Reading)>> = BTreeMap::new();
     for (key, reading) in scene.readings {
-        if let Some(device) = reading.device.as_deref().filter(|_| is_live(key, reading, scene)) {
+        if let Some(device) = reading.device.as_deref()
+            && is_live(key, reading, scene)
+        {
             live.entry(device).or_default().push((key, reading));
         }
     }

@@ -153,7 +153,7 @@ fn evaluate_group<'a>(
         let mut finding = finding.measured_at(time, is_partial);
         finding.is_partial = is_partial;
         finding.has_only_switches = has_only_switches;
-        finding.oldest_term = estimate.oldest.filter(|_| estimate.derived == Some(Operation::Sum));
+        finding.oldest_term = if estimate.derived == Some(Operation::Sum) { estimate.oldest } else { None };
         finding.failed_member = has_failed.then(|| gap::grace(*retry_s));
 
         if estimate.status != Status::Ok {
@@ -311,7 +311,10 @@ fn hold_for_losses(
         Some(Cause::Above) => combination == Some(Combination::Lowest),
         _ => false,
     };
-    let Some(lost) = lost_among(stale, rule, scene).filter(|_| may_be_due_to_loss) else { return };
+    if !may_be_due_to_loss {
+        return;
+    }
+    let Some(lost) = lost_among(stale, rule, scene) else { return };
 
     // A mean has a value until its last sensor stops. A sum has none once a term is missing, for whatever reason.
     let terms = finding.members.as_ref().filter(|members| members.combination == Combination::Sum);

@@ -49,7 +49,8 @@ pub(in crate::data::alarm) fn of_member_with(
         }
         parts.retain(|part| is_mean || part.sensor == sensor);
         let value = match &parts[..] {
-            _ if is_mean => input.value.filter(|_| input.status == Status::Ok),
+            _ if is_mean && input.status == Status::Ok => input.value,
+            _ if is_mean => None,
             [part] if matches!(part.rejection(), None | Some(Rejection::Outlier)) => part.value,
             _ => None,
         };

@@ -59,13 +59,14 @@ pub(super) fn step(alarm: &mut Alarm, rule: &CheckedRule, finding: Finding, now:
     let Some(next) = next_state(alarm.state, verdict, due, now) else { return false };
 
     // A loss is no reading, and the readings from before it may end the alarm.
-    let evidence = finding.evidence.filter(|_| finding.held_until.is_none());
+    let evidence = if finding.held_until.is_none() { finding.evidence } else { None };
     match verdict {
         Verdict::Unknown => {}
         Verdict::Right => {
             debug_assert!(!alarm.is_newer_than(&finding), "only newer evidence resolves an alarm");
             // The all-clear tells the age of a value that was missing.
-            let returned_term = finding.oldest_term.filter(|_| alarm.observation.cause == Some(Cause::CannotTell));
+            let lacked_value = alarm.observation.cause == Some(Cause::CannotTell);
+            let returned_term = if lacked_value { finding.oldest_term } else { None };
             resolve(alarm, finding.observation, returned_term.or(finding.evidence), now);
             return true;
         }
