@@ -73,7 +73,7 @@
 //! | W8, W9 | receivers that fail | `data/alarm/backlog.rs`, `data/alarm/routing.rs` |
 //! | W11, W12 | episodes | [`finder`], [`episode_log`] |
 //! | W13, W15 | what documents lack | [`incidents`], [`lost_regions`] |
-//! | W14 | the heartbeat | `node/alarms.rs` |
+//! | W14 | the heartbeat | `node/alarms/queries.rs` |
 //! | W16 | several readers of a device | [`other_readers`] |
 //! | W17 | readings of lost gateways | [`losses`](crate::data::alarm::losses) |
 //!

@@ -12,10 +12,11 @@ use crate::interface::message::content::Content;
 use crate::interface::message::{AgreementMessage, ContentMessage};
 use crate::interface::notice::Notice;
 use crate::interface::work::Done;
+use crate::node::Node;
+use crate::node::alarms::queries::alarms_for_next_document;
 use crate::node::news::Outbox;
 use crate::node::region::TopLevel;
 use crate::node::topology::topology;
-use crate::node::{Node, alarms};
 use sensorctl_values::id::{GroupId, Hash, LinkId, NodeId};
 
 impl Node {
@@ -182,7 +183,7 @@ impl Node {
         match done {
             Done::Checkpoint(made) => {
                 let top = self.top_level();
-                let alarms = alarms::for_next_document(self.topology(), &self.alerting);
+                let alarms = alarms_for_next_document(self.topology(), &self.alerting);
                 if self.region.on_checkpoint_made(cx, made, &mut self.replication, &mut self.archive, top, alarms) {
                     self.make_checkpoint(cx);
                 }

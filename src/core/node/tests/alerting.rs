@@ -179,5 +179,5 @@ fn lost_rules() -> [Rule; 2] {
 }
 
 fn has_undelivered_alarm(node: &Node, now: Wall) -> bool {
-    crate::node::alarms::has_undelivered(node.topology(), &node.alerting, now)
+    crate::node::alarms::queries::has_undelivered(node.topology(), &node.alerting, now)
 }
