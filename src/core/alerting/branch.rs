@@ -1,7 +1,7 @@
 //! The alarms that a gateway evaluates while its region has no leader (W7).
 //!
-//! A branch begins as the table of the newest document, and is dropped as soon as there is a leader. What the leader
-//! has to know of it is listed as incidents all along.
+//! A branch begins as the table of the newest document, and is dropped as soon as there is a leader. Whatever the next
+//! leader needs from the branch is continuously listed as incidents.
 //!
 //! # Rule
 //!
@@ -46,7 +46,7 @@ pub(super) struct Branch {
     /// The ids of the listed episodes that have reached all their receivers, each with its gateway.
     pub delivered: BTreeSet<(u64, NodeId)>,
     shared_backlog: SharedBacklog,
-    /// The receivers that its alarms cannot reach, if there are any.
+    /// The receivers that the branch's alarms cannot reach, if there are any.
     pub warnings: Option<RuleWarnings>,
 }
 
@@ -69,7 +69,8 @@ impl Branch {
         alarm.number.is_some_and(|number| number <= self.last_agreed)
     }
 
-    /// Before an evaluation is applied: takes the receipts, and distrusts what a minority cannot know.
+    /// Before an evaluation is applied: applies the receipts, and marks as unknown the findings that a minority cannot
+    /// be sure of.
     pub(super) fn prepare(&mut self, now: Now, receipts: Receipts, evaluation: &mut EvaluationOutput) {
         self.shared_backlog.repeat_newer_alarms(&mut self.alarms, now);
 
@@ -114,7 +115,7 @@ impl Branch {
         });
     }
 
-    /// Whether this gateway sends or requests a notification. It has no receipts for the others.
+    /// Whether this gateway sends or requests a notification. This gateway has no receipts for the other notifications.
     fn is_ours(&self, inputs: &Inputs<'_>, delivery: &Delivery) -> bool {
         match &delivery.by {
             Some(by) if !inputs.cluster.is_remote(by) => by == inputs.me(),

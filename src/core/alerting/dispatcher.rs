@@ -64,7 +64,7 @@ pub(super) struct Dispatcher {
     pub has_undelivered_request: bool,
     /// Firing alarms of other regions that were requested at the last tick, or have been sent since.
     recent_requests: Vec<Notification>,
-    /// Such alarms whose receiver's hours have ended, for the caller to take. Their region withdraws the request
+    /// The recent requests whose receiver's hours have ended, for the caller to take. Their region withdraws a request
     /// whether or not it has the receipt.
     pub requested_after_hours: Vec<Notification>,
     /// Unconfirmed firing alarms whose delivery has begun, for the caller to take.
@@ -83,7 +83,7 @@ struct DeliveryId {
 #[derive(Debug)]
 struct StoredReceipt {
     receipt: Receipt,
-    /// When its region last lacked it.
+    /// The last time at which the alarm's region had not recorded the receipt.
     last_needed: Option<Mono>,
 }
 
@@ -135,7 +135,8 @@ impl Dispatcher {
         self.publish_receipts(inputs, facts);
         self.find_requested_after_hours(&own);
 
-        // These get no receipt. Their region withdraws them when it merges the acknowledgement, or asks again.
+        // Notifications of acknowledged alarms are skipped without a receipt. Their region withdraws them when it
+        // merges the acknowledgement, or requests them again.
         let acknowledgements = LazyCell::new(|| incidents.unmerged_acknowledgements(inputs));
         own.retain(|notification| !is_acknowledged_since(inputs, notification, &acknowledgements, cx.now.wall));
         self.has_undelivered_request = self.fails_for_lost_region(inputs, &own);

@@ -12,7 +12,7 @@ use crate::data::alarm::episode::{Episode, Series};
 use crate::data::alarm::state::{Alarm, Alarms, State};
 use sensorctl_values::time::Wall;
 
-/// A pending alarm goes on in an upload that begins within this time after its document.
+/// A pending alarm continues in an upload that begins within this time after its document.
 const INTERRUPTED_VALID: Duration = Duration::from_secs(120);
 /// A gateway lists the arrival of late readings with this precision, since some sensors always lag.
 pub(super) const RECEIVED_WITHIN: Duration = Duration::from_secs(60);
@@ -21,7 +21,7 @@ pub(super) const RECEIVED_WITHIN: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct UploadReport {
-    /// When it began to arrive, while pending alarms are being checked against it.
+    /// When the upload began to arrive. Set while pending alarms are being checked against it.
     pub checking_since: Option<Wall>,
     /// When late readings of groups last arrived, or at most [`RECEIVED_WITHIN`] earlier.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -29,10 +29,10 @@ pub(super) struct UploadReport {
     /// When queued readings last arrived. This gateway has not read its sensors throughout the time before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dequeued: Option<Wall>,
-    /// When it was evaluated, if an episode of a group went on after it.
+    /// When the upload was evaluated, if an episode of a group was still open after it.
     pub checked: Option<Wall>,
-    /// The alarms that a good value has ended. `until` is when a pending one's delay begins again, and from when on a
-    /// firing one is sent again.
+    /// The alarms that a good value has ended. For a pending alarm, `until` is when its delay begins again. For a
+    /// firing alarm, it is the time from which a violation is sent again.
     pub lapsed: Vec<Episode>,
 }
 
@@ -46,15 +46,15 @@ impl UploadReport {
 pub(super) struct Downtime {
     /// The alarms that were pending before this start, until the first upload is evaluated.
     interrupted: Vec<Episode>,
-    /// Those that have had no value since they began, as after the loss of this gateway (W17).
+    /// The pending alarms that have had no value since they began, as after the loss of this gateway (W17).
     without_value: Vec<Episode>,
-    /// Those that the upload continues, each with the start of its episode in the series.
+    /// The pending alarms that the upload continues, each with the start of its episode in the series.
     continued: Vec<(Episode, Wall)>,
     pub report: UploadReport,
 }
 
 impl Downtime {
-    /// Takes the pending alarms of groups whose values are beyond a limit in the newest document, or missing.
+    /// Remembers the newest document's pending alarms of groups whose values are beyond a limit, or missing.
     pub(super) fn on_start(&mut self, inputs: &Inputs<'_>) {
         let valid = inputs.taken_at.map(|time| time + INTERRUPTED_VALID);
         let pending = inputs.committed.alarms.iter().filter(|alarm| alarm.is_pending());
@@ -97,7 +97,7 @@ impl Downtime {
         }
     }
 
-    /// An upload is evaluated.
+    /// Updates the report after an upload was evaluated.
     pub(super) fn on_evaluated(&mut self, series: &Series, is_first: bool, now: Wall) {
         self.report.checking_since = None;
         if is_first && series.open.values().any(|episode| episode.about.group.is_some()) {
@@ -124,13 +124,13 @@ impl Downtime {
     }
 }
 
-/// Whether an alarm is still as it was when an upload has ended it.
+/// Whether an alarm still has the state and the start with which an upload has listed it as `lapsed`.
 pub(super) fn has_lapsed(alarm: &Alarm, lapsed: &Episode) -> bool {
     let state = if lapsed.is_pending { State::Waiting } else { State::Ringing };
     (alarm.state, alarm.since, &alarm.rule, &alarm.about) == (state, lapsed.since, &lapsed.rule, &lapsed.about)
 }
 
-/// Whether an alarm is pending with an episode's rule and subject, and since its start.
+/// Whether an alarm is pending, and has the rule, subject and start of an episode.
 pub(super) fn began_with(alarm: &Alarm, episode: &Episode) -> bool {
     (alarm.state, alarm.since, &alarm.rule, &alarm.about)
         == (State::Waiting, episode.since, &episode.rule, &episode.about)

@@ -9,11 +9,13 @@ use crate::data::alarm::episode::Episode;
 use crate::data::system;
 use sensorctl_values::id::NodeId;
 
-/// Older versions know only `episodes` and `open`.
+/// The episodes that one gateway publishes. Every field is optional: an entry that 0.1.1 has stored has no `starts`,
+/// for example.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct EpisodeList {
-    /// The log: episodes that have ended, and those that have fired and went on.
+    /// The log, by id: `episodes` has the records of ended episodes, and `starts` those of episodes that have fired and
+    /// were still open.
     pub episodes: Vec<(u64, Episode)>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub starts: Vec<(u64, Episode)>,
@@ -34,7 +36,7 @@ pub(super) struct EpisodeList {
     pub is_cut: bool,
     #[serde(rename = "backlog", skip_serializing_if = "UploadReport::is_empty")]
     pub upload: UploadReport,
-    /// The episodes of any gateway that it has delivered without a leader.
+    /// The episodes of any gateway that this gateway has delivered without a leader.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub sent: BTreeSet<(u64, NodeId)>,
 }
@@ -54,8 +56,8 @@ impl EpisodeList {
         outline
     }
 
-    /// Whether an open episode of `before` has ended, or has lost its value while it was pending. After a crash, it
-    /// would go on and fire.
+    /// Whether an open episode of `before` has ended, or has lost its value while it was pending. Unless that change is
+    /// stored, the episode would continue and fire after a crash.
     pub(super) fn interrupts(&self, before: &Self) -> bool {
         before.ongoing.iter().any(|old| {
             let Some(new) = self.ongoing.iter().find(|new| new.since == old.since && new.is_like(old)) else {

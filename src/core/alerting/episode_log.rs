@@ -217,7 +217,8 @@ fn overflow_summaries<'a>(episodes: impl Iterator<Item = &'a Episode>) -> BTreeM
 pub(crate) struct ByteBudget(pub usize);
 
 impl ByteBudget {
-    /// Takes the room for an item. After one that does not fit, none does.
+    /// Reserves the room for an item, and returns whether it fits. After an item that does not fit, all further items
+    /// are refused.
     pub(crate) fn take(&mut self, item: &impl Serialize) -> bool {
         let left = self.0.checked_sub(Value::of(item).as_str().len() + 1);
         self.0 = left.unwrap_or_default();

@@ -1,6 +1,6 @@
 //! Evaluates the rules every second: as the leader for the next document (W2, W3), or unconfirmed while nobody leads (W7).
 //!
-//! Both go on from the alarms of the newest document, and take the same steps.
+//! Both evaluations continue from the alarms of the newest document, and take the same steps.
 //!
 //! # Rules
 //!
@@ -63,14 +63,14 @@ pub(super) struct Evaluator {
     pub recent: RecentReadings,
     /// When the next evaluation is due.
     next: Mono,
-    /// Until then a former leader that shuts down may still publish receipts.
+    /// Until this time, a former leader that shuts down may still publish receipts.
     pub(super) receipts_due: Mono,
     /// Whether an evaluation is being computed, and whether the leader has changed since it began.
     is_running: bool,
     is_outdated: bool,
     presence: Presence,
     readings: Readings,
-    /// It is with the evaluation while that runs.
+    /// `None` while a running evaluation has the cache.
     cache: Option<Box<Cache>>,
 }
 
@@ -294,7 +294,7 @@ impl Evaluator {
         let replayed = std::mem::take(&mut self.recent.replayed);
 
         if let Some(branch) = &mut self.branch {
-            // The branch passes on what these readings show.
+            // The branch evaluates these readings and lists the results, so they need no replay.
             self.recent.clear();
             branch.prepare(now, receipts(inputs), &mut evaluation);
             apply(&mut branch.alarms, inputs, &self.presence, &intake, replayed, evaluation, now.wall);
@@ -430,8 +430,8 @@ fn ending(alarm: &Alarm, rule: &CheckedRule, inputs: &Inputs<'_>, presence: &Pre
         return Some(Ending::Gone);
     }
 
-    // The gateway's own region knows only of alarms that were sent, and begins its own. Both would be sent when the
-    // silence ends.
+    // The lost gateway's own region knows only of alarms that were sent, and so begins its own alarm. Both alarms would
+    // be sent when the silence ends.
     if alarm.silenced
         && alarm.deliveries.is_empty()
         && !rule.is_regional

@@ -12,10 +12,9 @@
 //! - **W11** A gateway checks each of its own readings against its sensor's limits, in time order. The excursions it
 //!   finds are *episodes*, and it stores the open ones with its readings. Like the leader, it applies the rules of a
 //!   file as soon as they are published. The leader also ends such an alarm on a newer good reading. It fires such an
-//!   alarm itself only ten seconds after the delay, or at once for a gateway below level 2. A new evaluator first
-//!   replays the last minute of its groups' readings. After an *upload* of late readings, a gateway lists the ongoing
-//!   excursions of groups, and the alarms that a good value has ended. The leader takes the start times of its pending
-//!   alarms from this list.
+//!   alarm itself only ten seconds after the delay. A new evaluator first replays the last minute of its groups'
+//!   readings. After an *upload* of late readings, a gateway lists the ongoing excursions of groups, and the alarms
+//!   that a good value has ended. The leader takes the start times of its pending alarms from this list.
 
 use std::sync::Arc;
 
@@ -72,7 +71,7 @@ impl Finder {
             self.check_channel(now, replica, &Key::new(me.clone(), of_channel[0].0.clone()), of_channel);
         }
 
-        // This slows down the writer.
+        // Evaluating here slows down the writer, and so bounds the number of waiting readings.
         while self.uploads.count_waiting() > WAITING_MAX {
             self.evaluate_upload(now, None, true);
         }
@@ -80,7 +79,7 @@ impl Finder {
 
     /// Keeps readings until the first tick brings the rules.
     fn defer(&mut self, me: &NodeId, replica: &Replica, readings: &[(Channel, Reading)]) {
-        // By then these readings are published, and all but the last would seem to be late.
+        // By the first tick these readings are published, and all but the last would seem to be late.
         for (channel, _) in readings {
             let key = Key::new(me.clone(), channel.clone());
             self.live.keep_newest_time(replica, &key);
@@ -217,7 +216,7 @@ impl Finder {
         self.ended.extend(self.raised.merge_unraised(self.uploads.queue.take_ended()));
     }
 
-    /// Takes the current rules. If they have changed, the newest readings are checked again.
+    /// Updates the limits to the current rules. If those have changed, the newest readings are checked again.
     fn update_limits(&mut self, now: Now, inputs: &Inputs<'_>) {
         let rules = self.rules_with_limits(inputs);
         if self.limits.as_ref().is_some_and(|old| old.rules == rules && Arc::ptr_eq(&old.fusion, inputs.fusion)) {
@@ -250,8 +249,8 @@ impl Finder {
         known.rules().into_iter().filter(CheckedRule::has_limit).collect()
     }
 
-    /// Evaluates the next part of an upload that is complete, or of any with `is_forced`. After the last part, its
-    /// episodes are to be listed.
+    /// Evaluates the next part of a complete upload. With `is_forced`, the upload need not be complete. After the last
+    /// part, its episodes are to be listed.
     fn evaluate_upload(&mut self, now: Now, inputs: Option<&Inputs<'_>>, is_forced: bool) {
         let (Some(limits), Some(arrival)) = (&self.limits, self.uploads.arrival) else {
             return self.live.report_expired(now.wall);

@@ -44,7 +44,7 @@ use sensorctl_values::vec_map::VecMap;
 
 /// Maximum number of incidents in memory. The disk has the newest ones that fit into an entry.
 const INCIDENTS_MAX: usize = 4096;
-/// Up to this many, each change is stored at once. Beyond that it waits for the next tick.
+/// Up to this many incidents, each change is stored at once. Beyond that it waits for the next tick.
 const STORED_AT_ONCE_MAX: usize = 32;
 /// Maximum total size of the incidents in a report, in bytes.
 const LISTED_BYTES_MAX: usize = 32 * 1024;
@@ -221,7 +221,7 @@ impl Incidents {
                 incident.alarm.ended_at = incident.alarm.ended_at.or(restart_of_subject(inputs, &incident.alarm));
             }
             if incident.lacks_evidence {
-                // A gateway that has restarted may be yet to say so.
+                // A gateway that has restarted may not have announced its restart yet.
                 let waits = now.mono < self.leaderless_at + HANDOVER;
                 self.has_changed |= !waits;
                 return waits;
@@ -303,7 +303,7 @@ impl Incidents {
         (fitting, omitted as u64)
     }
 
-    /// What this gateway has to list, and what the others list, also if they have died since. An outpost's
+    /// The incidents that this gateway has to list, and those that other gateways list, even dead ones. An outpost's
     /// acknowledgements do not count.
     pub(super) fn of_all_gateways<'a>(&self, inputs: &'a Inputs<'_>) -> Vec<(&'a NodeId, Incident)> {
         let mut all: Vec<_> = self.listable().map(|incident| (inputs.me(), incident.clone())).collect();
@@ -315,7 +315,7 @@ impl Incidents {
                 if is_outpost {
                     incident.alarm.seen = None;
                 }
-                // A dead sender cannot take back that a region is lost.
+                // A dead sender cannot withdraw its report that a region is lost.
                 if incident.is_region_lost && !inputs.is_alive(writer) {
                     let cached = was_back.entry(incident.region.clone());
                     incident.is_region_lost =

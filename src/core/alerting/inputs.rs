@@ -29,7 +29,7 @@ use sensorctl_values::reading::Reading;
 use sensorctl_values::time::{Mono, Now, Wall};
 use sensorctl_values::vec_map::VecSet;
 
-/// The node at one moment.
+/// A read-only view of the node at one moment.
 pub(crate) struct Inputs<'a> {
     pub params: &'a Params,
     /// When this gateway started.
@@ -81,15 +81,15 @@ pub(crate) trait Cluster {
     fn regions(&self, now: Wall) -> BTreeMap<RegionId, RegionState>;
 }
 
-/// What documents say of a region.
+/// The state of a region according to the newest documents.
 #[derive(Debug)]
 pub(crate) struct RegionState {
     pub voters: BTreeSet<Voter>,
-    /// Whether it is one of the first regions, to which the others connect.
+    /// Whether the region is one of the first regions, to which the others connect.
     pub is_hub: bool,
-    /// Whether it is filtered or metered, and so has a link only to a hub.
+    /// Whether the region is filtered or metered, and so has a link only to a hub.
     pub needs_hub: bool,
-    /// Whether its report is overdue. `None` if there is no recent global document.
+    /// Whether the region's report is overdue. `None` if there is no recent global document.
     pub is_overdue: Option<bool>,
 }
 
@@ -157,7 +157,7 @@ impl Inputs<'_> {
         senders
     }
 
-    /// Gives a table that was made of another evaluator's alarms the rules of those, and the receivers.
+    /// Adds the rules and the receivers to a table that was built from another evaluator's alarms.
     pub(super) fn add_rules(&self, table: &mut Alarms, region: &RegionId) {
         let names: VecSet<&str> = table.alarms.iter().map(|alarm| alarm.rule.as_str()).collect();
         table.agreed = self.rule_set.checked_alarms(region, |name| names.contains(name)).unwrap_or_default();
@@ -188,8 +188,8 @@ impl Inputs<'_> {
         alarms.route_where(&senders, &reports.collect(), is_due, now);
     }
 
-    /// The reports that may have a field, each with its time. Most have none of the fields that alerting reads, and are
-    /// not decoded.
+    /// The `@rules` reports whose JSON text contains the name `field`, each with its writer and time. Most reports have
+    /// none of the fields that alerting reads, and are not decoded.
     pub(super) fn reports_with<'a>(&'a self, field: &'a str) -> impl Iterator<Item = (&'a NodeId, Wall, RulesReport)> {
         let reports = self.replica.of_channel(RulesReport::NAME);
         let reports = reports.filter(move |(_, entry)| entry.value.as_str().contains(field));

@@ -1,7 +1,7 @@
 //! Brings the episodes that the region's gateways list into the evaluator's table (W12).
 //!
-//! The evaluator still compares each sensor's newest reading with its limits. That shows pending alarms and current values,
-//! and raises the alarm of a gateway that is too old to list it, or cannot.
+//! The evaluator still compares each sensor's newest reading with its limits. That shows pending alarms and current
+//! values, and raises the alarm if the sensor's gateway fails to list its episode.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ use sensorctl_values::vec_map::{VecMap, VecSet};
 /// A source does not mark the messages that have waited at its broker through an outage of up to this length.
 const UNMARKED_WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// What the gateways list at one evaluation.
+/// The episode lists of the region's gateways at one evaluation.
 pub(super) struct Intake<'a> {
     inputs: &'a Inputs<'a>,
     /// This gateway's own finder, for what it remembers of alarms and queues.
@@ -65,14 +65,14 @@ impl<'a> Intake<'a> {
         &self.aliases
     }
 
-    /// Before an evaluation is applied: lets the listed episodes say since when their conditions hold.
+    /// Before an evaluation is applied: corrects the start times of alarms, and the findings, by the listed episodes.
     pub(super) fn prepare(&self, alarms: &mut Alarms, evaluation: &mut EvaluationOutput) {
         self.follow_uploads(alarms, evaluation.at);
         self.await_uploads(alarms, evaluation);
         self.follow_ongoing(alarms, evaluation);
     }
 
-    /// Lets alarms begin where the uploads of gateways say.
+    /// Corrects the start times of alarms by the gateways' reports on their uploads.
     fn follow_uploads(&self, alarms: &mut Alarms, now: Wall) {
         for (_, list) in &self.listed {
             for lapsed in &list.upload.lapsed {
@@ -88,7 +88,8 @@ impl<'a> Intake<'a> {
                     continue;
                 };
                 if alarm.since <= episode.until || alarm.evidence.is_some_and(|newest| newest <= episode.until) {
-                    // Readings that always lag must not shorten the delay. Those of a downtime are late only once.
+                    // Readings that always lag must not shorten the delay. The readings of a downtime are late only
+                    // once.
                     let is_of_downtime = list.upload.checked.is_some_and(|checked| episode.since < checked);
                     let is_exact = !episode.is_pending || is_of_downtime;
                     let lag = Duration::from_millis(now.millis_after(episode.until).unsigned_abs());
@@ -98,8 +99,9 @@ impl<'a> Intake<'a> {
         }
     }
 
-    /// Just after a start, pending alarms wait for the readings of the downtime. After this gateway's start, one fires
-    /// only on a reading since then, or on an upload. A group's alarm also waits while any gateway checks its upload.
+    /// Just after a start, pending alarms wait for the readings of the downtime. After this gateway's start, such an
+    /// alarm fires only on a reading since that start, or on an upload. A group's alarm also waits while any gateway
+    /// checks its upload.
     fn await_uploads(&self, alarms: &Alarms, evaluation: &mut EvaluationOutput) {
         let now = evaluation.at;
         let started = self.inputs.started;
@@ -117,7 +119,7 @@ impl<'a> Intake<'a> {
             let is_being_checked =
                 alarm.about.group.is_some() && checking_since.is_some_and(|since| alarm.since < since);
             if !alarm.observation.is_beyond_limit() {
-                // It has lacked a value, and the upload may show that the value was good meanwhile.
+                // The alarm has lacked a value, and the upload may show that the value was good meanwhile.
                 let finding = evaluation.found.get_mut(&subject);
                 if let Some(finding) = finding.filter(|it| is_being_checked && it.observation.is_beyond_limit()) {
                     finding.held_until = finding.held_until.max(Some(now + UPLOAD_GRACE));
@@ -149,7 +151,8 @@ impl<'a> Intake<'a> {
         })
     }
 
-    /// Lets the episodes of live gateways date the pending alarms, and keep the firing ones as they are.
+    /// Sets the start times of pending alarms from the open episodes of live gateways. A firing alarm stays unchanged
+    /// until the readings of its episode have arrived.
     fn follow_ongoing(&self, alarms: &mut Alarms, evaluation: &mut EvaluationOutput) {
         let now = evaluation.at;
         let lists = self.listed.iter().filter(|(node, _)| self.inputs.is_alive(node)).map(|(_, list)| list);
@@ -238,7 +241,8 @@ impl<'a> Intake<'a> {
             }
         }
 
-        // What has ended just after a start may have waited at a broker since the gateway stopped.
+        // The readings of an episode that began just after its gateway's start may have waited at a broker since the
+        // gateway stopped.
         let mut episode = episode.clone();
         if episode.start.is_none()
             && let Some(started) = self.inputs.info(node).map(|info| info.start.wall())
@@ -278,7 +282,7 @@ impl<'a> Intake<'a> {
     }
 }
 
-/// Lets the `episodes` of a sensor's several readers correct its alarm. No reader is sure to have had all readings.
+/// Corrects the alarm of a sensor by the `episodes` of its several readers. No reader is sure to have had all readings.
 fn follow_readers(alarm: &mut Alarm, names: &[About], episodes: &[&Episode], evaluation: &mut EvaluationOutput) {
     let now = evaluation.at;
     let Some((index, _)) = subject_of(alarm, evaluation) else { return };
@@ -289,7 +293,8 @@ fn follow_readers(alarm: &mut Alarm, names: &[About], episodes: &[&Episode], eva
     let Some(finding) = evaluation.found.get_mut(&subject) else { return };
 
     if alarm.is_firing() {
-        // The reader that has had the value before can tell a delayed copy of it, and ends its episode if it is none.
+        // The reader that has had the value before can recognize a delayed copy of it. If the value is no copy, that
+        // reader ends its episode.
         let may_be_copy = |time: Wall| {
             episodes.iter().any(|episode| episode.previous.is_some_and(|(previous, _)| time < previous + COPY_WITHIN))
         };
@@ -306,7 +311,7 @@ fn follow_readers(alarm: &mut Alarm, names: &[About], episodes: &[&Episode], eva
             alarm.since = arrival(episode).min(now);
         }
     }
-    // If the reader that had the start is dead or has restarted, none fires in time.
+    // If the reader that had the start is dead or has restarted, no reader fires in time.
     finding.has_finder &= open.into_iter().any(|episode| arrival(episode) <= alarm.since + SEEN_WITHIN);
 }
 
@@ -320,7 +325,7 @@ fn has_evidence_since(finding: Option<&Finding>, time: Wall) -> bool {
     finding.and_then(|finding| finding.evidence).is_some_and(|evidence| time <= evidence)
 }
 
-/// Lets a pending alarm begin with an episode that has gone on since before it.
+/// Moves the start of a pending alarm back to the start of its episode.
 fn backdate(alarms: &mut Alarms, episode: &Episode) {
     for alarm in alarms.alarms.iter_mut().filter(|alarm| is_pending_for(alarm, episode)) {
         alarm.since = alarm.since.min(episode.since);

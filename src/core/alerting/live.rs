@@ -32,7 +32,7 @@ pub(super) struct LiveSeries {
     newest: BTreeMap<Channel, Wall>,
     /// The time and the value of the last reading of each watched sensor that other gateways may read too.
     previous: BTreeMap<Channel, (Wall, f64)>,
-    /// The channels with which they read the sensors that have open episodes.
+    /// For each sensor with an open episode: the channels with which other gateways read it.
     others: BTreeMap<Key, Vec<Key>>,
     /// When this gateway started.
     started: Wall,
@@ -59,7 +59,8 @@ impl LiveSeries {
         self.series.ended.drain(..)
     }
 
-    /// Gives the episodes that begin with a reading the one before it, and remembers this one for the next.
+    /// Stores the previous reading in the episodes that begin with this reading, and remembers this reading for the
+    /// next.
     fn note_previous(&mut self, key: &Key, reading: &Reading) {
         let previous = match reading.value {
             Some(value) if queued::is_live(reading) => self.previous.insert(key.channel.clone(), (reading.time, value)),
@@ -128,7 +129,7 @@ impl LiveSeries {
         let Some(newest) = readings.last().map(|other| other.reading.time) else { return };
 
         // After a downtime or a late reading, the other readers' values in between are unknown here. The evaluator has
-        // had them, so such an episode is left to it, once its upload is complete.
+        // had those values, so such an episode is left to the evaluator once the upload is complete.
         let about = About::of_sensor(key);
         let started = self.started;
         let has_gap = |episode: &Episode| {
@@ -154,13 +155,15 @@ impl LiveSeries {
         }
     }
 
-    /// Takes a superseded queue, whose `last` reading is the sensor's newest, out of its episodes.
+    /// Removes the effect of a superseded queue from a sensor's episodes. `last` is the queue's last reading, and the
+    /// sensor's newest.
     fn undo_queue(&mut self, key: &Key, last: &Reading) {
         let about = About::of_sensor(key);
         let from = queued::earliest(last).unwrap_or(last.time);
         self.series.give_up(|episode| episode.about == about && (episode.start.is_none() || from < episode.since));
 
-        // The other readers' values since its start then count, although they are older than the queue's arrival.
+        // The other readers' values since the episode's start then count, although they are older than the queue's
+        // arrival.
         for episode in self.series.open.values_mut().filter(|episode| episode.about == about) {
             episode.until = episode.since;
         }

@@ -1,7 +1,8 @@
 //! The firing alarms of regions in which no gateway runs (W15).
 //!
-//! Their senders list them as incidents. Every gateway makes the same tables of those, so the alarms repeat, escalate
-//! and can be acknowledged. A table has no state of its own: a message that was sent changes an incident.
+//! Their senders list them as incidents. Every gateway builds the same tables from those incidents, so the alarms
+//! repeat, escalate and can be acknowledged. A table has no state of its own: a message that was sent changes an
+//! incident.
 //!
 //! # Rule
 //!
@@ -75,7 +76,7 @@ fn acknowledge_and_repeat(table: &mut Alarms, region: &RegionId, listed: &[(&Nod
         let given = acknowledgements.clone().filter(|given| given.is_about(alarm) && given.alarm.rang == alarm.rang);
         alarm.seen = given.filter_map(|given| given.alarm.seen).chain(alarm.seen).max();
 
-        // A message after the expiry of an acknowledgement has used it up.
+        // A message after the expiry of an acknowledgement shows that the acknowledgement no longer applies.
         if let (Some(valid_ms), Some(last_message)) = (rule.rule().seen_for_ms, alarm.revision_at) {
             alarm.seen.take_if(|seen| *seen + Duration::from_millis(valid_ms) <= last_message);
         }
@@ -86,7 +87,7 @@ fn acknowledge_and_repeat(table: &mut Alarms, region: &RegionId, listed: &[(&Nod
     }
 }
 
-/// The notifications of those tables that this gateway sends.
+/// The notifications of the lost regions' tables that this gateway sends.
 pub(super) fn due(inputs: &Inputs<'_>, tables: &BTreeMap<RegionId, Alarms>) -> Vec<Notification> {
     let mut due = Vec::new();
     for (region, table) in tables {

@@ -1,4 +1,4 @@
-//! The readings that stand beside an upload when the past of its groups is evaluated (W11).
+//! The readings of a group's other sensors, with which an upload is combined when the group's past is evaluated (W11).
 //!
 //! A gateway knows only the newest reading of other sensors, so that reading counts for the whole upload.
 //!
@@ -21,9 +21,9 @@ use sensorctl_values::time::Wall;
 /// What this gateway knows about its own sensors with late readings.
 #[derive(Debug, Default)]
 pub(super) struct Members {
-    /// The reading that each had before the upload that is arriving.
+    /// The reading that each sensor had before the upload that is arriving.
     previous: BTreeMap<Channel, Option<Reading>>,
-    /// When the last late reading of each arrived.
+    /// When the last late reading of each sensor arrived.
     received: BTreeMap<Channel, Wall>,
 }
 
@@ -41,7 +41,7 @@ impl Members {
         self.received.insert(key.channel.clone(), now);
     }
 
-    /// No upload is arriving.
+    /// Drops the previous readings, once no upload is arriving.
     pub(super) fn forget_previous(&mut self) {
         self.previous.clear();
     }
@@ -54,7 +54,8 @@ impl Members {
         }
     }
 
-    /// The groups as they were when an upload begins at `from`. Without `inputs`, they have only the upload's sensors.
+    /// The groups as they were when an upload begins at `from`. Without `inputs`, the groups have only the upload's
+    /// sensors.
     pub(super) fn groups_at<'a>(
         &self,
         from: Wall,

@@ -162,7 +162,7 @@ pub(crate) struct Alerting {
 }
 
 impl Alerting {
-    /// Takes what happened since the last call, in order.
+    /// Takes the facts since the last call, in order.
     pub(crate) fn take_facts(&mut self) -> Vec<Fact> {
         std::mem::take(&mut self.facts)
     }
@@ -177,7 +177,7 @@ impl Alerting {
         self.dispatch(cx, inputs);
     }
 
-    /// This gateway is about to stop.
+    /// Lists all remaining episodes, since this gateway is about to stop.
     pub(crate) fn flush(&mut self, now: Now, inputs: &Inputs<'_>) {
         self.dispatcher.is_stopping = true;
         self.list_episodes(now, inputs, true);
@@ -191,7 +191,7 @@ impl Alerting {
         self.episode_log.refresh(now.mono, inputs, &self.finder, &mut self.facts);
     }
 
-    /// The rules were evaluated.
+    /// Applies the result of an evaluation.
     pub(crate) fn on_evaluated(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, evaluation: EvaluationOutput) {
         self.evaluator.on_evaluated(cx.now, inputs, evaluation, &self.finder, &mut self.incidents, &mut self.facts);
         if inputs.leadership == Leadership::None {
@@ -221,7 +221,8 @@ impl Alerting {
         }
     }
 
-    /// A notification was sent. One that was not stays due, here or on the gateway that the leader names next (W8).
+    /// Records the outcome of an attempt to send. A failed notification stays due, here or on the gateway that the
+    /// leader names next (W8).
     pub(crate) fn on_sent(
         &mut self,
         now: Now,
@@ -359,7 +360,7 @@ impl Alerting {
         self.dispatcher.has_undelivered_request
     }
 
-    /// What the other gateways are to know of this one's receivers.
+    /// The states of this gateway's receivers, to publish for the other gateways.
     pub(crate) fn receiver_states(&mut self, now: Mono) -> ReceiverStates {
         self.dispatcher.receivers.states(now)
     }
@@ -390,7 +391,7 @@ impl Alerting {
         self.evaluator.warnings()
     }
 
-    /// Publishes the rules and receivers of our configuration, unless the others know them (W1).
+    /// Publishes the rules and receivers of our configuration, unless they are published already (W1).
     fn publish_config(&mut self, inputs: &Inputs<'_>) {
         let own = &inputs.params.alarms;
         let published = inputs.entry(inputs.me(), system::ALARMS);

@@ -33,7 +33,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// A queue that has overflowed holds at least this many readings, so its sensor reports this often in the outage.
 const QUEUE_CAPACITY_MIN: u32 = 100;
 
-/// A channel's newest reading, as alarms take it.
+/// A channel's newest reading, prepared for alarm evaluation.
 pub(super) fn newest(replica: &Replica, key: &Key) -> Option<Reading> {
     replica.get(key)?.value.reading().map(queued::as_state)
 }
@@ -91,8 +91,8 @@ impl<'a> UninterruptedReaders<'a> {
         Self { replica: inputs.replica, since }
     }
 
-    /// Whether a channel has got all readings of an outage. One that has fallen silent may have lost its broker, or the
-    /// radio signal, unnoticed. It counts only if the sensor has had nothing new to report.
+    /// Whether a channel has got all readings of an outage. A channel that has fallen silent may have lost its broker,
+    /// or the radio signal, unnoticed. Such a channel counts only if the sensor has had nothing new to report.
     pub(super) fn has_read(&self, key: &Key, outage: Outage) -> bool {
         let Some(reading) = newest(self.replica, key).filter(is_direct) else { return false };
         let has_run = self.since.get(&key.origin).is_some_and(|since| *since <= outage.from);
@@ -126,7 +126,7 @@ fn is_direct(reading: &Reading) -> bool {
 
 /// The channels whose newest readings are from a superseded queue.
 ///
-/// Every gateway keeps them, so that they stay superseded if the other reader or the leader restarts.
+/// Every gateway tracks these channels, so that they stay superseded if the other reader or the leader restarts.
 #[derive(Debug, Default)]
 pub(super) struct SupersededQueues {
     /// The channels with a queued reading that is not known to be superseded, and when it arrived.
@@ -181,7 +181,8 @@ impl SupersededQueues {
         self.contains(key) && is_queued(entry)
     }
 
-    /// The entry that alarms take for a channel's newest one: that itself, or the other reader's.
+    /// The entry that alarms use for a channel: the other reader's if the channel's queue is superseded, and otherwise
+    /// `entry`.
     pub(super) fn in_place_of<'a>(&self, replica: &'a Replica, key: &Key, entry: &'a Entry) -> &'a Entry {
         self.decided.get(key).and_then(|(_, other)| replica.get(other)).unwrap_or(entry)
     }

@@ -1,7 +1,7 @@
 //! Which alarms about lost gateways another region already fires (W6).
 //!
 //! A region reports its lost gateways while it has a majority, and a hub does while it has none. An alarm ends where it
-//! began. So when the majority goes or returns, the region whose turn it is would begin a second alarm.
+//! began. So when the majority goes or returns, the newly responsible region would begin a second alarm.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +32,7 @@ impl OtherReporters {
             return Self::default();
         }
 
-        // What is out of reach counts for nothing, so a site that is cut off notifies its own receivers.
+        // The reports of unreachable gateways are ignored, so a site that is cut off notifies its own receivers.
         let mut handles = BTreeSet::new();
         for (writer, _, report) in inputs.reports_with("firing") {
             if inputs.is_alive(writer) && inputs.info(writer).is_some_and(|info| reporters.contains(&info.region)) {

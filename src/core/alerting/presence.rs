@@ -55,18 +55,18 @@ const TAKEOVER_DELAY: Duration = Duration::from_secs(5);
 const FAILING_AFTER: Duration = Duration::from_secs(60);
 /// A gateway withdraws a problem within this time after a poll has succeeded.
 const WITHDRAWN_WITHIN: Duration = Duration::from_secs(15);
-/// The grace of a problem that may yet be withdrawn. It outlasts that of any other problem.
+/// The grace of a problem that may yet be withdrawn. It is longer than the grace of any other problem.
 const UNCONFIRMED_GRACE: Duration = Duration::from_secs(u32::MAX as u64);
 /// A gateway counts as healthy again after this time without a problem.
 const HEALTHY_AFTER: Duration = Duration::from_secs(60);
-/// The same for a gateway that has restarted since its alarm began. It reports an outage again only after a request
-/// has timed out and the outage has lasted for another minute.
+/// Like [`HEALTHY_AFTER`], for a gateway that has restarted since its alarm began. Such a gateway reports an outage
+/// again only after a request has timed out and the outage has lasted for another minute.
 const HEALTHY_AFTER_RESTART: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Status {
     Present,
-    /// Its site is closed for a season.
+    /// The site is closed for a season.
     Closed,
     Lost,
     Unknown,
@@ -104,16 +104,25 @@ pub(super) struct Presence {
 enum Timer {
     /// A problem that is no failed poll.
     Problem(NodeId, u32),
-    /// When a gateway last had a problem, and since when its problems have been watched in this run of it.
+    /// When a gateway last had a problem.
     LastHad(NodeId, ProblemId),
+    /// A gateway's problems have been watched since its start at this time.
     Watched(NodeId, Wall),
+    /// A gateway has been shut down, or has no `@node`.
     Missing(NodeId),
+    /// A gateway counts as alive, but has not given the required proof.
     Unheard(NodeId),
+    /// A gateway that started at this time has no problem.
     Healthy(NodeId, Wall),
+    /// A gateway cannot reach one of its receivers.
     Failing(NodeId),
+    /// A sender in another region is alive.
     Connected(NodeId),
+    /// A site has lost its hub gateway, and may be dialing another.
     Redialing(RegionId),
+    /// A region's report is overdue.
     Overdue(RegionId),
+    /// This region is the first that can report the others in place of a hub.
     Takeover,
 }
 
@@ -318,7 +327,8 @@ impl Survey<'_> {
 
         let mut gateways = Vec::new();
         for node in inputs.replica.origins().filter(|node| !inputs.cluster.is_remote(node) && has_readings(node)) {
-            // After a power cut, nobody may have suspected a gateway that has stayed off. This challenges it.
+            // After a power cut, nobody may have suspected a gateway that has stayed off. The call challenges such a
+            // gateway.
             let is_present = self.gateway(node, Some(inputs.started), None) == Status::Present;
             gateways.push(GatewayState { node, loss: inputs.cluster.loss_of(node, self.now), is_present });
         }
@@ -420,8 +430,8 @@ impl Survey<'_> {
         }
     }
 
-    /// A hub reports the voters of a region that has lost half of them. While one is within reach, the survivors leave
-    /// that to it, or receivers would get each alarm twice.
+    /// A hub reports the voters of a region that has lost half of them. While a hub is within reach, the survivors
+    /// leave the report to the hub. Otherwise receivers would get each alarm twice.
     fn leave_voters_to_hub(&mut self, regions: &BTreeMap<RegionId, RegionState>) {
         let inputs = self.inputs;
         let Presence { gateways, regions: statuses, .. } = &mut *self.result;
@@ -439,8 +449,9 @@ impl Survey<'_> {
         }
     }
 
-    /// Finds the receivers whose senders are all in other regions, and may be out of reach. To a site that is cut off, all
-    /// others seem lost, and that must not be sent once the link is back. The only hub is never the side that is cut off.
+    /// Finds the receivers whose senders are all in other regions, and may be out of reach. To a site that is cut off,
+    /// all others seem lost, and those alarms must not be sent once the link is back. The only hub is never the side
+    /// that is cut off.
     fn receivers(&mut self, alarms: &Alarms, regions: &BTreeMap<RegionId, RegionState>) {
         let inputs = self.inputs;
         if regions.iter().all(|(region, state)| state.is_hub == (*region == inputs.params.region)) {

@@ -1,7 +1,7 @@
-//! Finds what the evaluator cannot see in the readings that a broker has queued: it has only the newest ones (W11).
+//! Evaluates the readings that a broker has queued. The evaluator has only the newest of them (W11).
 //!
-//! These are the ended excursions of groups, and the good values that have interrupted an alarm. The excursions of a
-//! single sensor, and the alarms that they have raised, are left to the finder's live series.
+//! This module finds the ended excursions of groups, and the good values that have interrupted an alarm. The excursions
+//! of a single sensor, and the alarms that they have raised, are left to the finder's live series.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The recent alarms about limits that documents have had. Late readings of their times give no second alarm, and
-//! nor do other readers of their sensors (W11, W16).
+//! Remembers the recent alarms about limits that documents have recorded. Neither late readings from their periods nor
+//! other readers of their sensors then raise a second alarm (W11, W16).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,13 +25,14 @@ struct RaisedAlarm {
     cause: Option<Cause>,
     since: Wall,
     until: Wall,
-    /// Whether its times are only those of an outage.
+    /// Whether `since` and `until` are only the bounds of an outage.
     is_undated: bool,
-    /// For an extreme or a room of switches: when it stood for which member. Empty if that is not known.
+    /// For a minimum, a maximum or a group of switches: when the alarm covered which member. Empty if that is not
+    /// known.
     members: Vec<MemberSpan>,
 }
 
-/// The time in which an alarm stood for the excursion of one member.
+/// The time in which an alarm covered the excursion of one member.
 #[derive(Clone, Debug)]
 struct MemberSpan {
     name: String,
@@ -65,7 +66,8 @@ impl RaisedAlarm {
         Some(Self { rule, about, cause: violation.cause, since, until, is_undated: violation.is_undated(), members })
     }
 
-    /// The times in which it stood for an episode's rule and cause, and for its subject under one of these `names`.
+    /// The periods of this alarm, if it has an episode's rule and cause, and is about its subject under one of these
+    /// `names`.
     fn spans(&self, episode: &Episode, names: &[&About]) -> Vec<(Wall, Wall)> {
         if self.rule != episode.rule || self.cause != episode.peak.cause {
             return Vec::new();
@@ -93,7 +95,7 @@ impl RaisedAlarms {
         }
     }
 
-    /// What is known of an alarm with its present state.
+    /// The record of an alarm, updated to its current state.
     fn updated(&self, alarm: &Alarm) -> Option<RaisedAlarm> {
         let known = alarm.number.and_then(|number| self.0.get(&number));
         RaisedAlarm::of(alarm, known.map(|known| known.members.clone()).unwrap_or_default())
@@ -104,7 +106,7 @@ impl RaisedAlarms {
         self.spans(episode).any(|(since, until)| since <= episode.until && episode.since <= until)
     }
 
-    /// Whether an alarm under one of these `names` has stood for an episode, in a document or in the present `table`.
+    /// Whether an alarm under one of these `names` has covered an episode, in a document or in the present `table`.
     pub(super) fn has_covered(&self, episode: &Episode, names: &[&About], table: &Alarms) -> bool {
         let group = episode.about.is_member().then(|| episode.about.group_of_member());
         let is_named = |about: &About| names.contains(&about) || group.as_ref() == Some(about);
@@ -137,7 +139,7 @@ impl RaisedAlarms {
         merged
     }
 
-    /// The times in which alarms stood for an episode's rule, subject and cause.
+    /// The periods of the alarms with an episode's rule, subject and cause.
     fn spans(&self, episode: &Episode) -> impl Iterator<Item = (Wall, Wall)> {
         self.0.values().flat_map(move |alarm| alarm.spans(episode, &[&episode.about]))
     }

@@ -38,7 +38,7 @@ struct FailingReceiver {
 }
 
 impl Receivers {
-    /// A message was sent, or not.
+    /// Records the outcome of an attempt to send to a receiver.
     pub(crate) fn on_outcome(&mut self, name: &str, outcome: &Result<(), String>, now: Now) {
         let Err(why) = outcome else {
             if self.is_reported(name) {
@@ -78,7 +78,7 @@ impl Receivers {
         self.failing.get(name).is_some_and(|failing| now < failing.retry_due)
     }
 
-    /// Whether its failure is published to the other gateways.
+    /// Whether a receiver's failure is published to the other gateways.
     pub(super) fn is_reported(&self, name: &str) -> bool {
         self.failing.get(name).is_some_and(|failing| failing.attempts >= REPORTED_AFTER)
     }

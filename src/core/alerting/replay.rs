@@ -24,14 +24,14 @@ const EVALUATED_MAX: usize = 4000;
 const EVALUATION_LAG: Duration = Duration::from_secs(2);
 /// The value of a document's pending alarm counts for this long without a reading.
 const PENDING_VALID: Duration = Duration::from_secs(20);
-/// After a longer downtime, its readings are late, and their gateway continues the pending alarms.
+/// The readings of a longer downtime arrive as an upload, and their gateway continues the pending alarms.
 const GAP_MAX: Duration = Duration::from_secs(10);
 
-/// The episodes of groups in the recent readings.
+/// The episodes of groups that a replay has found in the recent readings.
 #[derive(Debug, Default)]
 pub(super) struct ReplayedEpisodes {
     pub ended: Vec<Episode>,
-    /// Those that go on, and have not fired in the document.
+    /// The episodes that are still open, except those whose alarms already fire in the newest document.
     pub open: Vec<Episode>,
 }
 
@@ -110,7 +110,7 @@ impl RecentReadings {
             (!is_superseded).then_some((key, reading))
         };
         let recent: Vec<_> = self.readings.iter().filter_map(|(_, key, value)| decoded(key.clone(), value)).collect();
-        // Each sensor begins with the oldest reading that is known of it.
+        // Each sensor begins with the oldest reading that is known of that sensor.
         let mut before: BTreeMap<_, _> =
             inputs.replica.iter().filter_map(|(key, entry)| decoded(key.to_key(), &entry.value)).collect();
         before.extend(recent.iter().rev().cloned());

@@ -18,7 +18,8 @@ use sensorctl_values::time::Wall;
 pub(super) struct RereadFilter {
     /// Each channel's last write before the restart. It is remembered, since repeated readings replace the entry.
     last_writes: BTreeMap<Channel, Wall>,
-    /// The entries that a start has replaced by readings from the history's tail. Those say nothing about the checks.
+    /// The entries that a start has replaced by readings from the history's tail. Readings from the tail do not show
+    /// how far the checks had come.
     replaced: BTreeMap<Channel, Option<Entry>>,
 }
 

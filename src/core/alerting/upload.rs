@@ -65,7 +65,8 @@ pub(super) struct Uploads {
     pub arrival: Option<Arrival>,
     /// The readings that wait for the end of their upload.
     arrived: Vec<LateReading>,
-    /// Those of sensors in the order of their arrival, so that a crash before the upload's end loses no excursion.
+    /// The episodes of sensors, found in the readings in the order of their arrival, so that a crash before the
+    /// upload's end loses no excursion.
     unsorted: Series,
     /// The rest of the upload that is being evaluated, oldest first, and the groups that it forms.
     sorted: VecDeque<LateReading>,
@@ -73,8 +74,8 @@ pub(super) struct Uploads {
     pub series: Series,
     /// The ended episodes that wait for the end of their upload.
     past: Vec<Episode>,
-    /// The sensors whose last readings have counted for groups in `series`, and until when their current readings do.
-    /// Those wait in `current` for the end of the upload.
+    /// The sensors whose late readings have counted for groups in `series`, each with the time until which its current
+    /// readings count too. Those readings wait in `current` for the end of the upload.
     late_members: BTreeMap<Channel, Mono>,
     current: Vec<(Key, Reading)>,
     pub members: Members,
@@ -108,8 +109,8 @@ impl Uploads {
         self.late_members.entry(channel.clone()).or_insert(now);
     }
 
-    /// A sensor is on time. If it was late before, the series lacks its readings from now on, so no episode of its
-    /// groups goes on.
+    /// A sensor is on time. If it was late before, the series lacks its readings from now on, so the episodes of its
+    /// groups are given up.
     pub(super) fn on_member_on_time(&mut self, limits: &Limits, key: &Key, reading: &Reading) {
         if self.arrival.is_none() && self.late_members.remove(&key.channel).is_some() {
             self.series.give_up_groups_of(limits, key, reading);
@@ -170,7 +171,7 @@ impl Uploads {
         }
     }
 
-    /// The episodes that wait for the end of their upload, as far as they show without sorting.
+    /// The episodes that wait for the end of their upload, as far as they can be found without sorting the readings.
     pub(super) fn unfinished(&self, raised: &RaisedAlarms) -> impl Iterator<Item = &Episode> {
         let fired = self.unsorted.open.values().filter(|episode| episode.is_due());
         let unsorted = self.unsorted.ended.iter().chain(fired);
@@ -178,7 +179,7 @@ impl Uploads {
     }
 }
 
-// Once it is complete.
+// Once the upload is complete.
 impl Uploads {
     pub(super) fn is_evaluating(&self) -> bool {
         !self.sorted.is_empty()
@@ -210,8 +211,8 @@ impl Uploads {
         }
     }
 
-    /// Evaluates the next readings. After the last, returns the episodes of groups that go on. `is_of_downtime` says
-    /// whether the upload has begun just after this gateway's start.
+    /// Evaluates the next readings. After the last, returns the episodes of groups that are still open.
+    /// `is_of_downtime` says whether the upload has begun just after this gateway's start.
     pub(super) fn evaluate_part(&mut self, limits: &Limits, is_of_downtime: bool, now: Wall) -> Option<Vec<Episode>> {
         let newest = self.sorted.back().map(|late| late.reading.time);
         let mut of_groups = Vec::new();
@@ -255,7 +256,7 @@ impl Uploads {
         now: Now,
     ) -> Vec<Episode> {
         let mut episodes = raised.merge_unraised(std::mem::take(&mut self.past));
-        // These are not merged with earlier ones, since the evaluator drops those that it fires for.
+        // Open episodes are not merged with earlier ones, since the evaluator drops those for which it fires an alarm.
         let ongoing = ongoing.into_iter().filter(|episode| !raised.overlaps(episode) && !raised.began_during(episode));
         episodes.extend(ongoing.map(Episode::into_past));
 

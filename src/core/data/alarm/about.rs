@@ -50,12 +50,12 @@ impl About {
         Some(Key::new(NodeId::new(node).ok()?, Channel::new(channel).ok()?))
     }
 
-    /// Whether it is one sensor of a group.
+    /// Whether the subject is one sensor of a group.
     pub fn is_member(&self) -> bool {
         self.group.is_some() && self.sensor.is_some()
     }
 
-    /// The group to which it belongs, if it is a member of one. Any other subject stays as it is.
+    /// For a member of a group, that group. Any other subject is returned unchanged.
     pub(crate) fn group_of_member(&self) -> Self {
         if self.group.is_some() { Self { sensor: None, ..self.clone() } } else { self.clone() }
     }
@@ -177,17 +177,17 @@ impl Observation {
         matches!(self.detail, Some(Detail::Outdated(_)))
     }
 
-    /// Its detail, if that names probes that are left out of the room's value.
+    /// The detail, if it names probes that are left out of the room's value.
     pub fn left_out(&self) -> Option<&str> {
         if let Some(Detail::LeftOut(text)) = &self.detail { Some(text) } else { None }
     }
 
-    /// Whether the times of its alarm are only bounds.
+    /// Whether the start and end of the alarm are only bounds, because its readings were queued.
     pub fn is_undated(&self) -> bool {
         self.detail == Some(Detail::DurationUnknown)
     }
 
-    /// Whether it stands for several excursions.
+    /// Whether the observation summarizes several excursions.
     pub(crate) fn is_summary(&self) -> bool {
         self.detail == Some(Detail::SeveralTimes)
     }
@@ -198,7 +198,7 @@ impl Observation {
     }
 }
 
-/// More about an observation. It is stored and sent as its text, which only `From<String>` parses.
+/// Further information on an observation. It is stored and sent as its text, which only `From<String>` parses.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum Detail {
@@ -206,11 +206,11 @@ pub enum Detail {
     SeveralTimes,
     /// Only the earliest start and the latest end of the excursion are known.
     DurationUnknown,
-    /// A released version has estimated the times of the excursion.
+    /// The times of the excursion are estimates. Only alarms and episodes that 0.1.3 has stored have this detail.
     TimeUncertain,
     /// The value is the last one that was known. The text says so, and why there is none now.
     Outdated(String),
-    /// It names probes that are left out of the room's value.
+    /// The text names probes that are left out of the room's value.
     LeftOut(String),
     /// A text for people, on which no decision depends.
     Text(String),

@@ -1,4 +1,4 @@
-//! Makes alarms of the episodes that were found outside the table (W12).
+//! Turns the episodes that gateways have found into alarms of the region's table (W12).
 //!
 //! An alarm remembers the id of its episode. Times are compared only where two finders can see the same condition: for
 //! a device with several readers, for late readings, and for an alarm that the evaluator has raised itself.
@@ -14,9 +14,9 @@ use sensorctl_values::time::Wall;
 pub(crate) struct EpisodeReport<'a> {
     pub rule: &'a CheckedRule,
     pub episode: Episode,
-    /// Its id, if a gateway has listed it.
+    /// The id of the episode, if a gateway has listed it.
     pub id: Option<u64>,
-    /// Its subject as other gateways read it.
+    /// The names under which other gateways read the episode's sensor.
     pub aliases: &'a [About],
 }
 
@@ -30,7 +30,7 @@ impl EpisodeReport<'_> {
         self.is_about(alarm) && alarm.rang.is_some() && alarm.violation().cause == self.episode.peak.cause
     }
 
-    /// Whether an alarm that has ended stood for this episode.
+    /// Whether an ended alarm has already reported this episode.
     fn has_ended_as(&self, alarm: &Alarm) -> bool {
         if alarm.is_on() || !self.is_like(alarm) {
             return false;
@@ -50,8 +50,9 @@ impl EpisodeReport<'_> {
         Alarm { rule, about, since, observation, severity, evidence: Some(until), episode: self.id, ..Alarm::default() }
     }
 
-    /// Continues a firing alarm with this episode. If the alarm belongs to an earlier one, whose end this table has
-    /// missed, it is sent and has to be acknowledged again. It keeps its start while one of the `receivers` lacks it.
+    /// Continues a firing alarm with this episode. If the alarm belongs to an earlier episode, whose end this table has
+    /// missed, the alarm is sent and has to be acknowledged again. The alarm keeps its start time while one of the
+    /// `receivers` has not been notified of it.
     fn attach(&self, alarm: &mut Alarm, has_ended: bool, receivers: &[String], now: Wall) {
         if alarm.about != self.episode.about || self.id.is_none() {
             return;
@@ -78,7 +79,7 @@ impl EpisodeReport<'_> {
 }
 
 impl Alarms {
-    /// An episode has lasted for its rule's delay, and goes on.
+    /// Fires or continues the alarm of an episode that has lasted for its rule's delay, and is still open.
     pub(crate) fn adopt_start(&mut self, report: &EpisodeReport<'_>, now: Wall) {
         if !is_still_beyond(report.rule, &report.episode.about, &report.episode.peak) {
             return;
@@ -97,7 +98,7 @@ impl Alarms {
                 }
             }
             Some(index) => drop(end(&mut self.alarms[index], Some(Ending::Replaced), now)),
-            // The overflow alarm counts it.
+            // The table has no room, so the rule's overflow alarm counts this episode.
             None if self.is_full_for(&alarm.rule) => return,
             None => {}
         }
@@ -106,7 +107,7 @@ impl Alarms {
         self.alarms.push(alarm);
     }
 
-    /// An episode whose start was adopted has ended.
+    /// Resolves the alarm of an ended episode whose start was adopted earlier.
     pub(crate) fn adopt_end(&mut self, report: &EpisodeReport<'_>, now: Wall) {
         let Episode { about, until, resolved, .. } = &report.episode;
         let its_alarm = self.alarms.iter_mut().find(|alarm| {
@@ -120,8 +121,8 @@ impl Alarms {
         }
     }
 
-    /// An episode has begun and ended. Receivers get its start and its end, or one notification about the past if the
-    /// end could be taken for an all-clear that nobody can give.
+    /// Adopts an episode that has both begun and ended. Receivers get its start and its end, or one notification about
+    /// the past if the end could be taken for an all-clear that nobody can give.
     pub(crate) fn adopt_whole(
         &mut self,
         report: &EpisodeReport<'_>,
@@ -161,7 +162,7 @@ impl Alarms {
         fire(&mut alarm, fired, &mut self.last);
         alarm = Alarm { state: State::Over, ended_at: Some(*until), revision_at: Some(now), ..alarm };
 
-        // Its end is no all-clear while another alarm about the subject fires.
+        // The episode's end is no all-clear while another alarm about the subject fires.
         let pending = active.filter(|index| self.alarms[*index].is_pending());
         let is_other_firing = active.is_some() && pending.is_none();
         match resolved {

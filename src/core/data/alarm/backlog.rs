@@ -47,8 +47,8 @@ impl Alarms {
         backlogs
     }
 
-    /// Applies the receipt of a summary to all alarms that it stood for. The summary had the number of the last of
-    /// them, which is at `index`.
+    /// Applies the receipt of a summary to all summarized alarms. The summary had the number of the last such alarm,
+    /// which is at `index`.
     pub(super) fn apply_summary_receipt(&mut self, index: usize, receipt: &Receipt) {
         let (earlier, [last, ..]) = self.alarms.split_at_mut(index) else { return };
 
@@ -64,12 +64,12 @@ impl Alarms {
 }
 
 impl Alarm {
-    /// Whether it has ended before one of its receivers heard of it.
+    /// Whether the alarm has ended before this receiver was notified of it.
     fn is_missed_by(&self, receiver: &str) -> bool {
         !self.is_on() && self.deliveries.get(receiver).is_some_and(|delivery| !delivery.is_known())
     }
 
-    /// Whether one of its receivers also lacks the notification before the latest one.
+    /// Whether this receiver also lacks the notification before the latest one.
     fn has_skipped_revision(&self, receiver: &str) -> bool {
         self.deliveries[receiver].revision + 1 < self.revision
     }
@@ -96,7 +96,8 @@ pub(super) fn next_message(backlog: &[&Alarm], receiver: &str) -> Alarm {
 }
 
 /// One message about the past for the missed alarms that have the cause of the oldest. It has their worst value, and
-/// the number of the last. `None` unless the backlog begins with a missed alarm, and has another like it.
+/// the number of the last. `None` unless the backlog begins with a missed alarm, and has another missed alarm with the
+/// same cause.
 fn summary(backlog: &[&Alarm], receiver: &str) -> Option<Alarm> {
     let oldest = backlog[0];
     if !oldest.is_missed_by(receiver) {

@@ -23,7 +23,7 @@ use sensorctl_fusion::partial::Sensor;
 use sensorctl_values::id::NodeId;
 use sensorctl_values::reading::Reading;
 
-/// The inputs of the last evaluation, and what it has made of them.
+/// The inputs and the intermediate results of the last evaluation.
 #[derive(Clone, Default)]
 pub(crate) struct Cache {
     rules: IndexedRules,
@@ -50,7 +50,7 @@ pub(crate) struct Changes<'a> {
 }
 
 impl Cache {
-    /// Evaluates the rules, which adopt the units that are new to them.
+    /// Evaluates the rules. A rule that states no unit adopts the units of the values that it is compared with.
     ///
     /// [`Cache::keep`] must follow.
     pub(crate) fn evaluate(
@@ -72,7 +72,7 @@ impl Cache {
         self.evaluate_once(rules, scene, changes, wanted).0
     }
 
-    /// Takes the readings of the scene that was just evaluated.
+    /// Stores the readings of the scene that was just evaluated.
     pub(crate) fn keep(&mut self, readings: Vec<(Key, Reading)>) {
         self.readings = if self.groups.is_some() { readings } else { Vec::new() };
     }
@@ -107,7 +107,7 @@ impl Cache {
         (EvaluatedFindings { selected, excursions }, new_units)
     }
 
-    /// Starts anew if the rules of alarms or of fusion have changed.
+    /// Resets the cache if the alarm rules or the fusion rules have changed.
     fn follow_rules(&mut self, rules: &Arc<[CheckedRule]>, scene: &Scene<'_>) {
         let has_other_fusion = self.groups.as_ref().is_some_and(|groups| groups.rules() != scene.rules);
         if self.rules.all == *rules && !has_other_fusion {
@@ -117,8 +117,8 @@ impl Cache {
         self.rules = IndexedRules::new(rules.clone());
         self.findings = SteadyCache::default();
 
-        // The changes are applied to the groups as they were at the last evaluation. If that has kept no readings, the
-        // present ones stand in: they are the same for each sensor without a change.
+        // The changes are applied to the groups as they were at the last evaluation. If that evaluation has kept no
+        // readings, the current readings are used: they are the same for each sensor without a change.
         let readings = if self.readings.is_empty() { scene.readings } else { &self.readings };
         let before = Scene { readings, ..scene.clone() };
         self.groups = rules.iter().any(CheckedRule::watches_groups).then(|| before.groups(rules));
@@ -137,7 +137,8 @@ fn add_first_readings(groups: &mut Groups, before: &[(Key, Reading)], changes: &
     }
 }
 
-/// Makes `groups` hold the readings of the scene. They have held `before`, and may have got some of `replayed` since.
+/// Updates `groups` to the readings of the scene. The groups contain the readings `before`, and possibly some of
+/// `replayed`.
 fn follow_readings(groups: &mut Groups, before: &[(Key, Reading)], replayed: &[(Key, Reading)], scene: &Scene<'_>) {
     let mut replayed: BTreeSet<&Key> = replayed.iter().map(|(key, _)| key).collect();
     let mut before = before.iter().peekable();
@@ -163,7 +164,7 @@ fn follow_readings(groups: &mut Groups, before: &[(Key, Reading)], replayed: &[(
     }
 }
 
-/// All else follows from the readings, and from the inputs of the next evaluation.
+/// Compares only the readings. The other fields follow from them, and from the inputs of the next evaluation.
 impl PartialEq for Cache {
     fn eq(&self, other: &Self) -> bool {
         self.readings == other.readings

@@ -52,7 +52,7 @@ impl Alarms {
             .collect()
     }
 
-    /// Merges the alarms from one gateway's entries. They keep their numbers if those are free.
+    /// Merges the alarms from one gateway's entries. The alarms keep their numbers if those are free.
     ///
     /// With `awaits_rules`, it stops at the first alarm whose rule is not known yet, because that alarm would
     /// end immediately.

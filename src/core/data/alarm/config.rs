@@ -11,12 +11,12 @@ use sensorctl_values::time::Wall;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AlarmConfig {
-    /// When the gateway read it.
+    /// When the gateway read the configuration.
     pub since: Wall,
-    /// Its rules.
+    /// The alarm rules.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<Rule>,
-    /// The names of its receivers.
+    /// The names of the gateway's receivers.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub sends: BTreeSet<String>,
 }

@@ -1,4 +1,4 @@
-//! Tells a contradiction that lasts from a single wrong reading.
+//! Distinguishes a lasting contradiction between sensors from a single wrong reading.
 //!
 //! One spike makes a pair inconsistent until that sensor reports again, which may take an hour. So an alarm waits for
 //! the next reading, and not for a fixed time.
@@ -17,12 +17,13 @@ pub const SEEN_WITHIN: Duration = Duration::from_secs(3);
 /// A contradiction within a group, at one instant.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Contradiction {
-    /// For each current reading that may be a spike: the starts of a contradiction that it would explain.
+    /// For each current reading that may be a spike: the period in which a contradiction must have begun for that
+    /// reading to explain it.
     suspects: Vec<RangeInclusive<Wall>>,
 }
 
 impl Contradiction {
-    /// Takes the current readings of the group.
+    /// Creates the contradiction among the current readings of a group.
     pub(super) fn among<'a>(readings: impl Iterator<Item = &'a Reading>) -> Self {
         Self { suspects: readings.filter_map(explained_starts).collect() }
     }
@@ -38,7 +39,7 @@ impl Contradiction {
     }
 }
 
-/// The starts of a contradiction that a reading would explain, if it may be a spike.
+/// If a reading may be a spike: the period in which a contradiction must have begun for the reading to explain it.
 fn explained_starts(reading: &Reading) -> Option<RangeInclusive<Wall>> {
     let is_spike = reading.note.as_deref().map(Note::parse).and_then(Note::fault) == Some(Fault::Spike);
     if is_spike && reading.quality == Quality::Uncertain {

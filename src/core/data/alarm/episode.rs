@@ -40,44 +40,46 @@ pub(crate) struct Episode {
     pub rule: String,
     pub about: About,
     pub since: Wall,
-    /// Its end. While it goes on, the time of its last reading beyond the limit.
+    /// The end of the episode. While it is open, the time of its last reading beyond the limit.
     pub until: Wall,
     /// The value that was furthest beyond the limit.
     pub peak: Observation,
-    /// The value that ended it, if that is an all-clear.
+    /// The value that ended the episode, if that is an all-clear.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resolved: Option<Observation>,
-    /// The id under which its start was listed.
+    /// The id of the record in `@missed` that lists the episode's start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start: Option<u64>,
-    /// While it goes on: when its last reading expires.
+    /// While the episode is open: when its last reading expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub valid: Option<Wall>,
-    /// The age of that reading when it arrived, in milliseconds. The next one may be under way for as long.
+    /// The age of the last reading when it arrived, in milliseconds. The next reading may be delayed for as long.
     #[serde(skip_serializing_if = "is_zero")]
     pub lag_ms: u64,
-    /// Set if it has queued readings, and has not fired: the earliest time at which it can have begun.
+    /// The earliest time at which the episode can have begun. Set if it has queued readings, and has not fired.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub earliest: Option<Wall>,
-    /// While it goes on, if other gateways may read its sensor: the time and the raw value of the reading before it.
+    /// The time and the raw value of the last reading before the episode. Set while the episode is open, if other
+    /// gateways may read its sensor.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous: Option<(Wall, f64)>,
-    /// Whether it has not lasted for its rule's delay yet.
+    /// Whether the episode has not lasted for its rule's delay yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_pending: bool,
-    /// Whether it was reported as past while it went on.
+    /// Whether the episode was reported as past while it was still open.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_reported: bool,
-    /// Whether it may be the rest of an episode that its gateway has forgotten, or had no room for.
+    /// Whether the episode may continue an earlier one that its gateway has forgotten, or had no room for.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub may_continue: bool,
-    /// If it is about a member of a group: all sensors of that member. Only its finder knows them.
+    /// For an episode about a member of a group: all sensors of that member. Only the gateway that found the episode
+    /// knows them.
     #[serde(skip)]
     pub member_names: Vec<String>,
 }
 
 impl Episode {
-    /// The episode of an alarm. One that is still on lasts until `now`.
+    /// The episode of an alarm. That of an active alarm lasts until `now`.
     pub(crate) fn of(alarm: &Alarm, now: Wall) -> Self {
         Self {
             rule: alarm.rule.clone(),
@@ -95,27 +97,28 @@ impl Episode {
         self.rule == other.rule && self.about == other.about && self.peak.cause == other.peak.cause
     }
 
-    /// Whether it is about a group, and its times are not estimated.
+    /// Whether the episode is about a group, and its times are not estimated.
     pub(crate) fn is_of_timed_group(&self) -> bool {
         self.about.group.is_some() && self.peak.detail != Some(Detail::TimeUncertain)
     }
 
-    /// Whether its last reading is current at this time.
+    /// Whether the episode's last reading is current at this time.
     pub(crate) fn is_valid_at(&self, time: Wall) -> bool {
         self.valid.is_some_and(|valid| time <= valid)
     }
 
-    /// Whether its last reading is current beyond this time.
+    /// Whether the episode's last reading is still current after this time.
     pub(crate) fn is_valid_after(&self, time: Wall) -> bool {
         self.valid.is_some_and(|valid| time < valid)
     }
 
-    /// The reading before it, if that shows that the condition did not hold at its time.
+    /// The last reading before the episode, if it shows that the condition did not hold at its time.
     pub(crate) fn previous_good(&self) -> Option<(Wall, f64)> {
         self.previous.filter(|(time, _)| *time + BURST_SPACING <= self.since)
     }
 
-    /// Whether another gateway's reading is from before it, or may be a delayed copy of the reading before it.
+    /// Whether another gateway's reading is from before the episode, or may be a delayed copy of the `previous`
+    /// reading.
     fn is_newer_than(&self, reading: &Reading) -> bool {
         let is_copy = |(time, value)| reading.value == Some(value) && reading.time < time + COPY_WITHIN;
         reading.time <= self.since || self.previous.is_some_and(is_copy)
@@ -126,12 +129,13 @@ impl Episode {
         Self { resolved: None, ..self }
     }
 
-    /// Whether it has fired, and nobody has been given it yet.
+    /// Whether the episode has lasted for its delay, and is neither reported nor listed yet.
     pub(crate) fn is_due(&self) -> bool {
         !self.is_pending && !self.is_reported && self.start.is_none()
     }
 
-    /// Adds an ended episode to a list. It joins the last one like it, unless the start of either was listed.
+    /// Adds an ended episode to a list. It is merged into the last episode with the same rule, subject and cause,
+    /// unless the start of either was listed.
     pub(crate) fn merge_into(self, episodes: &mut Vec<Self>) {
         let last_like = episodes.iter_mut().rfind(|episode| episode.is_like(&self));
         let Some(last) = last_like.filter(|last| last.start.or(self.start).is_none()) else {
@@ -152,7 +156,7 @@ impl Episode {
         }
     }
 
-    /// Whether a finding shows that its condition no longer holds.
+    /// Whether a finding shows that the episode's condition no longer holds.
     fn is_ended_by(&self, finding: &Finding) -> bool {
         match finding.verdict {
             Verdict::Right => true,
@@ -173,7 +177,7 @@ impl Episode {
         Some(next)
     }
 
-    /// Lets the last reading count until `time`, as far as it is valid. Returns the time up to which it has counted.
+    /// Extends the episode to `time`, but not beyond the expiry of its last reading. Returns the time that was reached.
     fn hold(&mut self, rule: &CheckedRule, time: Wall) -> Wall {
         let held = time.min(self.valid.unwrap_or_default()).max(self.until);
         self.advance(rule, Verdict::Wrong, held);
@@ -200,7 +204,7 @@ impl Limits {
         Some(&self.rules[position_of(&self.rules, name)?])
     }
 
-    /// Whether a rule on groups, or else one on sensors, needs a sensor's readings.
+    /// Whether a rule needs a sensor's readings: a rule on groups with `as_group`, and a rule on sensors without.
     pub(crate) fn watch(&self, key: &Key, as_group: bool) -> bool {
         let watching = if as_group {
             self.watchers.on_groups_of(&self.region, key, &self.fusion)
@@ -235,9 +239,9 @@ impl Limits {
 pub(crate) struct OtherReading<'a> {
     pub key: &'a Key,
     pub reading: Reading,
-    /// Its age when it arrived there, in milliseconds.
+    /// The age of the reading when it arrived at the other gateway, in milliseconds.
     pub lag_ms: u64,
-    /// The start of the episode that has followed it there.
+    /// The start of the episode that has followed the reading at the other gateway.
     pub beyond_since: Option<Wall>,
 }
 
@@ -249,11 +253,11 @@ pub(crate) struct Series {
     pub ended: Vec<Episode>,
     /// Whether an episode has begun or ended, or a pending one has lost its value, since the caller reset this.
     pub has_changed: bool,
-    /// Whether a violation has found no room since the series last had no open episode.
+    /// Whether a violation was dropped for lack of room since the series last had no open episode.
     has_overflowed: bool,
 }
 
-/// Whether the members of extremes and of rooms of switches get episodes of their own.
+/// Whether the members of a minimum, a maximum or a group of switches get episodes of their own.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Granularity {
     Groups,
@@ -266,7 +270,7 @@ impl Series {
         self.open.entry((episode.rule.clone(), episode.about.clone())).or_insert(episode);
     }
 
-    /// The start of the open episode that is like this one.
+    /// The start of the open episode with the same rule, subject and cause.
     pub(crate) fn start_of(&self, episode: &Episode) -> Option<Wall> {
         self.open.values().find(|open| open.is_like(episode)).map(|open| open.since)
     }
@@ -394,7 +398,7 @@ impl Series {
         }
     }
 
-    /// Lets an episode that is reported about a member stand for that of its group.
+    /// Marks a group's open episode as reported, since the episode of this member is reported in its place.
     fn report_in_place_of_group(&mut self, member: &Episode) {
         if member.about.is_member()
             && let Some(group) = self.open.get_mut(&(member.rule.clone(), member.about.group_of_member()))
@@ -416,7 +420,8 @@ impl Series {
         let past = std::mem::take(&mut self.ended);
 
         self.check_groups(limits, groups, current, Granularity::Members);
-        // These keep `valid`, by which the evaluator sees that they go on. It sees the members that do by itself.
+        // These episodes keep `valid`, which tells the evaluator that they are still open. The evaluator finds the open
+        // episodes of members by itself.
         for episode in self.open.values_mut().filter(|episode| episode.is_due()) {
             if !episode.about.is_member() {
                 self.ended.push(episode.clone());
@@ -434,7 +439,7 @@ impl Series {
         std::mem::replace(&mut self.ended, past)
     }
 
-    /// Lets time pass for the selected episodes whose last reading is current.
+    /// Advances the selected pending episodes to `now`, if their last reading is current.
     pub(crate) fn tick(&mut self, limits: &Limits, now: Wall, is_selected: impl Fn(&Episode) -> bool) {
         for episode in self.open.values_mut() {
             if !episode.is_pending || !episode.is_valid_at(now) || !is_selected(episode) {
@@ -529,7 +534,7 @@ impl Series {
         }
     }
 
-    /// Takes the finding about a reading of this `time`, which is current until `expiry`.
+    /// Applies the finding about a reading of this `time`, which is current until `expiry`.
     fn step(&mut self, rule: &CheckedRule, about: About, finding: Finding, time: Wall, expiry: Wall, lag_ms: u64) {
         let subject = (rule.rule().name.clone(), about);
         let Finding { verdict, observation, .. } = finding;
@@ -575,7 +580,8 @@ impl Series {
         }
     }
 
-    /// Takes a queued reading. It fires nothing and gives no all-clear, since a newer one may follow at once.
+    /// Applies a queued reading. The reading fires nothing and gives no all-clear, since a newer one may follow at
+    /// once.
     fn step_queued(&mut self, rule: &CheckedRule, about: About, finding: Finding, reading: &Reading, expiry: Wall) {
         let subject = (rule.rule().name.clone(), about);
         let time = reading.time;

@@ -39,7 +39,8 @@ pub fn evaluate_with_units(rules: &mut [CheckedRule], scene: &Scene<'_>) -> Find
     select_with_units(rules, scene, &FindingFilter::All)
 }
 
-/// Like [`evaluate_with_units`], for any number of rules. It leaves out findings that an empty table has no use for.
+/// Like [`evaluate_with_units`], for any number of rules. Omits the findings that would not begin an alarm in an empty
+/// table.
 pub fn evaluate_violations(rules: &mut [CheckedRule], scene: &Scene<'_>) -> Findings {
     select_with_units(rules, scene, &FindingFilter::Alarms(AlarmedSubjects::default()))
 }
@@ -149,7 +150,7 @@ fn of_expired(rule: &CheckedRule, last: Finding) -> Option<Finding> {
     }
 }
 
-/// Lets the groups whose members do not stand in for each other have the `expired` sensors as failed members.
+/// Adds the `expired` sensors as failed members to the groups that need every member: sums, minima and maxima.
 fn add_expired_members(rules: &IndexedRules, scene: &Scene<'_>, expired: &[(Key, Reading)], found: &mut Findings) {
     let needs_all = |finding: &Finding| finding.members.as_ref().is_some_and(|it| it.combination != Combination::Mean);
     if !found.values().any(needs_all) {
@@ -174,8 +175,8 @@ fn add_expired_members(rules: &IndexedRules, scene: &Scene<'_>, expired: &[(Key,
 /// Maximum number of estimates computed for the changes between two evaluations.
 const EXCURSION_ESTIMATES_MAX: usize = 2000;
 
-/// The limit violations of rules without delay that occur while `changes` arrive, in order. They are put into `groups`,
-/// which hold the readings from before them. The gateways in `finders` report the excursions of their own sensors.
+/// The limit violations of rules without delay that occur while `changes` arrive, in order. The changes are put into
+/// `groups`, which hold the earlier readings. The gateways in `finders` report the excursions of their own sensors.
 pub(super) fn excursions(
     rules: &IndexedRules,
     scene: &Scene<'_>,
@@ -287,7 +288,8 @@ fn shows_excursion(rule: &CheckedRule, key: &Key, reading: &Reading, scene: &Sce
         && compare(rule, scene.observation(key, reading), is_difference).observation.is_beyond_limit()
 }
 
-/// Whether a value is beyond a limit in the rule's unit too. Its finder may not have known which unit the region chose.
+/// Whether a value is beyond a limit in the rule's unit too. The gateway that found it may not have known which unit
+/// the region chose.
 pub(super) fn is_still_beyond(rule: &CheckedRule, about: &About, observation: &Observation) -> bool {
     let is_difference = about.sensor_key().is_some_and(|key| units::names_difference(key.channel.as_str()));
     about.sensor.is_none()

@@ -44,7 +44,7 @@ pub struct Finding {
     /// The expiry time of a reading that would contradict this finding. The finding does not resolve alarms that began
     /// before that time.
     pub contradicted_until: Option<Wall>,
-    /// Set with that time if some of the group's sensors are at lost gateways.
+    /// Set together with `contradicted_until` if some of the group's sensors are at lost gateways.
     pub(crate) lost_sensors: Option<Box<LostSensors>>,
     /// If a room is within its limits: the probes that are beyond them and left out, the worst first.
     pub ignored: Vec<IgnoredProbe>,
@@ -54,28 +54,31 @@ pub struct Finding {
     pub(crate) aliases: Vec<About>,
     /// The problems that an unhealthy gateway has, each with its grace.
     pub(crate) problems: BTreeMap<ProblemId, Duration>,
-    /// Its present and its recent problems. All others are over. `None` until it has been watched for long enough.
+    /// The gateway's current and recent problems. All others have ended. `None` until the gateway has been watched for
+    /// long enough.
     pub(crate) recent_problems: Option<Vec<ProblemId>>,
     /// How long the violation has to last if its rule has no `for`.
     pub(crate) grace: Duration,
     /// Set if the violation is due to the loss of a gateway: no alarm fires for it before this time.
     pub(crate) held_until: Option<Wall>,
-    /// Whether the grace is the wait for the report after a failed one, which a rule with `for` has too.
+    /// Whether the grace is the wait for the next report after a failed one. Such a grace also applies to a rule with
+    /// `for`.
     pub(crate) awaits_retry: bool,
     /// Set if a sensor of the group has failed: how long it has to come back.
     pub(crate) failed_member: Option<Duration>,
     /// If the sensors of a group contradict each other: how far the worst of them is beyond the limit.
     pub(crate) worst_excess: Option<f64>,
-    /// Whether it is about a group whose sensors all show 0 or 1, without a unit.
+    /// Whether the subject is a group whose sensors all show 0 or 1, without a unit.
     pub(crate) has_only_switches: bool,
     /// For a sum: the time of its oldest term.
     pub(crate) oldest_term: Option<Wall>,
-    /// Whether it rests on values that were queued for longer than their `ttl`. It resolves no alarm then.
+    /// Whether the finding is based on values that were queued for longer than their `ttl`. Such a finding resolves no
+    /// alarm.
     pub(crate) may_be_outdated: bool,
-    /// Set if it rests on a bridge's cache.
+    /// Set if the finding is based on values from a bridge's cache.
     pub(crate) cached: Option<CachedValues>,
-    /// The members of a group under a rule with a limit. Those of a mean only if it violates the rule, or leaves out a probe
-    /// that does.
+    /// The members of a group under a rule with a limit. For a mean, they are set only if the mean or a probe that it
+    /// leaves out violates the rule.
     pub(crate) members: Option<Arc<Members>>,
     /// For an excursion between two evaluations: the first sensor whose own reading crossed the limit.
     pub(crate) trigger: Option<Key>,
@@ -155,29 +158,29 @@ pub(super) fn add_worst(found: &mut Findings, subject: (usize, About), finding: 
 #[derive(Clone, Debug, PartialEq)]
 pub struct IgnoredProbe {
     pub key: Key,
-    /// How far its value is beyond the limit.
+    /// How far the probe's value is beyond the limit.
     pub excess: f64,
-    /// Its name, its value, and why it is left out.
+    /// The probe's name, its value, and why it is left out.
     pub text: String,
 }
 
 /// The sensors of a group whose gateways are lost.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct LostSensors {
-    /// Their names, their gateways and their last values.
+    /// A description of the sensors: their names, gateways and last values.
     pub text: String,
-    /// The earliest time at which an alarm fires for the lack of all of them.
+    /// The earliest time at which an alarm fires because all these sensors are missing.
     pub held_until: Wall,
 }
 
 /// The values from a bridge's cache on which a finding rests.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct CachedValues {
-    /// When they came.
+    /// When the values arrived.
     pub since: Wall,
 }
 
-/// What tells a problem from others.
+/// The identity of a gateway's problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ProblemId {
     pub key: u32,

@@ -38,8 +38,8 @@ pub(super) fn awaits_retries(rule: &CheckedRule) -> bool {
     rule.delay().is_zero() || rule.delay() >= DELAY_WITH_GRACE_MIN
 }
 
-/// If a reading's value is missing because of a loss: the earliest time at which a rule fires for that. An expired `ttl`
-/// lets it fire as it would without the loss.
+/// If a reading's value is missing because of a loss: the earliest time at which a rule fires for that. Once the `ttl`
+/// has expired, the rule fires as it would without the loss.
 pub(super) fn held_until(rule: &CheckedRule, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Option<Wall> {
     // A reading without a usable value would be missing without the loss too.
     reading.usable_value()?;
@@ -78,7 +78,8 @@ pub(super) fn describe(key: &Key, reading: &Reading, scene: &Scene<'_>) -> Strin
     }
 }
 
-/// The same for the sensors of a group, sorted by their values. Of many, the highest and the lowest ones.
+/// Like [`describe`], for the sensors of a group, which are sorted by value. Of many sensors, only the highest and the
+/// lowest ones are described.
 pub(super) fn describe_all(sensors: &[&(Key, Reading)], scene: &Scene<'_>) -> Option<String> {
     let (last, others) = sensors.split_last()?;
     let described = [last].into_iter().chain(others).take(4).map(|(key, reading)| {

@@ -12,20 +12,21 @@ pub(crate) struct Incident {
     pub region: RegionId,
     /// Empty for an acknowledgement, and for a pending alarm.
     pub receiver: String,
-    /// An unsent alarm that has ended is listed as firing, with `ended_at`, so that older leaders send it too.
+    /// The alarm. If it is unsent and has ended, it is listed as firing, with `ended_at` set. [`Incident::to_alarm`]
+    /// turns that into a message about the past.
     pub alarm: Alarm,
     /// The epoch of the region whose documents record the incident. `None` if it was unconfirmed, or may be superseded.
     pub epoch: Option<u64>,
     /// Whether the receiver may have got newer notifications from another sender.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_be_overtaken: bool,
-    /// Whether no receiver is known to have got it.
+    /// Whether no receiver is known to have got the alarm.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unanswered: bool,
     /// Whether a broken link can explain the alarm. It is not merged until that is ruled out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_evidence: bool,
-    /// Whether its region no longer lists the alarm as firing. Another gateway may have sent the end.
+    /// Whether the alarm's region no longer lists it as firing. Another gateway may have sent the end.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_ended: bool,
     /// Whether the alarm fires, and no gateway of its region runs (W15).
@@ -76,7 +77,7 @@ impl Incident {
 
     /// The alarm as the incident's `writer` knows it, with the delivery to its receiver.
     pub(crate) fn to_alarm(&self, writer: &NodeId) -> Alarm {
-        // Older versions list no revision for a firing alarm.
+        // An incident that 0.1.1 has stored has no revision if its alarm fires.
         let mut alarm = Alarm { revision: self.alarm.revision.max(1), ..self.alarm.clone() };
         if self.is_unanswered && alarm.ended_at.is_some() {
             alarm = Alarm { state: State::Over, ended: Some(Ending::Past), revision: 1, ..alarm };

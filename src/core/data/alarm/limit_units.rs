@@ -54,7 +54,8 @@ pub(super) fn unit_for<'a>(rule: &'a CheckedRule, from: &str) -> Option<&'a Stri
     rule.rule().unit.as_ref().or_else(|| rule.units.iter().find(|to| is_convertible(from, to)))
 }
 
-/// For each rule by its index: how many of its subjects have each unit that is new to it.
+/// For each rule by its index: the units that the rule has not adopted yet, each with the number of subjects that have
+/// it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct NewUnits(BTreeMap<usize, BTreeMap<String, u64>>);
 

@@ -20,7 +20,7 @@ use sensorctl_values::time::Wall;
 pub const RESTART_MAX: Duration = Duration::from_secs(45);
 /// No alarm fires for a missing value until its gateway has been lost for this long.
 const ALARM_AFTER_LOSS: Duration = Duration::from_secs(90);
-/// The same after a clean shutdown, which is mostly a reboot.
+/// Like [`ALARM_AFTER_LOSS`], after a clean shutdown, which is mostly a reboot.
 const ALARM_AFTER_SHUTDOWN: Duration = Duration::from_secs(300);
 
 /// For evaluations that go by the `ttl` alone.
@@ -37,7 +37,7 @@ pub struct Losses {
 /// The loss of one gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// When its readings have stopped.
+    /// When the gateway's readings have stopped.
     pub stopped: Wall,
     pub state: LossState,
 }
@@ -45,13 +45,13 @@ pub struct Loss {
 /// What has become of a gateway whose readings have stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LossState {
-    /// It has been dead or out of reach since this time.
+    /// The gateway has been dead or out of reach since this time.
     Lost(Wall),
-    /// It was shut down at this time.
+    /// The gateway was shut down at this time.
     ShutDown(Wall),
-    /// It is not known to have run for [`RESTART_MAX`] again. Its old readings are still stopped.
+    /// The gateway is not known to have run for [`RESTART_MAX`] again. Its old readings are still stopped.
     Returning,
-    /// Its old readings count again, except where they are withheld.
+    /// The gateway's old readings count again, except where they are withheld.
     Back,
 }
 
@@ -66,7 +66,7 @@ impl Loss {
         Self { stopped: since + RESTART_MAX, state: LossState::ShutDown(since) }
     }
 
-    /// The earliest time at which an alarm fires for a value that is missing because of it.
+    /// The earliest time at which an alarm fires for a value that is missing because of this loss.
     pub(crate) fn alarms_from(self) -> Wall {
         match self.state {
             LossState::Lost(since) => since + ALARM_AFTER_LOSS,
@@ -81,7 +81,7 @@ impl Loss {
 }
 
 impl Losses {
-    /// Whether a gateway is among them.
+    /// Whether a loss of this gateway is recorded.
     pub fn contains(&self, node: &NodeId) -> bool {
         self.gateways.contains_key(node)
     }
@@ -91,7 +91,7 @@ impl Losses {
         self.gateways.get(node).copied().filter(|loss| loss.state != LossState::Back && loss.stop().applies(time, now))
     }
 
-    /// What [`Groups::set_stops`](sensorctl_fusion::groups::Groups::set_stops) takes.
+    /// The stopped gateways, as the argument of [`Groups::set_stops`](sensorctl_fusion::groups::Groups::set_stops).
     pub fn stops(&self) -> Stops {
         let stopped = self.gateways.iter().filter(|(_, loss)| loss.state != LossState::Back);
         stopped.map(|(node, loss)| (node.clone(), loss.stop())).collect()

@@ -65,7 +65,8 @@ impl Alarms {
         }
 
         if let Some(index) = pending {
-            // The pending alarm keeps its delay if it is about something else. Only a receiver needs an end then.
+            // A pending alarm with another cause keeps its delay. Their alarm is then kept only to send its end to its
+            // receivers.
             if self.alarms[index].observation.cause != theirs.observation.cause {
                 end(&mut theirs, Some(Ending::Replaced), now);
                 self.adopt_ended(theirs, pending, now);
@@ -79,7 +80,8 @@ impl Alarms {
         Some(self.insert(theirs, None, now))
     }
 
-    /// Adds an ended alarm that a receiver lacks, before the `active` one. Several gateways may have found the same.
+    /// Adds an ended alarm that a receiver lacks, before the `active` one. Several gateways may have found the same
+    /// alarm.
     fn adopt_ended(&mut self, theirs: Alarm, active: Option<usize>, now: Wall) {
         if theirs.ended == Some(Ending::Past)
             && let Some(ours) = self.alarms.iter_mut().find(|ours| ours.overlaps(&theirs))
@@ -107,7 +109,7 @@ impl Alarm {
         self.deliveries.values().any(Delivery::is_known)
     }
 
-    /// Whether this alarm has fired for the condition of an ended one, at some of the same time.
+    /// Whether this alarm has fired with the subject and cause of an `ended` one, and their times overlap.
     fn overlaps(&self, ended: &Self) -> bool {
         self.has_subject_of(ended)
             && self.rang.is_some()
@@ -116,7 +118,8 @@ impl Alarm {
             && self.ended_at.or(self.evidence).is_none_or(|until| ended.since <= until)
     }
 
-    /// A receiver that has the start of a `later` alarm must not get the end of this one.
+    /// Skips this alarm's end for the receivers that have the start of a `later` alarm, since the end would close that
+    /// one.
     fn skip_end_before(&mut self, later: &Self) {
         if self.ended_at.is_some_and(|ended_at| ended_at < later.since) {
             for (receiver, delivery) in &mut self.deliveries {
@@ -155,8 +158,8 @@ impl Alarm {
         self.seen_by.clone_from(&theirs.seen_by);
     }
 
-    /// Whether this ended alarm will close `theirs` at its receivers. An end that they already have may have come first,
-    /// and a message about the past closes nothing.
+    /// Whether this ended alarm will close `theirs` at its receivers. An end that the receivers already have may have
+    /// arrived before the start of `theirs`, and a message about the past closes nothing.
     fn is_unsent_end_of(&self, theirs: &Self) -> bool {
         let closes_nothing = self.ended == Some(Ending::Past) && theirs.is_known();
         let is_same = self.rang == theirs.rang && !closes_nothing;
@@ -170,7 +173,8 @@ impl Alarm {
         (is_same || ends_after_their_start) && all_lack_end
     }
 
-    /// Both sides fire. With `follows_end`, this table is yet to send the end of an earlier alarm about the subject.
+    /// Merges an alarm that fires on both sides. With `follows_end`, this table is yet to send the end of an earlier
+    /// alarm about the subject.
     fn unite(&mut self, theirs: Self, follows_end: bool, now: Wall) {
         if theirs.seen.is_some() && theirs.continues_as(self, now) {
             self.take_acknowledgement(&theirs);
@@ -207,7 +211,7 @@ impl Alarm {
         }
     }
 
-    /// This side fires, and the receivers of `theirs` have got an end.
+    /// Merges an ended alarm, whose receivers have got its end, into this firing one.
     fn unite_with_end(&mut self, theirs: Self, now: Wall) {
         if self.rang != theirs.rang {
             // That end may have come after our start.
@@ -219,7 +223,7 @@ impl Alarm {
         }
 
         if is_later(self.episode, theirs.episode) && self.revision > theirs.revision {
-            // It has been sent again for the next episode.
+            // This alarm has been sent again for the next episode.
             return;
         }
 

@@ -14,17 +14,17 @@
 //! - `cache`: what one evaluation keeps for the next.
 //! - [`state`]: the state machine of pending, firing and resolved alarms, and the hold of those that flap.
 //! - `episode`: cuts a series of readings into excursions.
-//! - `adoption`: makes alarms of them.
+//! - `adoption`: turns episodes into alarms.
 //! - [`notification`]: notifications and their senders.
 //! - [`receipt`]: the record that a notification was sent or given up.
 //! - `routing`: which receivers an alarm goes to, with their hours and escalation.
 //! - `backlog`: the notifications that wait for a receiver, and which one it gets next.
-//! - `carried`: alarms that go on in a restored cluster.
+//! - `carried`: alarms that continue in a restored cluster.
 //! - `incident`: what a gateway knows about an alarm and documents may lack.
-//! - `merge`: brings such alarms into a table.
+//! - `merge`: merges the alarms of incidents and of restored clusters into a table.
 //! - `limit_units`: the unit in which a limit counts.
-//! - `contradiction`: tells a contradiction that lasts from a single wrong reading.
-//! - `gap`: why a value is missing, and how long it may be.
+//! - `contradiction`: distinguishes a lasting contradiction from a single wrong reading.
+//! - `gap`: why a value is missing, and how long a rule waits for the next.
 //! - [`losses`]: the gateways whose readings have stopped.
 //! - `problems`: which problems of an unhealthy gateway were sent.
 //! - `queued`: values that have waited at a broker.

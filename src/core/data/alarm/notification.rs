@@ -60,7 +60,7 @@ pub struct Delegations {
     /// Notifications to send now.
     #[serde(rename = "letters")]
     pub notifications: Vec<Notification>,
-    /// Notifications from a region without a leader. Older versions, which would resend them forever, skip this field.
+    /// Notifications from a region without a leader. They count only while the requesting gateway is alive.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unconfirmed: Vec<Notification>,
 }
@@ -68,7 +68,7 @@ pub struct Delegations {
 /// A message that is to be sent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Notification {
-    /// The gateway that sends it.
+    /// The gateway that sends the notification.
     pub by: NodeId,
     /// The region of the alarm, if that is not the gateway's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -154,7 +154,7 @@ impl Alarms {
             }
         }
 
-        // Last, since an alarm whose start has been delivered meanwhile is owed its end.
+        // Summaries are applied last, since an alarm whose start has been delivered meanwhile still needs its end sent.
         for (index, receipt) in summaries {
             self.apply_summary_receipt(index, receipt);
         }

@@ -13,8 +13,8 @@ pub const PAIRS_MAX: u64 = 1_000_000;
 /// Number of rules that a refusal names.
 const NAMED_MAX: usize = 3;
 
-/// The widest of the rules `after` a change, if it raises a region's pairs above [`PAIRS_MAX`]. Each list of rules
-/// comes with the region's readings under its rules of fusion.
+/// The rules with the most pairs `after` a change, if the change raises a region's pairs above [`PAIRS_MAX`]. Each list
+/// of rules comes with the region's readings under its rules of fusion.
 ///
 /// Rules may have passed the limit `before`, as when sensors came later. Then any change is allowed that adds no pairs.
 pub fn widest_beyond_limit<'a>(
@@ -37,7 +37,7 @@ pub fn widest_beyond_limit<'a>(
     Some(by_width.into_iter().take(NAMED_MAX).map(|(rule, _)| rule).collect())
 }
 
-/// The pairs of each rule. Counting stops once patterns have matched more than `enough` times.
+/// The number of pairs of each rule. Counting stops once patterns have matched more than `enough` times.
 fn count(rules: &[CheckedRule], scene: &Scene<'_>, enough: u64) -> Vec<u64> {
     let indexed = &IndexedRules::new(rules.into());
     let mut counts = vec![0; rules.len()];

@@ -1,7 +1,8 @@
-//! The problems of an unhealthy gateway that its alarm has sent. Each further one is sent, and has to be acknowledged.
+//! Tracks which problems of an unhealthy gateway its alarm has sent. Each further problem is sent, and has to be
+//! acknowledged.
 //!
-//! An alarm that version 0.1.7 has stored has only `Alarm::problems`, and no keys. So a problem also counts as
-//! sent if the hash of its text is stored, and belongs to no other key.
+//! An alarm that a release up to 0.1.7 has stored may have only `Alarm::problems`, and no keys. So a problem also
+//! counts as sent if the hash of its text is stored, and belongs to no other key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use sensorctl_values::time::Wall;
 const PROBLEMS_MAX: usize = 32;
 
 impl Alarm {
-    /// Takes the present problems, each with its grace. If one is new, it has been there `since` that time.
+    /// Records the gateway's current problems, each with its grace. `since` is when the new ones among them appeared.
     pub(super) fn note_problems(
         &mut self,
         rule: &CheckedRule,
@@ -55,14 +56,14 @@ impl Alarm {
             has_hash(&kept, *hash) || (!has_hash(&over, *hash) && recent.iter().any(|id| id.text_hash == *hash))
         });
 
-        // An alarm without any problem would take the next one for its first, which it has sent.
+        // The list must not become empty: the alarm would take the next problem for its first, and count it as sent.
         if !hashes.is_empty() {
             self.problems = hashes;
             self.problem_keys = kept;
         }
     }
 
-    /// Whether it has sent all problems that `other` has.
+    /// Whether this alarm has sent all problems that `other` has.
     pub(super) fn has_problems_of(&self, other: &Self) -> bool {
         other.problems.is_subset(&self.problems)
             && other

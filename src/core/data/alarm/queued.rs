@@ -16,8 +16,8 @@ use sensorctl_values::time::Wall;
 /// A queued value counts after this time. Until then a newer one may follow, or the news that its device is offline.
 pub(super) const SETTLED_AFTER: Duration = Duration::from_secs(5);
 
-/// A reading as alarms take it: without the doubt about its time. A mark of the diagnosis stays, and makes a failed
-/// reading of a probe's error code.
+/// Prepares a reading for alarm evaluation. A reading that is uncertain only because it was queued or cached becomes
+/// good. A fault that the diagnosis has noted stays, and a probe's error code becomes a failed reading.
 pub(crate) fn as_state(reading: Reading) -> Reading {
     if reading.quality != Quality::Uncertain {
         return reading;
@@ -41,8 +41,8 @@ pub(crate) fn earliest(reading: &Reading) -> Option<Wall> {
     Some(reading.time - Duration::from_secs(reading.queued_s?.into()))
 }
 
-/// Limits what follows from a finding about these current readings, if some were queued or cached. With `needs_all`, none of
-/// them can outvote another.
+/// Limits what follows from a finding about these current readings, if some were queued or cached. With `needs_all`, no
+/// reading can outvote another.
 pub(super) fn qualify<'a>(
     finding: &mut Finding,
     readings: impl Iterator<Item = (&'a Key, &'a Reading)>,

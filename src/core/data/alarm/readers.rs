@@ -14,7 +14,7 @@ pub(super) struct Sensor<'a> {
     /// The channel that has the sensor's newest value, and its reading.
     pub key: &'a Key,
     pub reading: &'a Reading,
-    /// The subjects that the channels of its other readers would be.
+    /// The channels of the sensor's other readers, as alarm subjects.
     pub aliases: Vec<About>,
     /// Whether any of its readers has a value that has not stopped. The newest value then counts, whoever has read it.
     pub has_live_reader: bool,
@@ -27,7 +27,7 @@ impl Sensor<'_> {
     }
 }
 
-/// Takes the readings of one device together.
+/// Combines the readings of each device into one sensor.
 pub(super) fn sensors<'a>(readings: impl Iterator<Item = &'a (Key, Reading)>, scene: &Scene<'_>) -> Vec<Sensor<'a>> {
     let mut sensors: Vec<Sensor<'a>> = Vec::new();
     let mut by_device = BTreeMap::new();

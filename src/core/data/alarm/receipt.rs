@@ -13,7 +13,8 @@ use sensorctl_values::time::Wall;
 pub struct Receipts {
     /// Receipts that documents may not have yet.
     pub marks: Vec<Receipt>,
-    /// Receipts for other regions that have no leader. Older versions must not mistake them for agreed ones.
+    /// Receipts for other regions that have no leader. They are apart from `marks`, since no document has their
+    /// notifications.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unconfirmed: Vec<Receipt>,
 }
@@ -33,25 +34,25 @@ impl Receipts {
 /// A receipt for a notification that was sent or given up.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Receipt {
-    /// The region of its alarm, if that is not the one of the gateway that was to send it.
+    /// The alarm's region, if that is not the sender's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<RegionId>,
-    /// The number of its alarm.
+    /// The alarm's number.
     pub number: u64,
     /// The revision of the notification: its sequence number within the alarm.
     #[serde(rename = "news")]
     pub revision: u64,
     /// The receiver.
     pub to: String,
-    /// When it was sent or given up.
+    /// When the notification was sent or given up.
     pub at: Wall,
-    /// Why it could not be sent.
+    /// Why the notification could not be sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed: Option<String>,
     /// When the alarm fired. Needed because alarm numbers that no document records are reused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fired: Option<Wall>,
-    /// For a message about the past: when the first of the alarms began that it stands for.
+    /// For a message about the past: the start of the first alarm that the message covers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Wall>,
 }
@@ -79,7 +80,7 @@ impl Receipt {
         true
     }
 
-    /// Whether its alarm has yet to record it.
+    /// Whether the alarm has yet to record this receipt.
     pub(crate) fn is_new_to(&self, alarm: &Alarm) -> bool {
         match alarm.deliveries.get(&self.to) {
             Some(delivery) => delivery.revision < self.revision,

@@ -81,7 +81,7 @@ impl Alarms {
                 let must_wait = if rule.escalate.contains(name) {
                     awaits_first && !delivery.is_known() && delivery.due == Some(now)
                 } else {
-                    // A receiver that was removed is owed nothing, unless it comes back.
+                    // A receiver that was removed gets no notification, unless it is configured again.
                     senders.of(name).is_empty()
                 };
                 if must_wait {
@@ -126,7 +126,7 @@ impl Alarms {
 }
 
 impl Alarm {
-    /// Whether it fires, and is neither silenced nor acknowledged.
+    /// Whether the alarm fires, and is neither silenced nor acknowledged.
     fn needs_attention(&self) -> bool {
         self.is_firing() && !self.silenced && self.seen.is_none()
     }

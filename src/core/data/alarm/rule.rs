@@ -128,15 +128,16 @@ pub struct RuleError {
     pub why: String,
 }
 
-/// A rule that can be applied. Cheap to clone.
+/// A validated rule, with its patterns parsed. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct CheckedRule {
     rule: Arc<Rule>,
     pub(super) selector: Arc<Selector>,
     pub(super) condition: Condition,
-    /// Whether its subject must exist in the evaluating region. With several regions it may be in another.
+    /// Whether the rule's subject must exist in the evaluating region. With several regions, the subject may be in
+    /// another.
     pub(super) is_expected: bool,
-    /// Whether it is an agreed rule that names the regions in which it applies.
+    /// Whether this is an agreed rule that names the regions in which it applies.
     pub(crate) is_regional: bool,
     /// The units of the limits if the rule states none: one per dimension.
     pub(crate) units: Vec<String>,
@@ -390,17 +391,17 @@ impl CheckedRule {
         Self { is_expected, ..self }
     }
 
-    /// Whether a single reading beyond a limit makes it fire.
+    /// Whether a single reading beyond a limit makes the rule fire.
     pub(crate) fn is_instant(&self) -> bool {
         self.rule.for_ms == 0 && self.has_limit()
     }
 
-    /// Whether it compares values with a limit.
+    /// Whether the rule compares values with a limit.
     pub(crate) fn has_limit(&self) -> bool {
         matches!(self.condition, Condition::Beyond { .. })
     }
 
-    /// Whether a subject in this region fits its pattern.
+    /// Whether a subject in this region matches the rule's pattern.
     pub fn matches(&self, region: &RegionId, about: &About) -> bool {
         match &*self.selector {
             Selector::Groups(_) => match (&about.group, &about.quantity) {
@@ -428,7 +429,8 @@ impl CheckedRule {
         }
     }
 
-    /// Whether it may watch a derived value, or the group that is named after the region. Any sensor can be in those.
+    /// Whether the rule may watch a derived value, or the group that is named after the region. Any sensor can be in
+    /// those.
     pub(super) fn watches_any_sensor(&self, region: &RegionId, fusion: &Rules) -> bool {
         self.rule.group.as_deref() == Some(region.as_str()) || self.may_watch_derived(fusion)
     }
@@ -439,7 +441,7 @@ impl CheckedRule {
             || names.literal.as_deref().map_or(fusion.has_derived_placeholders(), |name| fusion.is_derived(name))
     }
 
-    /// Whether it needs estimates of groups.
+    /// Whether the rule needs estimates of groups.
     pub fn watches_groups(&self) -> bool {
         matches!(*self.selector, Selector::Groups(_))
     }
@@ -452,7 +454,7 @@ impl CheckedRule {
         is_named && self.rule.quantity.as_deref().is_none_or(|wanted| is_meant(wanted, quantity))
     }
 
-    /// Whether it watches gateways or regions, and needs no readings.
+    /// Whether the rule watches gateways or regions, and needs no readings.
     pub fn watches_gateways(&self) -> bool {
         matches!(*self.selector, Selector::Gateways(_) | Selector::Regions(_))
     }

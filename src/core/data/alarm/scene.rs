@@ -20,11 +20,11 @@ pub struct Scene<'a> {
     pub at: Wall,
     /// The region.
     pub region: &'a RegionId,
-    /// How its readings are fused.
+    /// The fusion rules.
     pub rules: &'a Rules,
-    /// The newest reading of each of its sensors.
+    /// The newest reading of each sensor of the region.
     pub readings: &'a [(Key, Reading)],
-    /// Its gateways, and whether each one is lost.
+    /// The region's gateways, and whether each one is lost.
     pub gateways: &'a BTreeMap<NodeId, bool>,
     /// All regions, and whether each one is lost.
     pub regions: &'a BTreeMap<RegionId, bool>,
@@ -50,7 +50,7 @@ impl<'a> Scene<'a> {
         self.losses.of_reading(&key.origin, reading.time, self.at)
     }
 
-    /// The scene at the time of a reading, when that was current.
+    /// The scene as of the time of a reading, without losses, so that the reading is current.
     pub(super) fn when_read(&self, reading: &Reading) -> Self {
         Self { at: reading.time, losses: &NO_LOSSES, ..self.clone() }
     }
@@ -61,7 +61,7 @@ impl<'a> Scene<'a> {
         reading.time + Duration::from_millis(ttl_ms)
     }
 
-    /// The groups of its readings, as far as these rules may need them.
+    /// Groups the scene's readings, as far as these rules may need the groups.
     pub(super) fn groups(&self, rules: &[CheckedRule]) -> Groups {
         // Every sensor is also in the automatic group of its channel. Hardly any alarm watches those.
         let needs_automatic = rules.iter().any(|rule| rule.watches_any_sensor(self.region, self.rules));

@@ -31,18 +31,18 @@ pub(crate) struct AlarmedSubjects(BTreeMap<About, BTreeSet<String>>);
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum FindingFilter {
     All,
-    /// Those about these alarms.
+    /// The findings about these alarms.
     Alarms(AlarmedSubjects),
-    /// Those about these alarms, and all about groups, whose verdicts may yet be corrected.
+    /// The findings about these alarms, and all findings about groups, whose verdicts may yet be corrected.
     AlarmsAndGroups(AlarmedSubjects),
 }
 
-/// What remains of the findings that were not kept.
+/// A summary of the findings that were not kept.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DiscardedFindings {
-    /// The indices of their rules.
+    /// The indices of the rules with a discarded finding.
     pub(crate) rules: BTreeSet<usize>,
-    /// The violations among them, by the index of their rule.
+    /// The discarded violations, by the index of their rule.
     pub(super) violations: BTreeMap<usize, Overflow>,
 }
 
@@ -50,9 +50,9 @@ pub struct DiscardedFindings {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Overflow {
     pub count: u64,
-    /// The shortest of their graces.
+    /// The shortest grace of these violations.
     pub grace: Duration,
-    /// The earliest time at which one of them may fire, if all are due to losses.
+    /// The earliest time at which one of these violations may fire, if all are due to losses.
     pub held_until: Option<Wall>,
 }
 
@@ -98,7 +98,7 @@ impl<'a> FromIterator<(&'a str, &'a About)> for AlarmedSubjects {
 }
 
 impl FindingFilter {
-    /// Also wants the findings with these keys.
+    /// Extends the filter to the findings with these keys.
     pub(super) fn with<'a>(mut self, rules: &[CheckedRule], keys: impl Iterator<Item = &'a (usize, About)>) -> Self {
         if let Self::Alarms(alarmed) | Self::AlarmsAndGroups(alarmed) = &mut self {
             for (index, about) in keys {
@@ -146,7 +146,7 @@ impl DiscardedFindings {
 }
 
 impl<'a> Selection<'a> {
-    /// Adds to what is `selected` already.
+    /// Creates a selection that adds to the findings that are `selected` already.
     pub(super) fn new(rules: &'a [CheckedRule], wanted: &'a FindingFilter, selected: SelectedFindings) -> Self {
         let reserved = vec![0; rules.len()];
         Self { rules, wanted, selected, reserved, candidates: Findings::new(), new_units: NewUnits::default() }
@@ -161,7 +161,7 @@ impl<'a> Selection<'a> {
         add_worst(&mut self.selected.found, (index, about.clone()), finding);
     }
 
-    /// Takes the only finding of a rule about a group.
+    /// Keeps or discards the only finding of a rule about a group.
     pub(super) fn offer_group(&mut self, index: usize, about: &About, finding: &Finding) {
         // Members get alarms of their own, and the hold of flapping alarms reads the other two fields.
         let has_needed_details =
@@ -173,8 +173,8 @@ impl<'a> Selection<'a> {
         }
     }
 
-    /// Takes a finding about a sensor that has no alarm of this rule. Each rule's sensors must come in the order of their
-    /// names.
+    /// Keeps or discards a finding about a sensor that has no alarm of this rule. Each rule's sensors must come in the
+    /// order of their names.
     pub(super) fn offer_sensor(&mut self, index: usize, about: &About, finding: Finding) {
         if finding.verdict != Verdict::Wrong {
             return self.discard(index, &finding.observation);
@@ -198,7 +198,7 @@ impl<'a> Selection<'a> {
         }
     }
 
-    /// Takes a sensor without an alarm whose value is within the rule's limits. `observation` has the sensor's unit.
+    /// Skips a sensor without an alarm whose value is within the rule's limits. `observation` has the sensor's unit.
     pub(super) fn skip_good_sensor(&mut self, index: usize, observation: &Observation) {
         self.selected.discarded.rules.insert(index);
 

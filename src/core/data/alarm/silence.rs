@@ -32,11 +32,11 @@ pub struct Silence {
     pub until: Wall,
     /// The reason, as free text.
     pub comment: String,
-    /// Who has asked for it.
+    /// Who has requested the silence.
     pub by: String,
 }
 
-/// What the name of a subject does not say.
+/// Looks up the facts about an alarm's subject that its name does not contain.
 pub(crate) trait Subjects {
     fn region_of(&self, gateway: &NodeId) -> Option<RegionId>;
     /// Whether `site` is a region without a vote, and `hub` one of the regions to which it connects.
@@ -45,7 +45,7 @@ pub(crate) trait Subjects {
     fn reading_of(&self, sensor: &Key) -> Option<Reading>;
 }
 
-/// For tests in which names say everything.
+/// For tests that need no such facts.
 #[cfg(test)]
 impl Subjects for () {
     fn region_of(&self, _: &NodeId) -> Option<RegionId> {
@@ -62,7 +62,7 @@ impl Subjects for () {
 }
 
 impl Silence {
-    /// Checks its texts and times.
+    /// Checks the silence's texts and times.
     pub fn check(&self) -> Result<(), RuleError> {
         let texts = [("alarm", Some(&self.alarm)), ("about", self.about.as_ref()), ("comment", Some(&self.comment))];
         for (key, text) in texts.into_iter().filter_map(|(key, text)| Some((key, text?))) {
@@ -85,7 +85,7 @@ impl Silence {
         fits(&self.alarm, rule)
     }
 
-    /// Whether it holds back an alarm of a region at this time.
+    /// Whether the silence holds back an alarm of a region at this time.
     pub(crate) fn applies(&self, alarm: &Alarm, region: &RegionId, subjects: &impl Subjects, at: Wall) -> bool {
         (self.from..self.until).contains(&at)
             && self.names(&alarm.rule)
@@ -112,7 +112,7 @@ impl Silence {
         wanted == reporter && (self.names_exactly(about) || subjects.is_hub_of(&home, reporter))
     }
 
-    /// Whether it is restricted to this gateway or region by name, and not by a glob.
+    /// Whether the silence is restricted to this gateway or region by name, and not by a glob.
     fn names_exactly(&self, about: &About) -> bool {
         let subject = about.other_region.as_deref().or(about.gateway.as_deref());
         subject.zip(self.about.as_deref()).is_some_and(|(subject, wanted)| written(subject) == wanted)
@@ -122,7 +122,7 @@ impl Silence {
         self.names_subject(about) || self.about.as_ref().is_some_and(|wanted| is_other_reader(wanted, about, subjects))
     }
 
-    /// Whether it is for all subjects, or fits one of this subject's names.
+    /// Whether the silence is for all subjects, or matches one of this subject's names.
     pub fn names_subject(&self, about: &About) -> bool {
         let Some(wanted) = &self.about else { return true };
         let channel = about.sensor.as_deref().and_then(|sensor| Some(sensor.split_once(':')?.1));

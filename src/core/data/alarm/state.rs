@@ -7,7 +7,7 @@
 //! | `Waiting`, `Ringing`, `Over` | pending, firing, resolved |
 //! | `since`, `rang`, `ended_at` | active at, fired at, resolved at |
 //! | `about`, `observation` | the labels that identify an alert; its value and annotations |
-//! | `deliveries`, `revision` | the notification log by receiver; the revision of a notification |
+//! | `deliveries` | the notification log by receiver |
 //!
 //! Invariant: only evidence that is newer than an alarm resolves it. An alarm that ends for another reason has an [`Ending`],
 //! and is no all-clear.
@@ -88,7 +88,7 @@ pub struct Alarms {
     /// The subjects that have recently had alarms about a limit.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub flapping: Vec<(Subject, Flapping)>,
-    /// The gateways whose readings have stopped, or had while an alarm that is still on began.
+    /// The gateways whose readings have stopped, or were stopped when an alarm began that is still active.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub outages: BTreeMap<NodeId, Outage>,
 }
@@ -105,33 +105,33 @@ pub(crate) fn is_later<T: Ord>(a: Option<T>, b: Option<T>) -> bool {
 /// One alarm.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Alarm {
-    /// The name of its rule.
+    /// The name of the alarm's rule.
     pub rule: String,
-    /// Its subject.
+    /// The alarm's subject.
     pub about: About,
-    /// Whether it is pending, firing or resolved.
+    /// Whether the alarm is pending, firing or resolved.
     pub state: State,
     /// When the condition began.
     pub since: Wall,
     /// The latest observation.
     #[serde(rename = "sight")]
     pub observation: Observation,
-    /// Its number, assigned when it fires.
+    /// The alarm's number, assigned when it fires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u64>,
-    /// When it fired.
+    /// When the alarm fired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rang: Option<Wall>,
-    /// When it ended.
+    /// When the alarm ended.
     #[serde(default, rename = "over", skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Wall>,
-    /// When it was acknowledged.
+    /// When the alarm was acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen: Option<Wall>,
-    /// Who has acknowledged it last.
+    /// Who has acknowledged the alarm last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen_by: Option<String>,
-    /// Revision of its latest notification. Incremented when it fires, repeats and ends.
+    /// The revision of the latest notification. Incremented when the alarm fires, repeats and ends.
     #[serde(default, rename = "news", skip_serializing_if = "is_zero")]
     pub revision: u64,
     /// When the latest notification became due.
@@ -140,28 +140,28 @@ pub struct Alarm {
     /// Delivery state per receiver, by `[[send]]` name.
     #[serde(default, rename = "told", skip_serializing_if = "BTreeMap::is_empty")]
     pub deliveries: BTreeMap<String, Delivery>,
-    /// The severity that its rule had when it fired. Alertmanager identifies an alert by it.
+    /// The severity that the rule had when the alarm fired. Alertmanager identifies an alert by its severity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub severity: Option<Severity>,
     /// Set while an alarm has lost its value: its cause, and the time when the value was lost.
     #[serde(default, rename = "unsure", skip_serializing_if = "Option::is_none")]
     pub lost_value: Option<(Cause, Wall)>,
-    /// Whether its receivers have been notified that it lost its value.
+    /// Whether the receivers have been notified that the value is missing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_reported_gap: bool,
-    /// Whether its value was beyond the limit, and went missing before the alarm fired.
+    /// Whether the value was beyond the limit, and went missing before the alarm fired.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_beyond_limit: bool,
-    /// After it ends: the last violating observation, for receivers not yet notified of it.
+    /// After the alarm ends: the last violating observation, for the receivers that have not been notified of it yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_wrong: Option<Observation>,
-    /// Why it ended, if not by a good value.
+    /// Why the alarm ended, if not by a good value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Ending>,
-    /// Whether a silence holds back its messages.
+    /// Whether a silence holds back the alarm's messages.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub silenced: bool,
-    /// The time of the newest reading that showed its condition, or of the one that has resolved it.
+    /// The time of the newest reading that showed the condition, or of the reading that has resolved the alarm.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evidence: Option<Wall>,
     /// The time since which nothing is known about the alarm's subject, or since which only an acknowledgement may end it.
@@ -170,32 +170,33 @@ pub struct Alarm {
     /// For an unhealthy gateway: hashes of the texts of the problems that it has had during this alarm.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub problems: BTreeSet<u32>,
-    /// The keys of those problems, each with such a hash.
+    /// The keys of the `problems`, each with the hash of its text.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub problem_keys: BTreeSet<(u32, u32)>,
-    /// When it escalates unless it is acknowledged.
+    /// When the alarm escalates unless it is acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub escalates: Option<Wall>,
-    /// The id under which a gateway has listed its episode.
+    /// The id under which a gateway has listed the alarm's episode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub episode: Option<u64>,
-    /// Whether another table has notified its receivers, and no evaluation has confirmed its condition since. It
-    /// is sent again when one does.
+    /// Whether the alarm was merged from another table that has notified its receivers, and no evaluation has confirmed
+    /// its condition since. The alarm is sent again when an evaluation does.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unverified: bool,
-    /// Since when its gateway has had a problem that is not in `problems` yet, or its group a failed sensor.
+    /// Since when the gateway has had a problem that is not in `problems` yet, or the group has had a failed sensor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub new_fault: Option<Wall>,
-    /// Set if queued or cached values were good, and have given no all-clear: from when on a crossed limit is a new excursion.
+    /// The time from which a crossed limit counts as a new excursion. Set if queued or cached values were good, but
+    /// gave no all-clear.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interrupted: Option<Wall>,
-    /// Whether its end waits, since its subject is flapping.
+    /// Whether the message about the alarm's end is held back, because its subject is flapping.
     #[serde(default, rename = "hovers", skip_serializing_if = "std::ops::Not::not")]
     pub is_end_held: bool,
-    /// The receivers for which its latest notification waits while its subject is flapping.
+    /// The receivers from which the latest notification is held back while the subject is flapping.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub held: BTreeSet<String>,
-    /// For a group with a limit: the members on which it rests. `None` until an evaluation has noted them.
+    /// For a group with a limit: the members that have caused the alarm. `None` until an evaluation has noted them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub basis: Option<Basis>,
 }
@@ -228,10 +229,10 @@ pub struct Delivery {
     /// The revision of the last completed notification.
     #[serde(rename = "news", skip_serializing_if = "is_zero")]
     pub revision: u64,
-    /// When it was sent.
+    /// When that notification was sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at: Option<Wall>,
-    /// Why it could not be sent.
+    /// Why the last attempt to send failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed: Option<String>,
     /// Since when a notification waits to be sent.
@@ -281,7 +282,7 @@ impl Alarm {
         }
     }
 
-    /// Whether it is pending or firing.
+    /// Whether the alarm is pending or firing.
     pub fn is_on(&self) -> bool {
         matches!(self.state, State::Waiting | State::Ringing)
     }
@@ -294,12 +295,12 @@ impl Alarm {
         self.state == State::Ringing
     }
 
-    /// Whether it has fired after the alarm with this number.
+    /// Whether this alarm has fired after the alarm with this number.
     pub(crate) fn is_numbered_above(&self, number: u64) -> bool {
         self.number.is_some_and(|own| own > number)
     }
 
-    /// Whether it rests on a reading that is newer than this time.
+    /// Whether the alarm is based on a reading that is newer than this time.
     pub(crate) fn has_evidence_after(&self, time: Wall) -> bool {
         self.evidence.is_some_and(|evidence| evidence > time)
     }
@@ -312,12 +313,12 @@ impl Alarm {
         self.violation().cause == other.violation().cause
     }
 
-    /// The receivers that lack its latest notification.
+    /// The receivers that lack the alarm's latest notification.
     pub(crate) fn unsent(&self) -> impl Iterator<Item = (&String, &Delivery)> {
         self.deliveries.iter().filter(|(_, delivery)| delivery.revision < self.revision)
     }
 
-    /// What stands for its number while no document has one. It is the same on all gateways.
+    /// An id that replaces the alarm's number until a document records one. It is the same on all gateways.
     pub fn handle(&self) -> u64 {
         HANDLE_BIT | u64::from(Self::digest(&self.rule, &self.about, self.violation().cause))
     }
@@ -327,17 +328,17 @@ impl Alarm {
         xxhash_rust::xxh3::xxh3_64(Value::of(&(rule, about, cause)).as_str().as_bytes()) as u32
     }
 
-    /// Whether it fires under this number or handle.
+    /// Whether the alarm fires under this number or handle.
     fn fires_as(&self, number: u64) -> bool {
         self.is_firing() && (self.number == Some(number) || self.handle() == number)
     }
 
-    /// Whether it has ended, and its all-clear waits because its subject is flapping.
+    /// Whether the alarm has ended, and its all-clear waits because its subject is flapping.
     fn has_held_all_clear(&self) -> bool {
         self.is_end_held && self.state == State::Over && self.ended.is_none()
     }
 
-    /// The last observation that violated its rule.
+    /// The last observation that violated the alarm's rule.
     pub fn violation(&self) -> &Observation {
         self.last_wrong.as_ref().unwrap_or(&self.observation)
     }
@@ -349,26 +350,29 @@ impl Alarm {
 
     /// Whether a finding rests on older readings than this alarm.
     fn is_newer_than(&self, finding: &Finding) -> bool {
-        // Alarms from older versions have no `evidence`. For a silent sensor, `since` is the time of its last reading.
+        // An alarm that 0.1.0 has stored has no `evidence`. For a silent sensor, `since` is the time of its last
+        // reading.
         let silent_since = (self.observation.cause == Some(Cause::Silent)).then_some(self.since);
         finding.evidence.is_some() && is_later(self.evidence.or(silent_since), finding.evidence)
     }
 
-    /// Whether a finding would end it, if it can be trusted. `until` applies only after a crossed limit.
+    /// Whether a finding would end the alarm, provided that the finding can be trusted. `until` applies only after a
+    /// crossed limit.
     fn is_good(&self, finding: &Finding) -> bool {
         let has_only_lacked_value = self.observation.cause == Some(Cause::CannotTell) && !self.was_beyond_limit;
         finding.verdict == Verdict::Right
             || (finding.verdict == Verdict::Between && has_only_lacked_value && finding.observation.value.is_some())
     }
 
-    /// Whether it fires, and a finding rests on values that have come from a bridge's cache since.
+    /// Whether the alarm fires, and a finding is based on values that have come from a bridge's cache since the alarm
+    /// began.
     fn is_older_than_cache(&self, finding: &Finding) -> bool {
-        // A sensor's own gateway ignores the cache, and may fire an alarm that was pending when that came.
+        // A sensor's own gateway ignores the cache, and may fire an alarm that was pending when the cached values came.
         let began = if self.about.sensor.is_some() { self.since } else { self.rang.unwrap_or(self.since) };
         self.is_firing() && finding.cached.is_some_and(|cached| began < cached.since)
     }
 
-    /// Whether a finding leaves it to an acknowledgement to end it, since better evidence may never come.
+    /// Whether only an acknowledgement can end the alarm with this finding, since better evidence may never come.
     fn awaits_acknowledgement(&self, finding: &Finding) -> bool {
         finding.is_held || (self.is_good(finding) && self.is_older_than_cache(finding))
     }
@@ -409,13 +413,13 @@ impl Alarm {
         self.held.contains(to) && self.deliveries.get(to).is_some_and(|delivery| delivery.revision + 1 == self.revision)
     }
 
-    /// Whether all its receivers know its condition, whether or not they have its end.
+    /// Whether all receivers have been notified of the alarm's condition, whether or not they have its end.
     pub(crate) fn is_delivered(&self) -> bool {
         let needed = self.revision.saturating_sub(u64::from(self.last_wrong.is_some())).max(1);
         !self.deliveries.is_empty() && self.deliveries.values().all(|delivery| delivery.revision >= needed)
     }
 
-    /// Drops the repetitions that are due to receivers which have the alarm, since it is acknowledged.
+    /// After an acknowledgement: drops the repetitions that are due to receivers which already have the alarm.
     pub(crate) fn drop_repetitions(&mut self) {
         let is_on = self.is_on();
         let last_firing = self.revision.saturating_sub(u64::from(!is_on));

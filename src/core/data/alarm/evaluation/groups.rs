@@ -30,10 +30,10 @@ use sensorctl_values::time::Wall;
 #[derive(Clone, Debug)]
 pub(in crate::data::alarm) struct GroupFindings {
     pub about: About,
-    /// Rules that find the same share one finding.
+    /// The findings by rule index. Consecutive rules with equal findings share one.
     by_rule: Vec<(usize, Arc<Finding>)>,
-    /// Whether they count only if their subject has no other: a failed sensor reports no unit, so it is grouped apart from
-    /// the others.
+    /// Whether these findings count only if their subject has no other estimate. A failed sensor reports no unit, so it
+    /// is grouped apart from the other sensors.
     pub(super) is_unitless: bool,
 }
 
@@ -178,7 +178,7 @@ fn evaluate_group<'a>(
             finding.contradicted_until = contradicted_until(rule, &estimate, &sensors(is_stale), scene);
         }
         if is_partial && finding.verdict == Verdict::Right && rule.condition == Condition::Disagree {
-            // The other probes have outvoted this one all along, so its silence is no news.
+            // The other probes have outvoted this one all along, so its silence does not show that it agrees.
             let far =
                 left_out.iter().filter(|probe| probe.rejection() == Rejection::Stale && left_out::contradicts(probe));
             let expiries = far.filter_map(|probe| reading_of(&probe.sensor)).map(|sensor| expiry(sensor, scene));
@@ -198,7 +198,8 @@ fn evaluate_group<'a>(
         by_rule.push((index, same.unwrap_or_else(|| Arc::new(finding))));
     }
 
-    // Only good findings are kept: the others tell ages. A queued value counts or not by its age, too.
+    // Only good findings are cached, since the others state the ages of readings. Whether a queued value counts depends
+    // on its age too.
     let is_good = by_rule.iter().all(|(_, finding)| finding.verdict == Verdict::Right);
     let may_keep = is_good && !(has_queued && current.iter().any(|(_, reading)| reading.queued_s.is_some()));
     let steady = may_keep.then(|| groups.steady(key, Some(scene.region), &estimate, scene.at)).flatten();
@@ -209,7 +210,8 @@ fn evaluate_group<'a>(
     (GroupFindings { about: about_group(key, scene.region), by_rule, is_unitless }, steady)
 }
 
-/// Adds the members to the finding about a limit. If the group has no reliable value, some of them may still show a violation.
+/// Adds the members to the finding about a limit. If the group has no reliable value, some members may still show a
+/// violation.
 fn with_members<'a, 'b: 'a>(
     finding: Finding,
     rule: &CheckedRule,
@@ -283,7 +285,7 @@ fn qualify_missing(
 }
 
 /// Whether the sensors of an estimate contradict each other. An extreme is also inconsistent if a sensor is beyond its
-/// range, and a smoke detector that is must not wait for its next reading.
+/// range, and the alarm of such a smoke detector must not wait for its next reading.
 fn is_contradiction(estimate: &Estimate) -> bool {
     let is_extreme =
         estimate.kind == Kind::Alarm || matches!(estimate.derived, Some(Operation::Minimum | Operation::Maximum));
@@ -328,7 +330,7 @@ fn hold_for_losses(
     }
 }
 
-/// Those of a group's `stale` sensors that a loss has stopped. `None` if there are none.
+/// The `stale` sensors of a group whose readings have stopped because their gateway is lost. `None` if there are none.
 fn lost_among(stale: &[&(Key, Reading)], rule: &CheckedRule, scene: &Scene<'_>) -> Option<LostSensors> {
     let (lost, times): (Vec<&(Key, Reading)>, Vec<Wall>) =
         stale.iter().filter_map(|sensor| Some((*sensor, gap::held_until(rule, &sensor.0, &sensor.1, scene)?))).unzip();
@@ -451,7 +453,8 @@ fn of_estimate<'a>(rule: &CheckedRule, estimate: &Estimate, parts: impl Fn() -> 
     }
 }
 
-/// The finding for sensors that contradict each other. It has a value if it is the same whichever of them is right.
+/// The finding for sensors that contradict each other. The finding has a value only if its cause is the same whichever
+/// sensor is right.
 fn of_differing(rule: &CheckedRule, estimate: &Estimate, parts: &[Contribution], blank: &Observation) -> Finding {
     let of = |value| compare(rule, Observation { value, ..blank.clone() }, estimate.is_difference());
     let Some(interval) = estimate.interval else { return of(None) };

@@ -1,4 +1,4 @@
-//! What the probes that a room's estimate leaves out mean for the room's rules.
+//! Applies a room's rules to the probes that its estimate leaves out.
 //!
 //! A limit ignores them, since they are probably broken, but its all-clear names those that are beyond it. `disagree`
 //! rings for them.
@@ -88,7 +88,7 @@ fn of_disagreement(good: Finding, mut probes: Vec<&LeftOut>) -> Finding {
         (!named.is_empty()).then_some(named)
     };
 
-    // The room's value is good, and would look like the cause. So it comes last, for comparison.
+    // The room's value is good, and would be mistaken for the cause. So the text gives it last, for comparison.
     let without_value = |named: String| {
         let others =
             good.observation.value.map(|value| format!("; the others show {}", gap::describe_mean(value, unit)));

@@ -20,7 +20,7 @@ pub(super) struct Input<'a> {
     pub sensors: Vec<(Contribution, &'a (Key, Reading))>,
 }
 
-/// What makes sensors one member.
+/// Sensors with the same identity form one member.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Identity<'a> {
     Input(usize),
@@ -113,7 +113,7 @@ impl Members {
 }
 
 impl Candidate<'_> {
-    /// Whether the estimate has a value of it, even if it leaves that out.
+    /// Whether the sensor has a usable value, even if the estimate leaves that value out.
     fn has_value(&self) -> bool {
         self.reading.usable_value().is_some()
             && matches!(self.part.rejection(), None | Some(Rejection::Outlier | Rejection::Copy | Rejection::Other(_)))

@@ -12,8 +12,8 @@ use sensorctl_fusion::groups::Groups;
 use sensorctl_fusion::partial::Sensor;
 use sensorctl_fusion::rejection::Rejection;
 
-/// For the extremes and the rooms of switches in which a reading counts: the finding of each rule about its member alone.
-/// The subject is the group's, and comes with the member's names.
+/// Evaluates the limits of each minimum, maximum and group of switches in which a sensor counts, for that sensor's
+/// member alone. Returns the rule's index with the group, the member's names, and the finding.
 pub(in crate::data::alarm) fn of_member_with(
     rules: &IndexedRules,
     key: &Key,
@@ -60,7 +60,8 @@ pub(in crate::data::alarm) fn of_member_with(
         let names: Vec<String> = names.collect();
         for index in watching {
             let mut finding = of_value(&rules.all[index], &input, value);
-            // Beyond the other limit, only all members together can be.
+            // One member alone cannot take the group beyond the opposite limit: a maximum is too low only if all
+            // members are.
             if finding.observation.is_beyond_limit() && finding.observation.cause != Some(side) {
                 finding = Finding::new(Verdict::Right, Observation { cause: None, ..finding.observation });
             }

@@ -15,13 +15,13 @@ use sensorctl_values::spelling::written;
 /// How the value of a group depends on its members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Combination {
-    /// They stand in for each other.
+    /// The members are redundant: each can replace the others.
     Mean,
-    /// A missing one may change the value in either direction.
+    /// A missing member may change the value in either direction.
     Sum,
-    /// The highest value, or the number of those that are on. A missing member can only raise it.
+    /// The highest value, or the number of members that are on. A missing member can only raise it.
     Highest,
-    /// A missing member can only lower it.
+    /// The lowest value. A missing member can only lower it.
     Lowest,
 }
 
@@ -49,15 +49,15 @@ pub(crate) struct Members {
 
 #[derive(Debug, PartialEq)]
 pub(crate) struct Member {
-    /// Its sensors as `NODE:CHANNEL`. The first has the best reading.
+    /// The member's sensors as `NODE:CHANNEL`. The first has the best reading.
     pub names: Vec<String>,
-    /// The finding for its own alarm, which is violated only if it has no value.
+    /// The finding for the member's own alarm. It is a violation only if the member has no value.
     pub own: Finding,
-    /// Its value, compared with the limits. Where members are counted, on is above and off is below.
+    /// The member's value, compared with the limits. Where members are counted, on is above and off is below.
     pub(in crate::data::alarm) compared: Observation,
-    /// Whether its value is between the limit and `until`.
+    /// Whether the member's value is between the limit and `until`.
     pub(in crate::data::alarm) is_between: bool,
-    /// Whether it counts in the group's mean.
+    /// Whether the member counts in the group's mean.
     pub is_used: bool,
 }
 
@@ -81,7 +81,8 @@ impl Member {
         self.own.verdict == Verdict::Wrong
     }
 
-    /// How far its value is above the upper limit, or as a negative number below the lower one. Zero within them.
+    /// How far the member's value is above the upper limit, or as a negative number below the lower one. Zero within
+    /// them.
     pub(crate) fn excess(&self) -> f64 {
         let distance = self.compared.excess().unwrap_or(1.0);
         match self.compared.cause {
@@ -91,13 +92,13 @@ impl Member {
         }
     }
 
-    /// Whether a reliable value shows that it is back from the side of the limits on which it had this `excess`.
+    /// Whether a reliable value shows that the member is no longer beyond the limit by which it had this `excess`.
     pub(crate) fn is_back_from(&self, excess: f64) -> bool {
         let is_reliable = self.own.verdict == Verdict::Right && !self.own.may_be_outdated && self.own.cached.is_none();
         is_reliable && !self.is_between && self.excess() * excess <= 0.0
     }
 
-    /// Its name, and why it has no value.
+    /// The member's name, and why it has no value.
     pub(crate) fn describe(&self) -> String {
         let why = self.own.observation.detail.as_deref().unwrap_or("no value");
         format!("{}: {why}", written(self.name())).chars().take(DETAIL_CHARS_MAX).collect()

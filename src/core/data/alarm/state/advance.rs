@@ -18,7 +18,7 @@ impl Alarms {
         self.advance_selected(rules, found, DiscardedFindings::default(), now);
     }
 
-    /// Advances the alarms to `now`, given the findings that a selection has kept, and what remains of the others.
+    /// Advances the alarms to `now`, given the findings that a selection has kept, and a summary of the discarded ones.
     pub(crate) fn advance_selected(
         &mut self,
         rules: &[CheckedRule],
@@ -90,7 +90,7 @@ impl Alarms {
             // The alarm is about a subject that the rule names, and that has appeared under its full name.
             let has_appeared =
                 own.is_none() && matched.contains(&index) && rule.single_subject().as_ref() == Some(&alarm.about);
-            // Its rule would raise the alarm again at once.
+            // If the alarm ended, its rule would raise it again at once.
             let is_required = rule.is_expected
                 && rule.single_subject().is_some()
                 && !matched.contains(&index)

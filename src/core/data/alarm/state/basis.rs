@@ -20,9 +20,9 @@ use sensorctl_values::spelling::written;
 use sensorctl_values::time::Wall;
 use sensorctl_values::vec_map::VecMap;
 
-/// The most that the names of one basis may take, since each document has all alarms.
+/// Maximum total length of the names in one basis, in bytes. Each document contains all alarms.
 const NAME_BYTES_MAX: usize = 1024;
-/// An excess has grown only if it has by more than a rounding error.
+/// An excess counts as grown only if the difference is larger than this rounding error.
 const ROUNDING: f64 = 1e-9;
 
 /// What the alarm of a group remembers of its members.
@@ -47,7 +47,7 @@ pub struct Basis {
 }
 
 impl Basis {
-    /// The members of an extreme or a room of switches whose excursions its alarm has reported.
+    /// The members of a minimum, a maximum or a group of switches whose excursions the alarm has reported.
     pub(crate) fn reported(&self) -> impl Iterator<Item = &String> {
         self.sensors.iter().filter(|(_, excess)| !self.is_of_mean && **excess != 0.0).map(|(name, _)| name)
     }
@@ -56,7 +56,8 @@ impl Basis {
         member.names.iter().find_map(|name| self.sensors.get(name)).copied()
     }
 
-    /// Adds a member if it fits. One that is listed with an excess keeps that. Returns whether it was added.
+    /// Adds a member if there is room. A member that is listed with an excess keeps that excess. Returns whether the
+    /// member was added.
     fn add(&mut self, member: &Member, excess: f64) -> bool {
         let bytes: usize = self.sensors.keys().map(String::len).sum();
         let is_added = match self.excess_of(member) {
@@ -71,7 +72,7 @@ impl Basis {
     }
 }
 
-/// A group's finding, and its alarm before that is applied.
+/// A group's finding, and the state of its alarm before the finding is applied.
 pub(super) struct Group {
     rule: usize,
     about: About,
@@ -79,9 +80,9 @@ pub(super) struct Group {
     finding: Finding,
     members: Arc<Members>,
     basis: Option<Basis>,
-    /// The number of its alarm, if that fires.
+    /// The number of the group's alarm, if that fires.
     number: Option<u64>,
-    /// Whether its alarm is held.
+    /// Whether the group's alarm is held.
     is_held: bool,
 }
 
@@ -127,7 +128,8 @@ impl Alarms {
         groups
     }
 
-    /// After the findings were applied: notes what the alarms rest on, and sends those again that have a further excursion.
+    /// After the findings were applied: updates the basis of each alarm, and sends an alarm again if it has a further
+    /// excursion.
     pub(super) fn update_bases(&mut self, rules: &[CheckedRule], groups: &[Group], now: Wall) {
         let groups: BTreeMap<_, _> =
             groups.iter().map(|group| ((rules[group.rule].rule().name.as_str(), &group.about), group)).collect();
@@ -235,7 +237,7 @@ impl Group {
         }
     }
 
-    /// The finding in place of one that is good only without the members that are missing.
+    /// The finding that holds the alarm, if the group's own finding is good only because members are missing.
     fn held_finding(&self) -> Option<Finding> {
         let is_sum = self.members.combination == Combination::Sum;
         let is_misleading = match self.finding.verdict {
@@ -291,7 +293,7 @@ impl Group {
             found.push(((self.rule, subject(member.name())), Finding { aliases, ..finding }));
         }
 
-        // These have expired while the group's alarm stood for them.
+        // The readings of these members have expired while the group's alarm covered them.
         for (name, _) in self.listed().filter(|(_, excess)| !reports_all_gaps && !self.depends_on(*excess)) {
             if self.members.get(name).is_none() && alarm_about(&subject(name)).is_none() {
                 found.push(((self.rule, subject(name)), Finding::missing(&Observation::default())));
@@ -378,7 +380,7 @@ impl Group {
             }
         }
 
-        // It may have failed or recovered since the reading that crossed the limit.
+        // The triggering member may have failed or recovered since the reading that crossed the limit.
         let trigger = self.finding.trigger.as_ref().and_then(|key| self.members.get(&key.to_string()));
         let trigger = trigger.filter(|member| basis.add(member, self.side()));
         (basis, added.or(trigger.filter(|member| !self.is_held_for(member))))
@@ -395,8 +397,8 @@ impl Group {
         basis
     }
 
-    /// When a further excursion is sent that has `lasted` for the rule's delay by this time. A held alarm has no all-clears,
-    /// by which its flapping would be noticed.
+    /// When a further excursion is sent. `lasted` is the time at which it has lasted for the rule's delay. A held alarm
+    /// has no all-clears that would show flapping, so its further excursions are counted here.
     fn further_due(&self, alarm: &Alarm, basis: &Basis, lasted: Wall) -> Wall {
         let is_flapping = !self.finding.has_only_switches && basis.resent + 1 >= flapping::ENDS_MAX as u64;
         match alarm.revision_at {
@@ -406,7 +408,7 @@ impl Group {
     }
 }
 
-/// Lets a firing alarm stand for a further excursion, which has to be acknowledged too.
+/// Sends a firing alarm again for a further excursion, which has to be acknowledged too.
 fn notify_further_excursion(alarm: &mut Alarm, since: Wall, member: Option<&Member>, now: Wall) {
     if let Some(member) = member {
         alarm.observation.detail.get_or_insert_with(|| format!("now at {}", written(member.name())).into());

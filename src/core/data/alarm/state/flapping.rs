@@ -1,8 +1,9 @@
 //! Holds back the messages about a value that crosses its limit again and again. Alarms still begin and end with every
 //! crossing.
 //!
-//! A subject's fourth all-clear in an hour waits, and so do the alarms that follow it. When it is sent, it says how many
-//! of those have ended meanwhile. Messages about the past are counted apart, and merged in the same way.
+//! A subject's fourth all-clear in an hour waits, and so do the alarms that follow it. When the all-clear is sent, it
+//! says how many of those alarms have ended meanwhile. Messages about the past are counted apart, and merged in the
+//! same way.
 //!
 //! Invariants: an alarm is never held back from a receiver whose last message about its subject was an all-clear. A hold
 //! ends once its alarms have rung unattended for 15 minutes in total, or for the rule's `repeat` or `escalate_after`.
@@ -19,7 +20,7 @@ use crate::data::alarm::selection::Aliases;
 use crate::data::alarm::state::{ALARMS_MAX, Alarm, Alarms, Ending, State, is_zero};
 use sensorctl_values::time::Wall;
 
-/// Messages wait from this many ends within the window on.
+/// Messages are held back once this many alarms have ended within [`WINDOW`].
 pub(super) const ENDS_MAX: usize = 4;
 const WINDOW: Duration = Duration::from_secs(3600);
 /// A message waits until the value has been good for this long, or alarms have rung for as long.
@@ -34,7 +35,8 @@ pub(crate) type Subject = (String, About);
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Flapping {
-    /// The times of its last all-clears, and of its messages about the past since the last of those.
+    /// The times of the subject's last all-clears. `past` has the times of its messages about the past since the last
+    /// all-clear.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     all_clears: Vec<Wall>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -58,7 +60,7 @@ struct UnsentAlarms {
     worst: Observation,
 }
 
-/// What is noted before an evaluation is applied, to see afterwards what has changed.
+/// The state before an evaluation is applied, to find afterwards which alarms have fired or ended.
 pub(crate) struct Baseline {
     last: u64,
     firing: BTreeSet<u64>,
@@ -107,7 +109,8 @@ impl Baseline {
         alarm.violation().excess().or_else(|| self.excesses.get(&(alarm.rule.clone(), alarm.about.clone())).copied())
     }
 
-    /// Whether an ended alarm is about a door, a leak or another sensor that shows only 0 and 1, or a group of such.
+    /// Whether an ended alarm is about a door, a leak or another sensor that shows only 0 and 1, or about a group of
+    /// such sensors.
     fn is_switch(&self, alarm: &Alarm) -> bool {
         let mut values =
             [&alarm.observation, alarm.violation()].into_iter().filter_map(|observation| observation.value);
@@ -207,7 +210,7 @@ impl Flapping {
             first.observation.detail = Some((left_out + &unsent.describe()).into());
         }
         for alarm in released {
-            // Only a value that has flapped was acknowledged.
+            // The acknowledgement covered the flapping value, and not a clearly worse one.
             if !alarm.held.is_empty() && self.is_clearly_worse(before.excess(alarm)) {
                 alarm.seen = None;
             }
@@ -232,7 +235,7 @@ impl Flapping {
         }
     }
 
-    /// Returns how long the held alarms have rung, and begins anew.
+    /// Returns how long the held alarms have rung, and resets the count.
     fn take_rung(&mut self) -> Duration {
         self.counted_until = None;
         Duration::from_millis(std::mem::take(&mut self.rung_ms))
@@ -293,7 +296,8 @@ impl Flapping {
         }
     }
 
-    /// From the fourth message about the past on, one waits for a while, and takes in those like it that follow.
+    /// Holds back the fourth and later messages about the past. Further messages with the same cause are merged into
+    /// the one that waits.
     fn hold_past(&mut self, alarms: &mut [&mut Alarm], before: &Baseline, now: Wall) {
         for alarm in alarms.iter_mut().filter(|alarm| alarm.is_end_held) {
             if self.past.is_empty() || alarm.revision_at.is_none_or(|due| !is_within(due, HOLD, now)) {
@@ -347,7 +351,7 @@ fn merge_past(waiting: &mut Alarm, alarm: &mut Alarm) {
     alarm.deliveries.retain(|to, _| !waiting.held.contains(to));
 }
 
-/// Adds an end to the recent ones. Returns true if they are too many.
+/// Adds an end to the recent ones. Returns true if the window now has [`ENDS_MAX`] ends.
 fn count(times: &mut Vec<Wall>, now: Wall) -> bool {
     times.retain(|time| is_within(*time, WINDOW, now));
     times.push(now);

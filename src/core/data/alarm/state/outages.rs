@@ -28,7 +28,7 @@ pub struct Outage {
 pub(crate) struct GatewayState<'a> {
     pub node: &'a NodeId,
     pub loss: Option<Loss>,
-    /// Whether it has shown that it runs.
+    /// Whether the gateway has shown that it runs.
     pub is_present: bool,
 }
 
@@ -42,7 +42,7 @@ impl Outage {
         self.end().is_some_and(|end| end <= now)
     }
 
-    /// Whether an alarm of a group has been on during it.
+    /// Whether an active alarm of a group began before the end of this outage.
     fn concerns(self, alarm: &Alarm) -> bool {
         let began = alarm.rang.map_or(alarm.since, |rang| rang.min(alarm.since));
         alarm.is_on() && alarm.about.group.is_some() && self.end().is_some_and(|end| began <= end)

@@ -13,7 +13,7 @@ use sensorctl_values::time::Wall;
 const FINDER_GRACE: Duration = Duration::from_secs(10);
 
 /// The state that follows a verdict: the only place where `for` and `until` take effect. `due` is when the condition
-/// will have lasted long enough. `None` if it lapses before that.
+/// will have lasted long enough. `None` if the condition ends before that.
 pub(crate) fn next_state(state: State, verdict: Verdict, due: Wall, now: Wall) -> Option<State> {
     match (state, verdict) {
         (State::Waiting, Verdict::Right | Verdict::Between) => None,
@@ -28,7 +28,7 @@ pub(super) fn step(alarm: &mut Alarm, rule: &CheckedRule, finding: Finding, now:
     let was_firing = alarm.is_firing();
     if !was_firing {
         alarm.severity = rule.rule().severity;
-        // It may have begun by a clock that was ahead.
+        // The start may have been recorded by a clock that was ahead.
         alarm.since = alarm.since.min(now);
     }
     // A clock that was ahead must not keep the alarm from resolving.
@@ -71,7 +71,7 @@ pub(super) fn step(alarm: &mut Alarm, rule: &CheckedRule, finding: Finding, now:
             return true;
         }
         Verdict::Between => {
-            // It still fires for the earlier cause.
+            // The alarm still fires for the earlier cause.
             let Observation { cause, limit, .. } = alarm.observation;
             let not_back = rule.rule().until.map(|until| format!("not yet back at {until}").into());
             let detail = not_back.or(finding.observation.detail);
@@ -177,18 +177,18 @@ fn value_lost_at(alarm: &mut Alarm, finding: &Finding, now: Wall) -> Option<Wall
     }
 
     let (_, lost) = alarm.lost_value.as_mut()?;
-    // It may have been lost by a clock that was ahead.
+    // The loss of the value may have been recorded by a clock that was ahead.
     *lost = now.min(*lost);
     Some(*lost)
 }
 
-/// How long a rule waits for the report after a failed one. Zero if it does not, or none has failed.
+/// How long a rule waits for the report after a failed one. Zero if the rule does not wait, or no report has failed.
 fn retry_grace(rule: &CheckedRule, finding: &Finding) -> Duration {
     if finding.awaits_retry && gap::awaits_retries(rule) { finding.grace } else { Duration::ZERO }
 }
 
-/// When a condition will have lasted for the rule's delay and its grace. Never, while it is a contradiction that one
-/// reading explains.
+/// When a condition will have lasted for the rule's delay and its grace. The result is the end of time while the
+/// condition is a contradiction that one reading may explain.
 pub fn due(since: Wall, rule: &CheckedRule, finding: &Finding, now: Wall) -> Wall {
     if finding.contradiction.as_ref().is_some_and(|contradiction| contradiction.may_be_spike(since, now)) {
         return Wall::from_millis(u64::MAX);
@@ -205,8 +205,8 @@ pub(crate) fn fire(alarm: &mut Alarm, now: Wall, last: &mut u64) {
     alarm.notify(now);
 }
 
-/// A firing alarm keeps its cause and its acknowledgement when it loses its value. It says so after the rule's delay,
-/// and only once, so that a sensor with gaps does not page repeatedly.
+/// A firing alarm keeps its cause and its acknowledgement when it loses its value. The receivers are notified of the
+/// gap after the rule's delay, and only once, so that a sensor with gaps does not page repeatedly.
 fn note_lost_value(alarm: &mut Alarm, rule: &CheckedRule, finding: &Finding, now: Wall) {
     let Some(cause) = alarm.observation.cause else { return };
     let (_, since) = *alarm.lost_value.get_or_insert((cause, now));
@@ -224,7 +224,7 @@ pub(crate) fn resolve(alarm: &mut Alarm, observation: Observation, evidence: Opt
     alarm.evidence = evidence.map(|time| time.min(now));
 }
 
-/// Ends an alarm. One that never fired is dropped.
+/// Ends an alarm. Returns false if it never fired, and is to be dropped.
 pub(crate) fn end(alarm: &mut Alarm, ending: Option<Ending>, now: Wall) -> bool {
     if alarm.is_pending() {
         return false;
