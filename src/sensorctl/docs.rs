@@ -35,6 +35,7 @@ pages! {
     concepts "concepts.md"
     connect "connect.md"
     devices "devices.md"
+    faults "faults.md"
     fusion "fusion.md"
     guarantees "guarantees.md"
     guide "guide.md"
