@@ -14,29 +14,50 @@ pub(super) const DROP_BYTES: usize = 16 << 20;
 /// Dropped readings are reported for this long after the last one.
 const DROPS_REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
 
+/// Counts the readings of local sensors for which the tail had no room.
+#[derive(Debug)]
+pub(super) struct DroppedReadings {
+    count: u64,
+    last_drop: Mono,
+}
+
+impl DroppedReadings {
+    pub(super) fn new() -> Self {
+        Self { count: 0, last_drop: Mono::ZERO }
+    }
+
+    fn add(&mut self, now: Mono, readings: usize) {
+        self.count = self.recent_count(now) + readings as u64;
+        self.last_drop = now;
+    }
+
+    fn recent_count(&self, now: Mono) -> u64 {
+        if now.since(self.last_drop) < DROPS_REPORTED_FOR { self.count } else { 0 }
+    }
+}
+
 impl History {
     /// True if writers that can wait should do so.
     pub fn is_congested(&self) -> bool {
-        self.tail_bytes >= SEAL_BYTES_MAX || self.tail_samples >= 4 * SEAL_SAMPLES
+        self.tail.bytes() >= SEAL_BYTES_MAX || self.tail.sample_count() >= 4 * SEAL_SAMPLES
     }
 
     /// True if writes of clients are refused.
     pub(crate) fn refuses_writes(&self) -> bool {
-        self.tail_bytes >= REFUSE_BYTES
+        self.tail.bytes() >= REFUSE_BYTES
     }
 
     /// Returns false if there is no room for these readings of local sensors, and counts them as dropped.
     pub(crate) fn admit_sensor_readings(&mut self, now: Mono, readings: usize) -> bool {
-        let has_room = self.tail_bytes < DROP_BYTES;
+        let has_room = self.tail.bytes() < DROP_BYTES;
         if !has_room {
-            self.dropped = (self.dropped_readings(now) + readings as u64, now);
+            self.dropped.add(now, readings);
         }
         has_room
     }
 
     /// The number of readings of local sensors that were dropped lately.
     pub(crate) fn dropped_readings(&self, now: Mono) -> u64 {
-        let (count, last) = self.dropped;
-        if now.since(last) < DROPS_REPORTED_FOR { count } else { 0 }
+        self.dropped.recent_count(now)
     }
 }

@@ -10,9 +10,37 @@ use crate::interface::keeping::{Segment, TailPosition};
 use crate::interface::message::HistoryMessage;
 use crate::interface::message::history::{HistoryFetch, Part};
 use sensorctl_values::id::{ChainId, NodeId};
+use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecMap;
 
 /// Time between two requests to the other replica.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Limits the rate of requests for the tails of dead gateways.
+#[derive(Debug)]
+pub(super) struct CatchUp {
+    /// The earliest time for the next round of requests.
+    due: Mono,
+    /// When each other replica was last asked for the tail of each chain.
+    last_requests: VecMap<(ChainId, NodeId), Mono>,
+}
+
+impl CatchUp {
+    pub(super) fn new() -> Self {
+        Self { due: Mono::ZERO, last_requests: VecMap::new() }
+    }
+
+    /// True if congestion may still be delaying the answer to the last request.
+    fn awaits_answer(&self, cx: &Cx<'_>, chain: &ChainId, replica: &NodeId) -> bool {
+        let last_request = self.last_requests.get(&(chain.clone(), replica.clone()));
+        last_request.is_some_and(|sent| cx.congestion.delays(cx.now.mono, replica, *sent))
+    }
+
+    fn record_request(&mut self, now: Mono, chain: &ChainId, replica: &NodeId) {
+        self.last_requests.insert((chain.clone(), replica.clone()), now);
+        self.due = now + REQUEST_INTERVAL;
+    }
+}
 
 impl History {
     /// True if we are a replica of this gateway, and it has died a short time ago.
@@ -31,27 +59,25 @@ impl History {
     /// Asks the other replicas of dead gateways for newer segments.
     pub(super) fn catch_up(&mut self, cx: &Cx<'_>) {
         let now = cx.now.mono;
-        if now < self.catch_up_due {
+        if now < self.catch_up.due {
             return;
         }
 
-        self.catch_up_asked
+        self.catch_up
+            .last_requests
             .retain(|(chain, _), _| !self.live_ring.has(&chain.node) && self.recent_ring.has(&chain.node));
         let chains: Vec<ChainId> =
             self.held_chains().into_iter().filter(|chain| self.replicates_dead(&chain.node)).cloned().collect();
         for chain in chains {
             let part = Part::After(self.newest_stored_position(&chain));
             for to in self.live_ring.replicas_of(&chain.node).filter(|replica| **replica != self.me.node) {
-                // The answer to the last request may still be on its way.
-                let request = (chain.clone(), to.clone());
-                if self.catch_up_asked.get(&request).is_some_and(|asked| cx.congestion.delays(now, to, *asked)) {
+                if self.catch_up.awaits_answer(cx, &chain, to) {
                     continue;
                 }
 
-                self.catch_up_asked.insert(request, now);
+                self.catch_up.record_request(now, &chain, to);
                 let message = HistoryMessage::HistoryFetch(HistoryFetch { chain: chain.clone(), part });
                 self.facts.push(Fact::Send { to: to.clone(), message });
-                self.catch_up_due = now + REQUEST_INTERVAL;
             }
         }
     }
@@ -81,7 +107,8 @@ impl History {
 
         // The gateway may have come back since we asked. Then it sends its segments itself.
         if !segments.is_empty() && self.live_ring.has(from) && self.replicates_dead(&chain.node) {
-            self.extend_copy(chain, segments);
+            let covered = self.covered_by_blocks(chain);
+            self.copies.add_relayed(chain, covered, segments);
             self.schedule_store(cx);
         }
     }

@@ -11,22 +11,34 @@ use crate::data::congestion::postponed;
 use crate::data::hlc::Hlc;
 use crate::history::backlog::DROP_BYTES;
 use crate::history::replicas::COPIES;
-use crate::history::{Fact, History, MESSAGE_BYTES, REPLACED_AFTER};
+use crate::history::{Fact, History, REPLACED_AFTER};
 use crate::interface::cx::Cx;
-use crate::interface::keeping::{Segment, TailPosition};
+use crate::interface::keeping::{Keep, Segment, TailPosition};
 use crate::interface::message::HistoryMessage;
 use crate::interface::message::history::{HistoryConfirm, HistoryFetch, HistoryReturn, HistoryTail, Medium, Part};
 use sensorctl_values::id::{ChainId, NodeId};
-use sensorctl_values::time::Mono;
+use sensorctl_values::time::{Mono, Wall};
+use sensorctl_values::vec_map::VecMap;
 
 /// After this time missing segments are asked for again.
 const REQUEST_RETRY: Duration = Duration::from_secs(5);
 /// Bytes of one gateway's tail that are held at most. It is sealed long before.
 const COPY_BYTES_MAX: usize = DROP_BYTES + (4 << 20);
 
-/// The tail of another gateway.
+/// The copies of all other gateways' tails that are held here.
+#[derive(Debug)]
+pub(super) struct Copies {
+    tails: VecMap<ChainId, TailCopy>,
+    /// When each gateway last sent its tail, if no segment of it was missing here then.
+    sync_times: BTreeMap<NodeId, Wall>,
+    /// Gateways that have not sent their tail since they reconnected. Segments may have been lost with the previous
+    /// link.
+    reconnected: BTreeSet<NodeId>,
+}
+
+/// The copy of one other gateway's tail.
 #[derive(Debug, Default)]
-pub(super) struct TailCopy {
+struct TailCopy {
     segments: BTreeMap<TailPosition, Arc<Segment>>,
     bytes: usize,
     /// Everything up to here is in a block.
@@ -49,8 +61,73 @@ pub(super) struct TailCopy {
     compared_block: u64,
 }
 
+impl Copies {
+    /// Resumes from the stored copies, except one of the own chain `me`.
+    pub(super) fn recover(me: &ChainId, stored: BTreeMap<ChainId, Vec<Arc<Segment>>>) -> Self {
+        let mut tails = VecMap::new();
+        for (chain, segments) in stored.into_iter().filter(|(chain, _)| chain != me) {
+            tails.insert(chain, TailCopy::from_disk(segments));
+        }
+        Self { tails, sync_times: BTreeMap::new(), reconnected: BTreeSet::new() }
+    }
+
+    pub(super) fn chains(&self) -> impl Iterator<Item = &ChainId> {
+        self.tails.keys()
+    }
+
+    pub(super) fn segments(&self) -> impl Iterator<Item = &Arc<Segment>> {
+        self.tails.values().flat_map(TailCopy::segments)
+    }
+
+    pub(super) fn contains(&self, chain: &ChainId, position: TailPosition) -> bool {
+        self.tails.get(chain).is_some_and(|copy| copy.contains(position))
+    }
+
+    /// False if segments of `node` are missing here, or may be missing because this gateway has just started or
+    /// reconnected.
+    pub(super) fn are_complete(&self, node: &NodeId) -> bool {
+        !self.reconnected.contains(node)
+            && self.tails.iter().all(|(chain, copy)| chain.node != *node || copy.is_complete)
+    }
+
+    /// Adds segments that another replica has sent. Unlike the gateway itself, a replica does not tell whether segments
+    /// of earlier incarnations are missing. The blocks that are stored here cover the chain's tail up to `covered`.
+    pub(super) fn add_relayed(&mut self, chain: &ChainId, covered: TailPosition, segments: Vec<Arc<Segment>>) {
+        let copy = self.tails.entry(chain.clone()).or_insert_with(|| TailCopy { covered, ..TailCopy::default() });
+        copy.is_complete &= segments.iter().all(|segment| segment.position.incarnation == copy.contiguous.incarnation);
+        copy.extend(segments);
+    }
+
+    /// The items that write the segments which are not on disk yet. From now on those segments count as written.
+    pub(super) fn take_unwritten(&mut self) -> Vec<Keep> {
+        let unwritten = self.tails.iter_mut().map(|(chain, copy)| (chain.clone(), copy.take_unwritten()));
+        unwritten
+            .filter(|(_, segments)| !segments.is_empty())
+            .map(|(chain, segments)| Keep::Copy { chain, segments })
+            .collect()
+    }
+
+    /// Makes the next write repeat all segments, since a write has failed.
+    pub(super) fn mark_unwritten(&mut self) {
+        for copy in self.tails.values_mut() {
+            copy.mark_unwritten();
+        }
+    }
+
+    pub(super) fn on_congested(&mut self, now: Mono, peer: &NodeId) {
+        for (_, copy) in self.tails.iter_mut().filter(|(chain, _)| chain.node == *peer) {
+            copy.on_congested(now);
+        }
+    }
+
+    /// Stops expecting a tail from the reconnected gateways that have just died.
+    pub(super) fn on_deaths(&mut self, has_died: impl Fn(&NodeId) -> bool) {
+        self.reconnected.retain(|node| !has_died(node));
+    }
+}
+
 impl TailCopy {
-    pub(super) fn from_disk(segments: Vec<Arc<Segment>>) -> Self {
+    fn from_disk(segments: Vec<Arc<Segment>>) -> Self {
         let mut copy = Self { is_from_disk: true, ..Self::default() };
         copy.extend(segments);
         copy.unwritten.clear();
@@ -58,7 +135,7 @@ impl TailCopy {
     }
 
     /// The link to its gateway is congested. A second request would bring the whole tail a second time.
-    pub(super) fn on_congested(&mut self, now: Mono) {
+    fn on_congested(&mut self, now: Mono) {
         if let Some(requested) = self.requested
             && now < self.request_due
         {
@@ -66,15 +143,15 @@ impl TailCopy {
         }
     }
 
-    pub(super) fn segments(&self) -> impl Iterator<Item = &Arc<Segment>> {
+    fn segments(&self) -> impl Iterator<Item = &Arc<Segment>> {
         self.segments.values()
     }
 
-    pub(crate) fn take_unwritten(&mut self) -> Vec<Arc<Segment>> {
+    fn take_unwritten(&mut self) -> Vec<Arc<Segment>> {
         std::mem::take(&mut self.unwritten).iter().filter_map(|position| self.segments.get(position)).cloned().collect()
     }
 
-    pub(crate) fn mark_unwritten(&mut self) {
+    fn mark_unwritten(&mut self) {
         self.unwritten = self.segments.keys().copied().collect();
     }
 
@@ -88,7 +165,7 @@ impl TailCopy {
         (covered.into_iter().map(|(position, _)| position).collect(), possibly_lost)
     }
 
-    pub(super) fn contains(&self, position: TailPosition) -> bool {
+    fn contains(&self, position: TailPosition) -> bool {
         self.segments.contains_key(&position)
     }
 
@@ -176,15 +253,20 @@ impl TailCopy {
 }
 
 impl History {
+    /// For other gateways, the time until which their tails are known to be complete here.
+    pub fn sync_times(&self) -> &BTreeMap<NodeId, Wall> {
+        &self.copies.sync_times
+    }
+
     /// The chains with data stored here.
     pub fn held_chains(&self) -> BTreeSet<&ChainId> {
-        [&self.me].into_iter().chain(self.heads.keys()).chain(self.copies.keys()).collect()
+        [&self.me].into_iter().chain(self.heads.keys()).chain(self.copies.tails.keys()).collect()
     }
 
     /// The segments after this one of a chain's tail.
     pub fn segments_after(&self, chain: &ChainId, after: TailPosition) -> Vec<Arc<Segment>> {
-        let copy = self.copies.get(chain).into_iter().flat_map(TailCopy::segments);
-        let own = (*chain == self.me).then_some(&self.tail).into_iter().flatten();
+        let copy = self.copies.tails.get(chain).into_iter().flat_map(TailCopy::segments);
+        let own = (*chain == self.me).then_some(self.tail.segments()).into_iter().flatten();
         own.chain(copy).filter(|segment| segment.position > after).cloned().collect()
     }
 
@@ -203,9 +285,9 @@ impl History {
         segments.sort_by_key(|segment| segment.position);
         segments.dedup_by_key(|segment| segment.position);
 
-        if *chain == self.me && !self.fresh.is_empty() {
-            let position = TailPosition { incarnation: self.last.incarnation.next(), number: 0 };
-            segments.push(Arc::new(Segment { position, samples: sensorctl_series::pack(&self.fresh) }));
+        if *chain == self.me && !self.open_segment.is_empty() {
+            let position = TailPosition { incarnation: self.tail.last.incarnation.next(), number: 0 };
+            segments.push(Arc::new(Segment { position, samples: sensorctl_series::pack(self.open_segment.samples()) }));
         }
         HistoryReturn { chain: chain.clone(), segments }
     }
@@ -213,7 +295,7 @@ impl History {
     /// The contiguous segments of a chain's tail after `after`.
     pub(crate) fn segments_following(&self, chain: &ChainId, mut after: TailPosition) -> Vec<Arc<Segment>> {
         let mut segments = self.segments_after(chain, after);
-        let Some(copy) = self.copies.get(chain) else { return segments };
+        let Some(copy) = self.copies.tails.get(chain) else { return segments };
 
         // A copy also counts as complete if its first segments are in blocks that are not stored here, as at a stand-in
         // replica. Those segments would be skipped.
@@ -231,21 +313,21 @@ impl History {
 
     /// The segment up to which nothing of another gateway's tail is missing here.
     pub(super) fn complete_up_to(&self, chain: &ChainId) -> TailPosition {
-        let contiguous = self.copies.get(chain).map(|copy| copy.contiguous).unwrap_or_default();
+        let contiguous = self.copies.tails.get(chain).map(|copy| copy.contiguous).unwrap_or_default();
         contiguous.max(self.covered_by_blocks(chain))
     }
 
     /// The chains of this region of which unsealed readings are held here: for each copy its newest incarnation, and for
     /// the segments that are neither taken back nor adopted yet their oldest.
     pub(super) fn unsealed_copies(&self) -> Vec<(ChainId, Hlc)> {
-        let copies = self.copies.iter().filter_map(|(chain, copy)| {
+        let copies = self.copies.tails.iter().filter_map(|(chain, copy)| {
             let covered = self.covered_by_blocks(chain);
             let mut unsealed = copy.segments().filter(|segment| segment.position > covered);
             let (newest, _) = copy.segments.last_key_value()?;
             unsealed.any(|segment| sensorctl_series::count(&segment.samples) > 0).then_some((chain, newest.incarnation))
         });
 
-        let of_region = copies.chain(self.returns.unadopted()).filter(|(chain, _)| !self.is_guest(&chain.node));
+        let of_region = copies.chain(self.returns.unadopted()).filter(|(chain, _)| !self.hosting.is_guest(&chain.node));
         of_region.map(|(chain, incarnation)| (chain.clone(), incarnation)).collect()
     }
 
@@ -255,15 +337,8 @@ impl History {
             filling.on_peer_up(node);
         }
         if self.held_chains().iter().any(|chain| chain.node == *node) {
-            self.reconnected.insert(node.clone());
+            self.copies.reconnected.insert(node.clone());
         }
-    }
-
-    /// False if segments of that gateway are missing here, or may be since this gateway has just started or
-    /// reconnected.
-    pub(super) fn has_whole_copies(&self, node: &NodeId) -> bool {
-        !self.reconnected.contains(node)
-            && self.copies.iter().all(|(chain, copy)| chain.node != *node || copy.is_complete)
     }
 
     /// Stores segments that a gateway sends of its own tail, asks for missing ones, and confirms them if it wants that.
@@ -277,11 +352,12 @@ impl History {
         };
 
         let covered = self.covered_by_blocks(&chain);
-        if self.copies.get(&chain).is_some_and(|copy| copy.is_from_disk) {
+        if self.copies.tails.get(&chain).is_some_and(|copy| copy.is_from_disk) {
             self.on_covered(cx, &chain, covered);
         }
 
-        let copy = self.copies.entry(chain.clone()).or_insert_with(|| TailCopy { covered, ..TailCopy::default() });
+        let copy =
+            self.copies.tails.entry(chain.clone()).or_insert_with(|| TailCopy { covered, ..TailCopy::default() });
         let possibly_lost = copy.take_possibly_lost(last.incarnation, before);
         let mut positions: Vec<TailPosition> = segments.iter().map(|segment| segment.position).collect();
         copy.extend(segments);
@@ -290,12 +366,12 @@ impl History {
         let gap = copy.find_gap(last.incarnation, before);
         copy.is_complete = gap.is_none();
         copy.is_from_disk = false;
-        self.reconnected.remove(from);
+        self.copies.reconnected.remove(from);
         let is_complete = copy.is_complete;
         if is_complete {
-            self.sync_times.insert(from.clone(), cx.now.wall);
+            self.copies.sync_times.insert(from.clone(), cx.now.wall);
         } else {
-            self.sync_times.remove(from);
+            self.copies.sync_times.remove(from);
         }
 
         // Ask for what follows the first gap.
@@ -312,7 +388,7 @@ impl History {
             self.schedule_store(cx);
         }
         if is_complete && positions.last() == Some(&last) {
-            self.advance_watermark(cx, &chain, last, is_last);
+            self.watermarks.advance(cx, &chain, last, is_last);
         }
         self.returns.add(cx.now.mono, &chain, &possibly_lost);
 
@@ -328,51 +404,26 @@ impl History {
         }
     }
 
-    /// Adds segments that have not come from their own gateway, so nothing tells whether others are missing.
-    pub(super) fn extend_copy(&mut self, chain: &ChainId, segments: Vec<Arc<Segment>>) {
-        let covered = self.covered_by_blocks(chain);
-        let copy = self.copies.entry(chain.clone()).or_insert_with(|| TailCopy { covered, ..TailCopy::default() });
-        copy.is_complete &= segments.iter().all(|segment| segment.position.incarnation == copy.contiguous.incarnation);
-        copy.extend(segments);
-    }
-
     /// Blocks of another gateway's chain cover its tail up to this segment.
     pub(super) fn on_covered(&mut self, cx: &mut Cx<'_>, chain: &ChainId, covers: TailPosition) {
-        let Some(copy) = self.copies.get_mut(chain) else { return };
+        let Some(copy) = self.copies.tails.get_mut(chain) else { return };
         let (positions, possibly_lost) = copy.drop_covered(covers);
         let unwritten =
             possibly_lost.iter().filter(|segment| copy.unwritten.remove(&segment.position)).cloned().collect();
 
         if covers > self.covered_by_blocks(chain) {
-            self.forget_watermark(cx.now.mono, &chain.node);
+            self.watermarks.forget(cx.now.mono, &chain.node);
         }
         self.store_returning(cx, chain, unwritten);
         self.returns.add(cx.now.mono, chain, &possibly_lost);
         self.schedule_release(cx, chain, positions);
     }
 
-    /// A replica asks for the tail after this segment.
-    pub(super) fn on_tail_request(&mut self, from: &NodeId, after: TailPosition) {
-        let mut segments = Vec::new();
-        let mut bytes = 0;
-        for segment in self.tail.iter().filter(|segment| segment.position > after).cloned().collect::<Vec<_>>() {
-            bytes += segment.samples.len();
-            segments.push(segment);
-            if bytes >= MESSAGE_BYTES {
-                self.send_tail(from.clone(), self.me.clone(), std::mem::take(&mut segments));
-                bytes = 0;
-            }
-        }
-        if !segments.is_empty() {
-            self.send_tail(from.clone(), self.me.clone(), segments);
-        }
-    }
-
     /// Asks gateways for which we were a substitute replica what they have recovered: after a crash they notify only
     /// their current replicas, and we may have the only copy of what they lost. Also asks what their blocks cover,
     /// since we do not fetch those.
     pub(super) fn query_former_origins(&mut self, now: Mono) {
-        for (chain, copy) in &mut self.copies {
+        for (chain, copy) in &mut self.copies.tails {
             let is_replica = self.live_ring.replicas_of(&chain.node).any(|replica| *replica == self.me.node);
             let is_former_replica = !is_replica && self.live_ring.has(&chain.node);
             if !is_former_replica {
@@ -405,18 +456,18 @@ impl History {
         has_left: impl Fn(&NodeId) -> bool,
     ) {
         let is_starting = cx.now.mono.since(*self.first_member_check.get_or_insert(cx.now.mono)) < REPLACED_AFTER;
-        let lost = self.copies.iter().filter(|(chain, copy)| {
+        let lost = self.copies.tails.iter().filter(|(chain, copy)| {
             // Until it is adopted, the tail of a gateway's former store would override the corrections of its present one.
-            let is_present = self.recent_ring.has(&chain.node) || self.is_guest(&chain.node);
+            let is_present = self.recent_ring.has(&chain.node) || self.hosting.is_guest(&chain.node);
             let is_loss_certain = !copy.is_from_disk || !is_starting || is_present;
             self.has_begun && is_lost(chain) && (is_loss_certain || has_left(&chain.node))
         });
 
         for chain in lost.map(|(chain, _)| chain.clone()).collect::<Vec<_>>() {
             self.on_covered(cx, &chain, self.covered_by_blocks(&chain));
-            let Some(mut copy) = self.copies.remove(&chain) else { continue };
+            let Some(mut copy) = self.copies.tails.remove(&chain) else { continue };
             self.store_returning(cx, &chain, copy.take_unwritten());
-            self.on_copy_adopted(cx.now.mono, &chain);
+            self.watermarks.on_copy_adopted(cx.now.mono, &chain);
             let segments: Vec<_> = copy.segments.into_values().collect();
             self.returns.add(cx.now.mono, &chain, &segments);
             self.schedule_release(cx, &chain, segments.iter().map(|segment| segment.position).collect());

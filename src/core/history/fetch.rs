@@ -264,7 +264,7 @@ impl History {
     }
 
     pub(super) fn is_reachable(&self, holder: &NodeId) -> bool {
-        self.live_ring.has(holder) || self.is_guest(holder) || self.host() == Some(holder)
+        self.live_ring.has(holder) || self.hosting.is_guest(holder) || self.hosting.host() == Some(holder)
     }
 
     /// The gateways that can be asked for a block now.
@@ -359,7 +359,8 @@ impl History {
         missing: MissingPayload,
     ) {
         // A metered link is the last choice.
-        let is_near = |holder: &&NodeId| !self.is_guest(holder) && !self.fetching.silent_holders.contains(*holder);
+        let is_near =
+            |holder: &&NodeId| !self.hosting.is_guest(holder) && !self.fetching.silent_holders.contains(*holder);
         let near: Vec<NodeId> = holders.iter().filter(is_near).cloned().collect();
         let Some(from) = self.fetching.pick_holder(cx, if near.is_empty() { &holders } else { &near }) else { return };
         self.fetching.in_flight = Some(BlockDownload { chain, number, from, missing, payload: Vec::new() });
@@ -510,8 +511,8 @@ impl History {
 
     /// There is no timeout: the driver answers each write, and a second one would only queue up behind a slow disk.
     fn write_fetched(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>], damaged: Option<Keep>) {
-        self.store_blocks(cx, blocks, damaged);
-        self.fetching.write_state = WriteState::Pending(self.seq);
+        let seq = self.storing.write_blocks(cx, blocks, damaged);
+        self.fetching.write_state = WriteState::Pending(seq);
         self.fetching.due = Mono::NEVER;
     }
 

@@ -161,7 +161,7 @@ impl History {
     }
 
     fn is_source(&self, filling: &Filling, holder: &NodeId) -> bool {
-        filling.sources.members.contains_key(holder) || (filling.sources.has_hub && self.host() == Some(holder))
+        filling.sources.members.contains_key(holder) || (filling.sources.has_hub && self.hosting.host() == Some(holder))
     }
 
     fn has_everything(&self, filling: &Filling) -> bool {
@@ -174,7 +174,7 @@ impl History {
     }
 
     fn awaits_hub(&self, filling: &Filling) -> bool {
-        let holdings = self.host().and_then(|host| filling.holdings_of(host));
+        let holdings = self.hosting.host().and_then(|host| filling.holdings_of(host));
         filling.sources.has_hub && holdings.is_none_or(|holdings| holdings.is_fetching)
     }
 
@@ -284,7 +284,7 @@ impl History {
         let mut inquired: BTreeMap<&NodeId, Option<Incarnation>> =
             neighbours.filter_map(|node| Some((node, Some((*sources.members.get(node)?)?)))).collect();
         if sources.has_hub {
-            inquired.extend(self.host().map(|host| (host, None)));
+            inquired.extend(self.hosting.host().map(|host| (host, None)));
         }
 
         filling.inquiries.retain(|node, inquiry| inquired.get(node) == Some(&inquiry.incarnation));

@@ -136,7 +136,7 @@ impl Budget {
 impl History {
     /// True while the last write has failed, or a flush hangs.
     pub fn is_disk_failing(&self, now: Mono) -> bool {
-        self.disk_error.is_some() || self.flushes.has_run_for(now, HUNG_AFTER)
+        self.disk_error().is_some() || self.flushes.has_run_for(now, HUNG_AFTER)
     }
 
     /// Reports by [`Fact::Flushed`] when all that was taken so far is on disk, or is not waited for any longer.
@@ -168,7 +168,7 @@ impl History {
     /// Whether a live write waits. The first that asks for a flush pays for it.
     fn admit_live_write(&mut self, now: Mono, is_under_way: bool) -> bool {
         let is_slow = self.flushes.is_slow || self.flushes.has_run_for(now, LIVE_WAIT_MAX);
-        if is_slow || self.disk_error.is_some() {
+        if is_slow || self.disk_error().is_some() {
             return false;
         }
 
@@ -183,8 +183,8 @@ impl History {
         self.flushes.is_wanted = false;
         self.flushes.follow_up_due = Mono::NEVER;
         if self.newest_sample_position() > self.storing.durable {
-            self.store_own_tail(cx, None);
-            self.flushes.running = Some(Flush { seq: self.seq, began: cx.now.mono });
+            let seq = self.store_own_tail(cx, None);
+            self.flushes.running = Some(Flush { seq, began: cx.now.mono });
             self.flushes.schedule_timeout();
         }
     }

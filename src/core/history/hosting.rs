@@ -9,14 +9,60 @@ use crate::history::{History, REPLACED_AFTER};
 use crate::interface::cx::Cx;
 use sensorctl_values::id::{ChainId, NodeId};
 use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::{VecMap, VecSet};
+
+#[derive(Debug)]
+pub(crate) struct Hosting {
+    host: Option<NodeId>,
+    /// The guests, each with the time at which it stops being one. That is [`Mono::NEVER`] while it is connected.
+    guests: VecMap<ChainId, Mono>,
+}
+
+impl Hosting {
+    pub(super) fn new() -> Self {
+        Self { host: None, guests: VecMap::new() }
+    }
+
+    /// The gateway of the hub that keeps this gateway's history, if this gateway is alone in a site.
+    pub(crate) fn host(&self) -> Option<&NodeId> {
+        self.host.as_ref()
+    }
+
+    /// True if `node` is a guest and connected, so that it sends its tail here.
+    pub(crate) fn is_host_of(&self, node: &NodeId) -> bool {
+        self.guests.iter().any(|(guest, until)| guest.node == *node && *until == Mono::NEVER)
+    }
+
+    /// True if `node` is a guest that is connected, or was less than [`REPLACED_AFTER`] ago.
+    pub(crate) fn is_guest(&self, node: &NodeId) -> bool {
+        self.guests.keys().any(|guest| guest.node == *node)
+    }
+
+    pub(super) fn guests(&self) -> VecSet<ChainId> {
+        self.guests.keys().cloned().collect()
+    }
+
+    pub(super) fn drop_expired_guests(&mut self, now: Mono) {
+        self.guests.retain(|_, until| now < *until);
+    }
+
+    fn has_disconnected_guests(&self) -> bool {
+        self.guests.values().any(|until| *until != Mono::NEVER)
+    }
+}
 
 impl History {
+    /// This gateway's host and guests.
+    pub(crate) fn hosting(&self) -> &Hosting {
+        &self.hosting
+    }
+
     /// Sets the hub gateway that stores our history. Returns true if it has changed.
     pub(crate) fn set_host(&mut self, cx: &mut Cx<'_>, host: Option<NodeId>) -> bool {
-        if self.host == host {
+        if self.hosting.host == host {
             return false;
         }
-        if let Some(former) = std::mem::replace(&mut self.host, host) {
+        if let Some(former) = std::mem::replace(&mut self.hosting.host, host) {
             self.on_chains(cx, &former, &Chains::default());
             if let Some(filling) = &mut self.filling {
                 filling.on_host_left(&former);
@@ -27,14 +73,9 @@ impl History {
         true
     }
 
-    /// The gateway that keeps our history at the hub.
-    pub(crate) fn host(&self) -> Option<&NodeId> {
-        self.host.as_ref()
-    }
-
     /// Sends the newest segment to the host.
     pub(super) fn notify_host(&mut self) {
-        if let Some((host, segment)) = self.host.clone().zip(self.tail.back().cloned()) {
+        if let Some((host, segment)) = self.hosting.host.clone().zip(self.tail.segments().back().cloned()) {
             self.send_tail(host, self.me.clone(), vec![segment]);
         }
     }
@@ -42,7 +83,7 @@ impl History {
     /// The only gateway of a site announces its chains. Returns true if it is a new guest.
     pub(crate) fn on_guest(&mut self, cx: &mut Cx<'_>, guest: ChainId, mut chains: Chains) -> bool {
         let node = guest.node.clone();
-        let is_new = self.guests.insert(guest, Mono::NEVER) != Some(Mono::NEVER);
+        let is_new = self.hosting.guests.insert(guest, Mono::NEVER) != Some(Mono::NEVER);
         if is_new {
             // A copy of its former store may be here.
             self.members_due = cx.now.mono;
@@ -54,7 +95,7 @@ impl History {
 
     /// The link to a peer is gone. If that is a guest and stays offline, its tail goes into our own history.
     pub(crate) fn on_guest_gone(&mut self, cx: &mut Cx<'_>, guest: &ChainId) {
-        if let Some(until) = self.guests.get_mut(guest) {
+        if let Some(until) = self.hosting.guests.get_mut(guest) {
             *until = cx.now.mono + REPLACED_AFTER;
             self.on_chains(cx, &guest.node, &Chains::default());
         }
@@ -62,21 +103,10 @@ impl History {
 
     /// Stops waiting for guests that were removed from the cluster, so that their tails go into our own history now.
     pub(crate) fn drop_removed_guests(&mut self, roster: &Roster) {
-        let is_any_gone = self.guests.values().any(|until| *until != Mono::NEVER);
-        if is_any_gone {
+        if self.hosting.has_disconnected_guests() {
             let removed = roster.removed_names();
-            self.guests.retain(|guest, _| !removed.contains(&guest.node));
+            self.hosting.guests.retain(|guest, _| !removed.contains(&guest.node));
         }
-    }
-
-    /// True while that gateway sends its tail here, as to its host.
-    pub(crate) fn is_host_of(&self, node: &NodeId) -> bool {
-        self.guests.iter().any(|(guest, until)| guest.node == *node && *until == Mono::NEVER)
-    }
-
-    /// True if we are that gateway's host, or were a short time ago.
-    pub(crate) fn is_guest(&self, node: &NodeId) -> bool {
-        self.guests.keys().any(|guest| guest.node == *node)
     }
 
     /// The chains of one gateway, as far as they are held here.

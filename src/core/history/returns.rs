@@ -36,7 +36,7 @@ pub(super) struct Returns {
     corrections: VecDeque<Arc<Segment>>,
     pub due: Mono,
     /// The gateways that take their segments back from this one.
-    pub recipients: BTreeSet<NodeId>,
+    recipients: BTreeSet<NodeId>,
 }
 
 #[derive(Debug)]
@@ -87,6 +87,11 @@ impl Returns {
 }
 
 impl History {
+    /// Sets which gateways take back from this one the segments that they have lost. Those of all others are adopted.
+    pub(crate) fn set_return_recipients(&mut self, recipients: BTreeSet<NodeId>) {
+        self.returns.recipients = recipients;
+    }
+
     /// Sends each gateway the first segments that it has lost.
     pub(super) fn return_segments(&mut self, cx: &mut Cx<'_>) {
         if self.has_begun {
@@ -125,7 +130,7 @@ impl History {
             let is_final = is_refused || chain.node == self.me.node;
             if !pending.is_adopted && (is_final || waited >= ADOPT_AFTER) {
                 self.take_segments(cx, &chain, pending.segments.values(), None);
-                self.delay_releases(&chain);
+                self.storing.delay_releases(&chain, self.tail.last);
                 pending.is_adopted = true;
             }
             if !is_final {
@@ -144,14 +149,14 @@ impl History {
         sender: Option<&NodeId>,
     ) {
         self.close_and_send_segment(cx);
-        let before = self.last;
+        let before = self.tail.last;
 
-        let mut unsealed: BTreeSet<_> = self.tail.iter().map(|segment| segment.id(self.me.store)).collect();
+        let mut unsealed: BTreeSet<_> = self.tail.segments().iter().map(|segment| segment.id(self.me.store)).collect();
         let mut taken = Vec::new();
         for segment in segments {
             let id = segment.id(chain.store);
             if !self.inventory.contains(id) && unsealed.insert(id) {
-                self.append_segment(cx, segment.copied_to(self.last.next(), chain.store));
+                self.append_segment(cx, segment.copied_to(self.tail.last.next(), chain.store));
                 taken.push(segment);
             }
         }
@@ -185,9 +190,9 @@ impl History {
         );
 
         let corrections = self.returns.corrections.iter();
-        let sealed =
-            corrections.filter(|segment| self.tail.front().is_none_or(|first| segment.position < first.position));
-        let segments = sealed.chain(&self.tail);
+        let sealed = corrections
+            .filter(|segment| self.tail.segments().front().is_none_or(|first| segment.position < first.position));
+        let segments = sealed.chain(self.tail.segments());
         let segments = segments.filter(|segment| segment.id(self.me.store).1 > newest);
         let mut later = Series::new();
         each_samples(
@@ -220,12 +225,12 @@ impl History {
     pub(crate) fn on_corrected(&mut self, cx: &mut Cx<'_>, before: TailPosition) {
         self.close_and_send_segment(cx);
         let corrections = &mut self.returns.corrections;
-        corrections.extend(self.tail.iter().filter(|segment| segment.position > before).cloned());
+        corrections.extend(self.tail.segments().iter().filter(|segment| segment.position > before).cloned());
         let mut bytes: usize = corrections.iter().map(|segment| segment.samples.len()).sum();
         while let Some(oldest) = corrections.pop_front_if(|_| bytes > CORRECTION_BYTES_MAX) {
             bytes -= oldest.samples.len();
         }
-        self.seal_soon(cx.now.mono);
+        self.sealing.schedule_for_correction(cx.now.mono);
     }
 
     /// A replica gives back what this gateway has lost.

@@ -11,7 +11,7 @@ use crate::interface::effect::Effect;
 use crate::interface::keeping::{Block, Inventory, Keep, TailPosition};
 use crate::interface::work::Work;
 use sensorctl_fusion::params::Rules;
-use sensorctl_series::{Header, Sealed, Span};
+use sensorctl_series::{Header, Kind, Sealed, Span};
 use sensorctl_values::id::{ChainId, Hash, RegionId};
 use sensorctl_values::time::{Mono, Wall};
 
@@ -20,41 +20,97 @@ pub(super) const SEAL_SAMPLES: usize = 250_000;
 pub(super) const SEAL_BYTES_MAX: usize = 4 << 20;
 /// The parts of a correction that come within this time are sealed together.
 const CORRECTION_DELAY: Duration = Duration::from_secs(2);
+/// Gateways seal within this time after the full hour, not all at once.
+const SEAL_SPREAD: Duration = Duration::from_secs(120);
 
-impl History {
-    /// True if the tail is sealed before its hour is over.
-    pub(super) fn is_tail_long(&self) -> bool {
-        self.tail_bytes >= self.params.tail_bytes_max || self.tail_samples >= SEAL_SAMPLES
+/// The progress of seals and rollups. Both append to the own chain, so only one of them runs at a time.
+#[derive(Debug)]
+pub(super) struct Sealing {
+    /// When the tail is next sealed.
+    pub due: Mono,
+    /// While a seal runs: the last segment that its blocks will cover.
+    up_to: Option<TailPosition>,
+    /// True if a seal became due during a rollup, and follows when that has ended.
+    is_waiting: bool,
+    is_rollup_running: bool,
+    /// True if the driver needs a rollup to make room, which then takes priority over sealing.
+    is_rollup_needed: bool,
+    /// The rules and this gateway's region, if some rule retains channels.
+    retention: Option<(Arc<Rules>, RegionId)>,
+}
+
+impl Sealing {
+    /// No seal is due yet: a tail recovered from an earlier incarnation is sealed with the first hour of this one.
+    pub(super) fn new() -> Self {
+        Self {
+            due: Mono::NEVER,
+            up_to: None,
+            is_waiting: false,
+            is_rollup_running: false,
+            is_rollup_needed: false,
+            retention: None,
+        }
+    }
+
+    /// Schedules a seal shortly after the next full hour, unless one is scheduled.
+    pub(super) fn schedule_hourly(&mut self, cx: &mut Cx<'_>) {
+        if self.due == Mono::NEVER {
+            self.due = cx.now.mono + until_next_hour(cx.now.wall) + cx.rng.between(Duration::ZERO, SEAL_SPREAD);
+        }
     }
 
     /// Schedules an early seal for a correction. If replicas adopted the tail with the correction still in it, the
     /// block that it corrects would take precedence.
-    pub(super) fn seal_soon(&mut self, now: Mono) {
-        self.seal_due = self.seal_due.min(now + CORRECTION_DELAY);
+    pub(super) fn schedule_for_correction(&mut self, now: Mono) {
+        self.due = self.due.min(now + CORRECTION_DELAY);
+    }
+
+    /// Ends the running seal or rollup if this durable block of the own chain completes it.
+    pub(super) fn on_block_stored(&mut self, block: &Block) {
+        if self.up_to.is_some_and(|up_to| up_to <= block.covers) {
+            self.up_to = None;
+        }
+        if block.header.kind != Kind::Raw {
+            self.is_rollup_running = false;
+        }
+    }
+
+    /// Abandons the running seal or rollup, whose blocks could not be written. The tail is sealed again at `retry`.
+    pub(super) fn on_write_failed(&mut self, retry: Mono) {
+        self.up_to = None;
+        self.is_rollup_running = false;
+        self.due = retry;
+    }
+}
+
+impl History {
+    /// True if the tail is sealed before its hour is over.
+    pub(super) fn is_tail_long(&self) -> bool {
+        self.tail.bytes() >= self.params.tail_bytes_max || self.tail.sample_count() >= SEAL_SAMPLES
     }
 
     /// From now on, the channels that these rules retain are sealed apart from the others.
     pub(crate) fn set_retention_rules(&mut self, rules: Arc<Rules>, region: &RegionId) {
-        self.retention = rules.longest_keep_ms().map(|_| (rules, region.clone()));
+        self.sealing.retention = rules.longest_keep_ms().map(|_| (rules, region.clone()));
     }
 
     /// Makes a block of the tail.
     pub(super) fn seal(&mut self, cx: &mut Cx<'_>) {
-        if self.sealing.is_some() || self.is_rollup_running || self.is_own_chain_behind() {
-            self.seal_due = cx.now.mono + self.params.try_again;
-            self.is_seal_waiting |= self.is_rollup_running;
+        if self.sealing.up_to.is_some() || self.sealing.is_rollup_running || self.is_own_chain_behind() {
+            self.sealing.due = cx.now.mono + self.params.try_again;
+            self.sealing.is_waiting |= self.sealing.is_rollup_running;
             return;
         }
 
-        self.seal_due = Mono::NEVER;
-        self.is_seal_waiting = false;
+        self.sealing.due = Mono::NEVER;
+        self.sealing.is_waiting = false;
 
         let mut segments = Vec::new();
         let mut samples = 0;
         let mut bytes = 0;
-        for segment in &self.tail {
+        for segment in self.tail.segments() {
             if samples >= SEAL_SAMPLES || bytes >= SEAL_BYTES_MAX {
-                self.seal_due = cx.now.mono + self.params.try_again;
+                self.sealing.due = cx.now.mono + self.params.try_again;
                 break;
             }
             samples += sensorctl_series::count(&segment.samples);
@@ -68,8 +124,8 @@ impl History {
         );
 
         if let Some(last) = segments.last() {
-            self.sealing = Some(last.position);
-            let work = match self.retention.clone() {
+            self.sealing.up_to = Some(last.position);
+            let work = match self.sealing.retention.clone() {
                 Some((rules, region)) => Work::SealRetained { segments, rules, region },
                 None => Work::Seal { segments },
             };
@@ -81,7 +137,7 @@ impl History {
     /// history waits for one.
     pub(super) fn continue_chain(&mut self, cx: &mut Cx<'_>) {
         self.start_requested_rollup(cx);
-        if self.is_seal_waiting || self.is_tail_long() {
+        if self.sealing.is_waiting || self.is_tail_long() {
             self.seal(cx);
         }
         self.start_rollup(cx);
@@ -89,11 +145,11 @@ impl History {
 
     /// The driver cannot make room until a rollup is stored.
     pub(crate) fn request_rollup(&mut self) {
-        self.is_rollup_needed = true;
+        self.sealing.is_rollup_needed = true;
     }
 
     pub(super) fn start_requested_rollup(&mut self, cx: &mut Cx<'_>) {
-        if self.is_rollup_needed {
+        if self.sealing.is_rollup_needed {
             self.start_rollup(cx);
         }
     }
@@ -106,9 +162,9 @@ impl History {
 
     /// The payloads of new blocks are made: one, or more if there were readings of several days.
     pub fn on_sealed(&mut self, cx: &mut Cx<'_>, sealed: Vec<Sealed>) {
-        let Some(up_to) = self.sealing else { return };
+        let Some(up_to) = self.sealing.up_to else { return };
         if sealed.is_empty() {
-            self.sealing = None;
+            self.sealing.up_to = None;
             return self.start_rollup(cx);
         }
         self.append_blocks(cx, sealed, up_to);
@@ -118,13 +174,13 @@ impl History {
     fn append_blocks(&mut self, cx: &mut Cx<'_>, blocks: Vec<Sealed>, up_to: TailPosition) {
         let blocks = self.next_blocks(&self.me, blocks, up_to);
         let inventory = self.record_sealed(up_to);
-        self.store_blocks(cx, &blocks, inventory.map(Keep::Inventory));
+        self.storing.write_blocks(cx, &blocks, inventory.map(Keep::Inventory));
     }
 
     /// Adds the tail up to `up_to` to the inventory. Returns the inventory unless the chain's new head implies it.
     fn record_sealed(&mut self, up_to: TailPosition) -> Option<Inventory> {
         let mut exceeds_head = false;
-        for segment in self.tail.iter().take_while(|segment| segment.position <= up_to) {
+        for segment in self.tail.segments().iter().take_while(|segment| segment.position <= up_to) {
             self.inventory.insert((self.me.store, segment.position));
             self.inventory.insert(segment.id(self.me.store));
             exceeds_head |= segment.position.number == 1 || segment.is_copy();
@@ -161,9 +217,9 @@ impl History {
 
     /// Requests the next rollup. Meanwhile no other block is appended, since a rollup covers all blocks before it.
     fn start_rollup(&mut self, cx: &mut Cx<'_>) {
-        if self.sealing.is_none() && !self.is_rollup_running && !self.is_own_chain_behind() {
-            self.is_rollup_running = true;
-            self.is_rollup_needed = false;
+        if self.sealing.up_to.is_none() && !self.sealing.is_rollup_running && !self.is_own_chain_behind() {
+            self.sealing.is_rollup_running = true;
+            self.sealing.is_rollup_needed = false;
             cx.fx.push(Effect::SumUp { now: cx.now.wall });
         }
     }
@@ -175,9 +231,9 @@ impl History {
                 self.append_blocks(cx, vec![rollup], self.covered_by_blocks(&self.me));
             }
             None => {
-                self.is_rollup_running = false;
+                self.sealing.is_rollup_running = false;
                 self.start_requested_rollup(cx);
-                if self.is_seal_waiting {
+                if self.sealing.is_waiting {
                     self.seal(cx);
                 }
             }
@@ -186,7 +242,7 @@ impl History {
 }
 
 /// How long until the next full hour.
-pub(super) fn until_next_hour(now: Wall) -> Duration {
+fn until_next_hour(now: Wall) -> Duration {
     let hour = Duration::from_secs(3600).as_millis() as u64;
     Duration::from_millis(hour - now.as_millis().saturating_sub(Span::Hour.start(now).as_millis()).min(hour - 1))
 }

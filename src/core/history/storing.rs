@@ -12,9 +12,9 @@ use crate::interface::effect::Effect;
 use crate::interface::keeping::{Block, Keep, Segment, TailPosition};
 use crate::interface::message::HistoryMessage;
 use crate::interface::message::history::HistoryConfirm;
-use sensorctl_series::Kind;
 use sensorctl_values::id::{ChainId, NodeId};
 use sensorctl_values::time::Mono;
+use sensorctl_values::vec_map::VecMap;
 
 /// The progress of writing segments to disk.
 #[derive(Debug)]
@@ -25,8 +25,15 @@ pub(super) struct Storing {
     pub requested: TailPosition,
     /// When everything is written that is not on disk yet.
     pub due: Mono,
+    /// The number of the newest write. Writes of segments and of blocks are numbered together.
+    last_seq: u64,
+    /// The unanswered writes other than those of blocks, the oldest first.
     in_flight: VecDeque<Write>,
+    /// The blocks of each unanswered write, by its number: consecutive blocks of one chain.
+    pending_blocks: VecMap<u64, Vec<Arc<Block>>>,
     releases: Vec<Release>,
+    /// The driver's error, if the last write has failed.
+    disk_error: Option<String>,
 }
 
 /// A write that the driver has not answered.
@@ -49,21 +56,60 @@ struct Release {
 
 impl Storing {
     pub(super) fn new(durable: TailPosition) -> Self {
-        Self { durable, requested: durable, due: Mono::NEVER, in_flight: VecDeque::new(), releases: Vec::new() }
+        Self {
+            durable,
+            requested: durable,
+            due: Mono::NEVER,
+            last_seq: 0,
+            in_flight: VecDeque::new(),
+            pending_blocks: VecMap::new(),
+            releases: Vec::new(),
+            disk_error: None,
+        }
     }
 
     /// True if no write of segments up to this number is in flight.
     pub(super) fn is_written(&self, seq: u64) -> bool {
         self.in_flight.front().is_none_or(|write| write.seq > seq)
     }
+
+    /// Writes consecutive blocks of one chain atomically, so that none is stored without its predecessors. `metadata`
+    /// is an item about them that goes into the same write. Returns the number of the write.
+    pub(super) fn write_blocks(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>], metadata: Option<Keep>) -> u64 {
+        self.last_seq += 1;
+        let items = blocks.iter().cloned().map(Keep::Block).chain(metadata).collect();
+        self.pending_blocks.insert(self.last_seq, blocks.to_vec());
+        cx.fx.push(Effect::Keep { seq: self.last_seq, items });
+        self.last_seq
+    }
+
+    /// Writes items other than blocks. `confirm` is sent once they are durable. Returns the number of the write.
+    fn write_items(&mut self, cx: &mut Cx<'_>, items: Vec<Keep>, confirm: Option<(NodeId, HistoryConfirm)>) -> u64 {
+        self.last_seq += 1;
+        self.in_flight.push_back(Write { seq: self.last_seq, tail: self.requested, confirm });
+        cx.fx.push(Effect::Keep { seq: self.last_seq, items });
+        self.last_seq
+    }
+
+    /// Defers deleting the copied segments of `chain` until the own tail is durable up to `after`.
+    pub(super) fn delay_releases(&mut self, chain: &ChainId, after: TailPosition) {
+        for release in self.releases.iter_mut().filter(|release| release.chain == *chain) {
+            release.after = after;
+        }
+    }
 }
 
 impl History {
+    /// The driver's error, if the last write to disk has failed.
+    pub(crate) fn disk_error(&self) -> Option<&str> {
+        self.storing.disk_error.as_deref()
+    }
+
     /// Writes everything that is not on disk yet. Returns the number of the write that makes it all durable.
     pub(crate) fn store_unwritten(&mut self, cx: &mut Cx<'_>) -> u64 {
         let mut items = self.unwritten_tail(cx);
         self.storing.due = Mono::NEVER;
-        items.extend(self.unwritten_copies());
+        items.extend(self.copies.take_unwritten());
 
         let durable = self.storing.durable;
         let releasable = self
@@ -72,42 +118,42 @@ impl History {
             .extract_if(.., |release| release.after <= durable && !self.returns.has(&release.chain));
         for Release { chain, mut positions, .. } in releasable {
             // Keep segments that their gateway has sent again in the meantime.
-            positions.retain(|position| self.copies.get(&chain).is_none_or(|copy| !copy.contains(*position)));
+            positions.retain(|position| !self.copies.contains(&chain, *position));
             items.push(Keep::Release { chain, positions });
         }
         if !self.storing.releases.is_empty() {
             self.schedule_store(cx);
         }
 
-        items.extend(self.take_due_watermarks(cx.now.mono));
+        items.extend(self.watermarks.take_due_write(cx.now.mono));
         if !items.is_empty() {
-            self.write_items(cx, items, None);
+            self.storing.write_items(cx, items, None);
         }
-        self.seq
+        self.storing.last_seq
     }
 
-    /// Writes the own tail. `confirm` is sent once it is durable.
-    pub(super) fn store_own_tail(&mut self, cx: &mut Cx<'_>, confirm: Option<(NodeId, HistoryConfirm)>) {
+    /// Writes the own tail. `confirm` is sent once it is durable. Returns the number of the write.
+    pub(super) fn store_own_tail(&mut self, cx: &mut Cx<'_>, confirm: Option<(NodeId, HistoryConfirm)>) -> u64 {
         let items = self.unwritten_tail(cx);
-        self.write_items(cx, items, confirm);
+        self.storing.write_items(cx, items, confirm)
     }
 
     /// Writes the copies. `confirm` is sent once they are durable.
     pub(super) fn store_copies(&mut self, cx: &mut Cx<'_>, confirm: (NodeId, HistoryConfirm)) {
-        let items = self.unwritten_copies();
-        self.write_items(cx, items, Some(confirm));
+        let items = self.copies.take_unwritten();
+        self.storing.write_items(cx, items, Some(confirm));
     }
 
     /// Writes segments that leave a copy in order to be returned or adopted. No later write of the copies has them.
     pub(super) fn store_returning(&mut self, cx: &mut Cx<'_>, chain: &ChainId, segments: Vec<Arc<Segment>>) {
         if !segments.is_empty() {
-            self.write_items(cx, vec![Keep::Copy { chain: chain.clone(), segments }], None);
+            self.storing.write_items(cx, vec![Keep::Copy { chain: chain.clone(), segments }], None);
         }
     }
 
     /// Records that the history is no longer filling.
     pub(super) fn store_filled(&mut self, cx: &mut Cx<'_>) {
-        self.write_items(cx, vec![Keep::Filled], None);
+        self.storing.write_items(cx, vec![Keep::Filled], None);
     }
 
     /// Something is not on disk yet, and is written within the interval.
@@ -127,54 +173,23 @@ impl History {
         }
     }
 
-    /// Defers deleting copies of this chain until the current own tail is durable.
-    pub(super) fn delay_releases(&mut self, chain: &ChainId) {
-        for release in self.storing.releases.iter_mut().filter(|release| release.chain == *chain) {
-            release.after = self.last;
-        }
-    }
-
     fn unwritten_tail(&mut self, cx: &mut Cx<'_>) -> Vec<Keep> {
-        if !self.fresh.is_empty() {
+        if !self.open_segment.is_empty() {
             self.close_and_send_segment(cx);
         }
-        let first = self.tail.partition_point(|segment| segment.position <= self.storing.requested);
-        let new: Vec<_> = self.tail.range(first..).cloned().collect();
+        let new = self.tail.segments_after(self.storing.requested);
         let Some(last) = new.last() else { return Vec::new() };
         self.storing.requested = last.position;
         vec![Keep::Tail(new)]
     }
 
-    fn unwritten_copies(&mut self) -> Vec<Keep> {
-        let unwritten = self.copies.iter_mut().map(|(chain, copy)| (chain.clone(), copy.take_unwritten()));
-        unwritten
-            .filter(|(_, segments)| !segments.is_empty())
-            .map(|(chain, segments)| Keep::Copy { chain, segments })
-            .collect()
-    }
-
-    fn write_items(&mut self, cx: &mut Cx<'_>, items: Vec<Keep>, confirm: Option<(NodeId, HistoryConfirm)>) {
-        self.seq += 1;
-        self.storing.in_flight.push_back(Write { seq: self.seq, tail: self.storing.requested, confirm });
-        cx.fx.push(Effect::Keep { seq: self.seq, items });
-    }
-
-    /// Writes consecutive blocks of one chain atomically, so that none is stored without its predecessors. `metadata` is an
-    /// item about them.
-    pub(super) fn store_blocks(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>], metadata: Option<Keep>) {
-        self.seq += 1;
-        let items = blocks.iter().cloned().map(Keep::Block).chain(metadata).collect();
-        self.pending_blocks.insert(self.seq, blocks.to_vec());
-        cx.fx.push(Effect::Keep { seq: self.seq, items });
-    }
-
     /// A write by the driver has succeeded or failed.
     pub fn on_kept(&mut self, cx: &mut Cx<'_>, seq: u64, outcome: Result<(), String>) {
         self.start_requested_rollup(cx);
-        let blocks = self.pending_blocks.remove(&seq).unwrap_or_default();
+        let blocks = self.storing.pending_blocks.remove(&seq).unwrap_or_default();
         self.fetching.on_written(cx.now.mono, seq, outcome.is_ok());
-        if let Some((_, request)) = self.correcting.take_if(|(write, _)| *write == seq) {
-            self.facts.push(Fact::Durable { request, outcome: outcome.clone() });
+        if let Some(correction) = self.pending_correction.take_if(|correction| correction.seq == seq) {
+            self.facts.push(Fact::Durable { request: correction.request, outcome: outcome.clone() });
         }
 
         if let Err(why) = outcome {
@@ -189,7 +204,7 @@ impl History {
             }
         }
 
-        self.disk_error = None;
+        self.storing.disk_error = None;
         self.on_blocks_stored(cx, &blocks);
         self.fetch_next(cx);
         self.answer_writers(cx);
@@ -200,7 +215,7 @@ impl History {
     fn on_write_failed(&mut self, cx: &Cx<'_>, blocks: &[Arc<Block>], why: String) {
         self.refuse_writers(&why);
         self.on_flush_failed(cx.now.mono, &why);
-        self.disk_error = Some(why);
+        self.storing.disk_error = Some(why);
         if let Some(filling) = &mut self.filling {
             filling.on_write_failed();
         }
@@ -208,17 +223,15 @@ impl History {
         self.storing.in_flight.clear();
         self.storing.requested = self.storing.durable;
         self.storing.due = self.storing.due.min(cx.now.mono + self.params.try_again);
-        for copy in self.copies.values_mut() {
-            copy.mark_unwritten();
-        }
-        self.schedule_watermarks(self.storing.due);
+        self.copies.mark_unwritten();
+        self.watermarks.schedule_write(self.storing.due);
 
         if let Some(block) = blocks.last() {
-            self.pending_blocks.retain(|_, others| others.last().is_some_and(|other| other.chain() != block.chain()));
+            self.storing
+                .pending_blocks
+                .retain(|_, others| others.last().is_some_and(|other| other.chain() != block.chain()));
             if block.chain() == self.me {
-                self.sealing = None;
-                self.is_rollup_running = false;
-                self.seal_due = cx.now.mono + self.params.try_again;
+                self.sealing.on_write_failed(cx.now.mono + self.params.try_again);
             }
         }
     }
@@ -251,7 +264,7 @@ impl History {
         if *chain == self.me {
             self.storing.durable = self.storing.durable.max(head.covers);
             self.drop_covered(head.covers);
-            self.is_rollup_running &= block.header.kind == Kind::Raw;
+            self.sealing.on_block_stored(block);
             self.inventory.insert_up_to((chain.store, head.covers));
         } else {
             self.on_covered(cx, chain, head.covers);

@@ -9,11 +9,11 @@ use super::*;
 use crate::data::congestion::{Congestion, Direction};
 use crate::interface::cx::with_test_cx;
 use crate::interface::effect::Effect;
-use crate::interface::keeping::Keep;
-use crate::interface::message::history::HistoryBlock;
+use crate::interface::keeping::{Block, Keep};
+use crate::interface::message::history::HistoryTail;
 use sensorctl_series::{Header, Kind};
 use sensorctl_values::id::{Hash, LinkId, StoreId};
-use sensorctl_values::time::Now;
+use sensorctl_values::time::{Now, Wall};
 
 /// The history of `gw-1`, its clock, and the effects that it has asked for.
 struct Gateway {

@@ -15,10 +15,84 @@ use sensorctl_values::time::Mono;
 /// Watermarks that only advance are written this often.
 const WRITE_INTERVAL: Duration = Duration::from_secs(3600);
 
+#[derive(Debug)]
+pub(super) struct WatermarkTracker {
+    by_node: Watermarks,
+    /// When the watermarks are next written to disk.
+    pub due: Mono,
+}
+
+impl WatermarkTracker {
+    pub(super) fn new() -> Self {
+        Self { by_node: Watermarks::new(), due: Mono::NEVER }
+    }
+
+    /// A gateway has sent its tail up to `position`, and nothing of it is missing here. `is_last` if it is stopping.
+    pub(super) fn advance(&mut self, cx: &Cx<'_>, chain: &ChainId, position: TailPosition, is_last: bool) {
+        let before = self.by_node.get(&chain.node).copied();
+        if let Some(known) = before.filter(|known| known.store == chain.store) {
+            // A request for a confirmation repeats segments, also the last one.
+            let repeats_stop = known.position == position && known.watermark.stopped_start.is_some();
+            if known.position > position || repeats_stop {
+                return;
+            }
+        }
+
+        let stopped_start = is_last.then(|| position.incarnation.wall());
+        let watermark = Watermark { time: cx.now.wall, stopped_start };
+        let stored = StoredWatermark { watermark, store: chain.store, position, is_adopted: false };
+        self.by_node.insert(chain.node.clone(), stored);
+
+        // Without a first watermark on disk, a power cut would leave all of that gateway's past in doubt.
+        let has_changed = before.is_none_or(|known| known.watermark.stopped_start != stopped_start);
+        self.schedule_write(cx.now.mono + if has_changed { Duration::ZERO } else { WRITE_INTERVAL });
+    }
+
+    fn end_clean_stops(&mut self, now: Mono, start_of: impl Fn(&NodeId) -> Option<Hlc>) {
+        for (node, stored) in &mut self.by_node {
+            let stopped_start = &mut stored.watermark.stopped_start;
+            if stopped_start.take_if(|stopped| start_of(node).is_some_and(|start| start.wall() > *stopped)).is_some() {
+                self.due = now;
+            }
+        }
+    }
+
+    /// The copy of this chain leaves the file of copies, and its readings stay in a chain that is stored here.
+    pub(super) fn on_copy_adopted(&mut self, now: Mono, chain: &ChainId) {
+        if let Some(stored) = self.by_node.get_mut(&chain.node).filter(|stored| stored.store == chain.store) {
+            stored.is_adopted = true;
+            self.schedule_write(now);
+        }
+    }
+
+    /// Segments of this gateway are dropped here although the block that has them is not stored here.
+    pub(super) fn forget(&mut self, now: Mono, node: &NodeId) {
+        if self.by_node.remove(node).is_some() {
+            self.due = now;
+        }
+    }
+
+    /// Writes the watermarks by this time at the latest.
+    pub(super) fn schedule_write(&mut self, due: Mono) {
+        if !self.by_node.is_empty() {
+            self.due = self.due.min(due);
+        }
+    }
+
+    /// The watermarks, if their write is due.
+    pub(super) fn take_due_write(&mut self, now: Mono) -> Option<Keep> {
+        if self.due > now {
+            return None;
+        }
+        self.due = Mono::NEVER;
+        Some(Keep::Watermarks(self.by_node.clone()))
+    }
+}
+
 impl History {
     /// The watermark of each gateway of which this one has a copy.
     pub fn watermarks(&self) -> BTreeMap<NodeId, Watermark> {
-        self.watermarks.iter().map(|(node, stored)| (node.clone(), stored.watermark)).collect()
+        self.watermarks.by_node.iter().map(|(node, stored)| (node.clone(), stored.watermark)).collect()
     }
 
     /// Takes those of the stored watermarks whose copies are intact. Adopted copies are in the own tail.
@@ -34,68 +108,11 @@ impl History {
             let last = segments.last().map_or(covered, |segment| segment.position);
             last >= watermark.position && missing_segments(covered, &segments).next().is_none()
         });
-        self.watermarks = stored;
-    }
-
-    /// A gateway has sent its tail up to `position`, and nothing of it is missing here. `is_last` if it is stopping.
-    pub(super) fn advance_watermark(&mut self, cx: &Cx<'_>, chain: &ChainId, position: TailPosition, is_last: bool) {
-        let before = self.watermarks.get(&chain.node).copied();
-        if let Some(known) = before.filter(|known| known.store == chain.store) {
-            // A request for a confirmation repeats segments, also the last one.
-            let repeats_stop = known.position == position && known.watermark.stopped_start.is_some();
-            if known.position > position || repeats_stop {
-                return;
-            }
-        }
-
-        let stopped_start = is_last.then(|| position.incarnation.wall());
-        let watermark = Watermark { time: cx.now.wall, stopped_start };
-        let stored = StoredWatermark { watermark, store: chain.store, position, is_adopted: false };
-        self.watermarks.insert(chain.node.clone(), stored);
-
-        // Without a first watermark on disk, a power cut would leave all of that gateway's past in doubt.
-        let has_changed = before.is_none_or(|known| known.watermark.stopped_start != stopped_start);
-        self.schedule_watermarks(cx.now.mono + if has_changed { Duration::ZERO } else { WRITE_INTERVAL });
+        self.watermarks.by_node = stored;
     }
 
     /// Ends the clean stop of each gateway that is known to have started again. `start_of` gives its latest start.
     pub(crate) fn on_starts(&mut self, now: Mono, start_of: impl Fn(&NodeId) -> Option<Hlc>) {
-        for (node, stored) in &mut self.watermarks {
-            let stopped_start = &mut stored.watermark.stopped_start;
-            if stopped_start.take_if(|stopped| start_of(node).is_some_and(|start| start.wall() > *stopped)).is_some() {
-                self.watermarks_due = now;
-            }
-        }
-    }
-
-    /// The copy of this chain leaves the file of copies, and its readings stay in a chain that is stored here.
-    pub(super) fn on_copy_adopted(&mut self, now: Mono, chain: &ChainId) {
-        if let Some(stored) = self.watermarks.get_mut(&chain.node).filter(|stored| stored.store == chain.store) {
-            stored.is_adopted = true;
-            self.schedule_watermarks(now);
-        }
-    }
-
-    /// Segments of this gateway are dropped here although the block that has them is not stored here.
-    pub(super) fn forget_watermark(&mut self, now: Mono, node: &NodeId) {
-        if self.watermarks.remove(node).is_some() {
-            self.watermarks_due = now;
-        }
-    }
-
-    /// Writes the watermarks by this time at the latest.
-    pub(super) fn schedule_watermarks(&mut self, due: Mono) {
-        if !self.watermarks.is_empty() {
-            self.watermarks_due = self.watermarks_due.min(due);
-        }
-    }
-
-    /// The watermarks, if their write is due.
-    pub(super) fn take_due_watermarks(&mut self, now: Mono) -> Option<Keep> {
-        if self.watermarks_due > now {
-            return None;
-        }
-        self.watermarks_due = Mono::NEVER;
-        Some(Keep::Watermarks(self.watermarks.clone()))
+        self.watermarks.end_clean_stops(now, start_of);
     }
 }

@@ -37,9 +37,9 @@ pub(super) struct Writers {
     waiting: BTreeMap<RequestId, Writer>,
     pub due: Mono,
     /// The gateways of the region that confirm segments.
-    pub confirming: BTreeSet<NodeId>,
+    confirming: BTreeSet<NodeId>,
     /// Gateways that may soon be replicas: they have just died, or have not been seen yet.
-    pub absent: usize,
+    absent: usize,
 }
 
 #[derive(Debug)]
@@ -76,9 +76,10 @@ impl Default for Writers {
 }
 
 impl History {
-    /// The position of the newest segment. New readings go into later ones.
-    pub fn last_position(&self) -> TailPosition {
-        self.last
+    /// Sets which gateways confirm segments, and how many more may soon. Call [`on_members`](Self::on_members) next.
+    pub fn set_confirming_gateways(&mut self, confirming: BTreeSet<NodeId>, absent: usize) {
+        self.writers.confirming = confirming;
+        self.writers.absent = absent;
     }
 
     /// Reports by [`Fact::Durable`] when all that was taken after the segment `after` is safe.
@@ -97,12 +98,18 @@ impl History {
             self.close_segment(cx);
         }
 
-        let first = self.tail.partition_point(|segment| segment.position <= after);
-        let segments = if durability.copies > 0 { self.tail.range(first..).cloned().collect() } else { Vec::new() };
+        let segments = if durability.copies > 0 { self.tail.segments_after(after) } else { Vec::new() };
         let began = cx.now.mono;
         let confirmed = BTreeMap::new();
-        let writer =
-            Writer { durability, segments, last: self.last, confirmed, asked: BTreeMap::new(), began, ask_due: began };
+        let writer = Writer {
+            durability,
+            segments,
+            last: self.tail.last,
+            confirmed,
+            asked: BTreeMap::new(),
+            began,
+            ask_due: began,
+        };
         self.writers.waiting.insert(request, writer);
 
         self.request_confirmations(cx, request);
@@ -143,8 +150,13 @@ impl History {
 
             let segments = writer.segments.clone();
             let confirm = Some(writer.durability.medium);
-            let tail =
-                HistoryTail { chain: self.me.clone(), before: self.last_recovered, segments, confirm, last: false };
+            let tail = HistoryTail {
+                chain: self.me.clone(),
+                before: self.tail.last_recovered,
+                segments,
+                confirm,
+                last: false,
+            };
             self.facts.push(Fact::Send { to: to.clone(), message: HistoryMessage::HistoryTail(tail) });
         }
     }

@@ -69,7 +69,7 @@ impl Node {
         if let Some(history) = &mut self.history {
             history.on_guest_gone(cx, &ChainId { node: peer.node.clone(), store: peer.store });
             // On its next link, the host must be told again that it has a guest.
-            if history.host() == Some(&peer.node) {
+            if history.hosting().host() == Some(&peer.node) {
                 history.set_host(cx, None);
             }
         }
@@ -146,8 +146,8 @@ impl Node {
         // Its `@history` may have come first. A region keeps no copies of another one's history.
         if info.region != self.params.region
             && let Some(history) = &mut self.history
-            && !history.is_guest(node)
-            && history.host() != Some(node)
+            && !history.hosting().is_guest(node)
+            && history.hosting().host() != Some(node)
         {
             history.forget_holder(node);
         }

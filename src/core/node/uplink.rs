@@ -92,7 +92,7 @@ impl Node {
         }
 
         let keeps_history = |hub: &NodeId| self.replication.info_of(hub).is_none_or(|info| info.confirms);
-        if let Some(host) = self.history.as_ref().and_then(History::host) {
+        if let Some(host) = self.history.as_ref().and_then(|history| history.hosting().host()) {
             return keeps_history(host);
         }
 
@@ -122,7 +122,7 @@ impl Node {
         }
 
         // The present host comes first, so that it stays.
-        let mut candidates = self.history.as_ref()?.host().cloned().into_iter().chain(topology.hubs());
+        let mut candidates = self.history.as_ref()?.hosting().host().cloned().into_iter().chain(topology.hubs());
         candidates.find(|hub| {
             self.sessions.link_of(hub).is_some()
                 && self.replica().system::<Chains>(hub).is_some()
@@ -216,7 +216,7 @@ pub(super) fn send_chains_to_host(
     gossip: &mut Gossip,
     history: &History,
 ) {
-    if let Some(link) = history.host().and_then(|host| sessions.link_of(host)) {
+    if let Some(link) = history.hosting().host().and_then(|host| sessions.link_of(host)) {
         send_chains(cx, gossip, link, history.chains_of(me));
     }
 }
@@ -231,7 +231,7 @@ fn on_chains_of_site(
     chains: Chains,
     is_site: bool,
 ) {
-    if history.host() == Some(&peer.node) {
+    if history.hosting().host() == Some(&peer.node) {
         history.on_chains(cx, &peer.node, &chains);
     } else if !gossip.is_metered() && !is_site && history.on_guest(cx, peer.chain(), chains) {
         send_chains(cx, gossip, link, history.chains_of(&peer.node));

@@ -15,7 +15,8 @@ fn tick(gateway: &mut Gateway, alive: &[&str], dead: &[&str]) {
     let incarnation = Incarnation { store: StoreId(1), start: Hlc::from_bits(1) };
     let members = alive.iter().chain(dead).map(|node| (name(node), Some(incarnation))).collect();
     let of_other_regions = [name("gw-1-depot")].into();
-    let sources = Sources { members, of_other_regions, has_hub: gateway.history.host().is_some(), is_known: true };
+    let sources =
+        Sources { members, of_other_regions, has_hub: gateway.history.hosting().host().is_some(), is_known: true };
     gateway.act(|history, cx| history.advance_filling(cx, sources));
 }
 

@@ -339,7 +339,7 @@ fn a_filtered_site_sends_at_once_gets_no_readings_and_is_missed_soon() {
         assert!(!gets_readings_of_the_hub(&mut world, node));
     }
     assert_eq!(
-        world.nodes["b1"].history.as_ref().unwrap().host(),
+        world.nodes["b1"].history.as_ref().unwrap().hosting().host(),
         None,
         "it has no copy at the hub unless that is set"
     );
@@ -379,7 +379,7 @@ fn a_gateway_that_has_not_met_the_others_of_its_site_sends_no_history_to_the_hub
     let mut world = filtered(world, &[("a", 1)], |_| true);
     let (token, grant) = world.roster.setting_note(crate::data::roster::Setting::CopyAtHub(&region("a")), true);
     world.insist("gw-1", &Command::Grant { token, grant });
-    let has_host = |w: &World| w.nodes["a1"].history().unwrap().host().is_some();
+    let has_host = |w: &World| w.nodes["a1"].history().unwrap().hosting().host().is_some();
 
     world.pass(SECONDS(5));
     assert!(!has_host(&world));

@@ -137,7 +137,8 @@ impl Chains {
 
             let is_ours = if sites::is_of_other_region(node, history, owner) {
                 self.incarnations.note(&progress);
-                history.is_host_of(owner) || sites::stands_in(history, table, me, owner, state.claimed.is_some())
+                history.hosting().is_host_of(owner)
+                    || sites::stands_in(history, table, me, owner, state.claimed.is_some())
             } else {
                 let mut candidates = [owner].into_iter().chain(history.replicas_of(owner));
                 let is_first =

@@ -51,7 +51,8 @@ impl Incarnations {
 }
 
 pub(super) fn is_of_other_region(node: &Node, history: &History, owner: &NodeId) -> bool {
-    history.is_guest(owner) || node.replica().member(owner).is_some_and(|info| info.region != node.params().region)
+    history.hosting().is_guest(owner)
+        || node.replica().member(owner).is_some_and(|info| info.region != node.params().region)
 }
 
 /// Whether this gateway, which is not the host, is to send a site's chain. `has_claim` if it did so far.
@@ -61,7 +62,7 @@ pub(super) fn stands_in(history: &History, table: &Table, me: &NodeId, owner: &N
     }
 
     // The last host has the tail, and knows which of its readings were sent.
-    let is_last_host = has_claim && history.is_guest(owner);
+    let is_last_host = has_claim && history.hosting().is_guest(owner);
     is_last_host || history.replicas_of(owner).find(|replica| table.reaching.contains(*replica)) == Some(me)
 }
 
@@ -74,7 +75,7 @@ pub fn delayed_sites(node: &Node, table: &Table, wanted: &Pattern) -> Vec<Delaye
     for (gateway, info) in node.replica().members() {
         let has_claim = table.entries.get(me).is_some_and(|own| own.claims.contains(gateway));
         let is_ours = info.region != node.params().region
-            && !history.is_host_of(gateway)
+            && !history.hosting().is_host_of(gateway)
             && stands_in(history, table, me, gateway, has_claim);
         if !is_ours || !has_host_in_our_region(node, gateway, info) {
             continue;
