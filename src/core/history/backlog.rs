@@ -37,7 +37,7 @@ impl DroppedReadings {
 }
 
 impl History {
-    /// True if writers that can wait should do so.
+    /// True if the tail is so long that bulk writers should wait.
     pub fn is_congested(&self) -> bool {
         self.tail.bytes() >= SEAL_BYTES_MAX || self.tail.sample_count() >= 4 * SEAL_SAMPLES
     }
@@ -56,7 +56,7 @@ impl History {
         has_room
     }
 
-    /// The number of readings of local sensors that were dropped lately.
+    /// The number of readings of local sensors that were dropped. It returns to 0 after a day without drops.
     pub(crate) fn dropped_readings(&self, now: Mono) -> u64 {
         self.dropped.recent_count(now)
     }

@@ -18,7 +18,7 @@ pub(super) const OPEN_TIME_MAX: Duration = Duration::from_secs(2);
 pub(super) struct Batch {
     blocks: Vec<Arc<Block>>,
     bytes: u64,
-    /// When its first block came.
+    /// When the first block was added.
     opened: Option<Mono>,
 }
 

@@ -43,14 +43,14 @@ impl CatchUp {
 }
 
 impl History {
-    /// True if we are a replica of this gateway, and it has died a short time ago.
+    /// True if this gateway is a replica of `node`, and `node` has recently died.
     fn replicates_dead(&self, node: &NodeId) -> bool {
         !self.live_ring.has(node)
             && self.recent_ring.has(node)
             && self.recent_ring.replicas_of(node).any(|replica| *replica == self.me.node)
     }
 
-    /// The position of the newest segment that we have of a chain, in a block or in our copy of its tail.
+    /// The position of the newest segment of `chain` that is held here, in a block or in the copy of its tail.
     fn newest_stored_position(&self, chain: &ChainId) -> TailPosition {
         let covered = self.covered_by_blocks(chain);
         self.segments_after(chain, covered).last().map_or(covered, |segment| segment.position)
@@ -82,8 +82,8 @@ impl History {
         }
     }
 
-    /// Another replica asks for our copy after this segment. It gets one message per request, and the rest when it asks
-    /// again.
+    /// Answers another replica's request for the copied segments that follow `after`. The answer is one message; the
+    /// replica gets the rest when it asks again.
     pub(super) fn on_copy_request(&mut self, from: &NodeId, chain: ChainId, after: TailPosition) {
         let mut segments = self.segments_after(&chain, after);
 
@@ -100,12 +100,12 @@ impl History {
         }
     }
 
-    /// Another replica sends segments of its copy.
+    /// Stores the segments with which another replica has answered.
     pub(super) fn on_copy(&mut self, cx: &Cx<'_>, from: &NodeId, chain: &ChainId, mut segments: Vec<Arc<Segment>>) {
         let newest = self.newest_stored_position(chain);
         segments.retain(|segment| segment.position > newest);
 
-        // The gateway may have come back since we asked. Then it sends its segments itself.
+        // The dead gateway may have come back since the request. Then it sends its segments itself.
         if !segments.is_empty() && self.live_ring.has(from) && self.replicates_dead(&chain.node) {
             let covered = self.covered_by_blocks(chain);
             self.copies.add_relayed(chain, covered, segments);

@@ -22,7 +22,7 @@ use sensorctl_values::vec_map::VecMap;
 
 /// After this time missing segments are asked for again.
 const REQUEST_RETRY: Duration = Duration::from_secs(5);
-/// Bytes of one gateway's tail that are held at most. It is sealed long before.
+/// Maximum bytes of one copy. The gateway normally seals its tail long before it reaches this size.
 const COPY_BYTES_MAX: usize = DROP_BYTES + (4 << 20);
 
 /// The copies of all other gateways' tails that are held here.
@@ -41,23 +41,23 @@ pub(super) struct Copies {
 struct TailCopy {
     segments: BTreeMap<TailPosition, Arc<Segment>>,
     bytes: usize,
-    /// Everything up to here is in a block.
+    /// The last segment that a block is known to cover. That block need not be stored here.
     covered: TailPosition,
     /// For all incarnations before this one, the gateway has reported what it recovered.
     reported_before: Hlc,
-    /// The earliest time for the next request to its gateway.
+    /// The earliest time for the next request to the tail's gateway.
     request_due: Mono,
     /// When missing segments were last asked for.
     requested: Option<Mono>,
-    /// No segment of its incarnation is missing up to this one.
+    /// The segment up to which its incarnation has no gap here.
     contiguous: TailPosition,
-    /// True if nothing was missing when the newest segment came.
+    /// True if no segment was missing when the newest one arrived.
     is_complete: bool,
-    /// True if it was found on disk, and its gateway has sent nothing since.
+    /// True if the copy was recovered from disk, and its gateway has sent nothing since.
     is_from_disk: bool,
     /// The segments that are not on disk yet.
     unwritten: BTreeSet<TailPosition>,
-    /// The newest block known to cover no further segments of this copy.
+    /// The newest block whose header was requested in order to learn which segments it covers.
     compared_block: u64,
 }
 
@@ -134,7 +134,8 @@ impl TailCopy {
         copy
     }
 
-    /// The link to its gateway is congested. A second request would bring the whole tail a second time.
+    /// Postpones the next request while the link to the gateway is congested. A second request would bring the whole
+    /// tail a second time.
     fn on_congested(&mut self, now: Mono) {
         if let Some(requested) = self.requested
             && now < self.request_due
@@ -186,9 +187,10 @@ impl TailCopy {
         }
     }
 
-    /// The last segment before the first gap in this incarnation. `before` is the last one of earlier incarnations.
+    /// Finds the first gap up to the newest segment of `incarnation`, and returns the position after which to ask for
+    /// segments. `before` is the last segment that the gateway has recovered from earlier incarnations.
     fn find_gap(&mut self, incarnation: Hlc, before: TailPosition) -> Option<TailPosition> {
-        // Earlier incarnations are checked once: `contiguous` reaches this one only if they are whole.
+        // Earlier incarnations are checked until they are complete: only then does `contiguous` move to this one.
         let is_unchecked = before.incarnation < incarnation && self.contiguous.incarnation != incarnation;
         if is_unchecked && !self.has_all_up_to(before) {
             return Some(self.covered);
@@ -227,7 +229,8 @@ impl TailCopy {
     }
 
     /// The segments from before `incarnation` that their gateway may have lost, given that it has recovered the segment
-    /// `last_recovered`. Each is returned once per start, and stays stored until a block covers its position.
+    /// `last_recovered`. This function yields each segment once per start of the gateway. The segment stays in the copy
+    /// until a block covers its position.
     fn take_possibly_lost(&mut self, incarnation: Hlc, last_recovered: TailPosition) -> Vec<Arc<Segment>> {
         let reported_before = self.reported_before;
         if reported_before >= incarnation {
@@ -235,7 +238,7 @@ impl TailCopy {
         }
         self.reported_before = incarnation;
 
-        // Each incarnation was recovered up to the segment that the first one of the next names.
+        // The first segment of each incarnation names the last segment that was recovered from the previous one.
         let ends = std::iter::successors(Some(last_recovered), |end| {
             let first = self.segments.get(&TailPosition { incarnation: end.incarnation, number: 1 })?;
             first.previous().filter(|previous| previous.incarnation < end.incarnation)
@@ -263,14 +266,14 @@ impl History {
         [&self.me].into_iter().chain(self.heads.keys()).chain(self.copies.tails.keys()).collect()
     }
 
-    /// The segments after this one of a chain's tail.
+    /// The segments of the tail of `chain` that follow `after`, from the own tail or from a copy.
     pub fn segments_after(&self, chain: &ChainId, after: TailPosition) -> Vec<Arc<Segment>> {
         let copy = self.copies.tails.get(chain).into_iter().flat_map(TailCopy::segments);
         let own = (*chain == self.me).then_some(self.tail.segments()).into_iter().flatten();
         own.chain(copy).filter(|segment| segment.position > after).cloned().collect()
     }
 
-    /// All unsealed data, by chain. The newest own samples are a segment that is numbered 0.
+    /// All unsealed data, by chain. The open segment is included under the segment number 0.
     pub fn tails(&self) -> Vec<HistoryReturn> {
         let mut chains = self.held_chains();
         chains.extend(self.returns.segments().map(|(chain, _)| chain));
@@ -297,8 +300,8 @@ impl History {
         let mut segments = self.segments_after(chain, after);
         let Some(copy) = self.copies.tails.get(chain) else { return segments };
 
-        // A copy also counts as complete if its first segments are in blocks that are not stored here, as at a stand-in
-        // replica. Those segments would be skipped.
+        // A copy also counts as complete if its first segments are in blocks that are not stored here, as at a
+        // stand-in. The result must not jump over those segments.
         let has_all = copy.is_complete && copy.covered <= after;
         let contiguous = segments.iter().take_while(|segment| {
             let begins_incarnation = segment.position.number == 1 && has_all;
@@ -311,14 +314,14 @@ impl History {
         segments
     }
 
-    /// The segment up to which nothing of another gateway's tail is missing here.
+    /// The position up to which no segment of another gateway's tail is missing here.
     pub(super) fn complete_up_to(&self, chain: &ChainId) -> TailPosition {
         let contiguous = self.copies.tails.get(chain).map(|copy| copy.contiguous).unwrap_or_default();
         contiguous.max(self.covered_by_blocks(chain))
     }
 
-    /// The chains of this region of which unsealed readings are held here: for each copy its newest incarnation, and for
-    /// the segments that are neither taken back nor adopted yet their oldest.
+    /// The chains of this region of which unsealed readings are held here. A copy is listed with its newest
+    /// incarnation. Segments that are neither taken back nor adopted yet are listed with their oldest incarnation.
     pub(super) fn unsealed_copies(&self) -> Vec<(ChainId, Hlc)> {
         let copies = self.copies.tails.iter().filter_map(|(chain, copy)| {
             let covered = self.covered_by_blocks(chain);
@@ -331,7 +334,7 @@ impl History {
         of_region.map(|(chain, incarnation)| (chain.clone(), incarnation)).collect()
     }
 
-    /// There is a new link to that gateway.
+    /// Handles a new link to `node`. Messages may have been lost with the previous link.
     pub(crate) fn on_peer_up(&mut self, node: &NodeId) {
         if let Some(filling) = &mut self.filling {
             filling.on_peer_up(node);
@@ -341,7 +344,8 @@ impl History {
         }
     }
 
-    /// Stores segments that a gateway sends of its own tail, asks for missing ones, and confirms them if it wants that.
+    /// Stores segments that a gateway sends of its own tail, asks for missing ones, and confirms them if the message
+    /// asks for a confirmation.
     pub(super) fn on_tail(&mut self, cx: &mut Cx<'_>, from: &NodeId, tail: HistoryTail) {
         let HistoryTail { chain, before, segments, confirm, last: is_last } = tail;
         if chain.node != *from || chain == self.me {
@@ -404,7 +408,8 @@ impl History {
         }
     }
 
-    /// Blocks of another gateway's chain cover its tail up to this segment.
+    /// Drops the copied segments of `chain` up to `covers`, which blocks cover. Segments that their gateway may have
+    /// lost are returned to it.
     pub(super) fn on_covered(&mut self, cx: &mut Cx<'_>, chain: &ChainId, covers: TailPosition) {
         let Some(copy) = self.copies.tails.get_mut(chain) else { return };
         let (positions, possibly_lost) = copy.drop_covered(covers);
@@ -419,9 +424,9 @@ impl History {
         self.schedule_release(cx, chain, positions);
     }
 
-    /// Asks gateways for which we were a substitute replica what they have recovered: after a crash they notify only
-    /// their current replicas, and we may have the only copy of what they lost. Also asks what their blocks cover,
-    /// since we do not fetch those.
+    /// Queries the gateways for which this one was a stand-in. It asks what they have recovered: after a crash they
+    /// notify only their current replicas, and the only copy of what they lost may be here. It also asks what their
+    /// blocks cover, since a stand-in does not fetch those.
     pub(super) fn query_former_origins(&mut self, now: Mono) {
         for (chain, copy) in &mut self.copies.tails {
             let is_replica = self.live_ring.replicas_of(&chain.node).any(|replica| *replica == self.me.node);
@@ -447,8 +452,9 @@ impl History {
         }
     }
 
-    /// Adopts the copies of lost stores and long-gone gateways: this node must store what their blocks lack. Right
-    /// after a start it is not yet known which are gone, unless they were removed or say that they keep no history.
+    /// Hands the copies of lost stores and long-gone gateways to [`returns`](super::returns), since no block of theirs
+    /// will cover these segments. Right after a start it is not yet known which gateways are gone, unless they were
+    /// removed or announce that they keep no history.
     pub(super) fn adopt_lost_copies(
         &mut self,
         cx: &mut Cx<'_>,

@@ -4,8 +4,8 @@
 //! Missing blocks are written in [batches](super::batch), and repairs singly. Nothing is fetched during such a write, so
 //! other writes wait for one of them at most.
 //!
-//! The transfer goes on behind a block that is damaged on all holders. The store then counts that block as damaged here
-//! too, so that answers name it, and it is repaired if a holder with a copy returns.
+//! The transfer continues past a block that is damaged on all holders. The store then counts that block as damaged here
+//! too, so that query results report it, and it is repaired if a holder with an intact copy returns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -27,14 +27,14 @@ use sensorctl_values::time::Mono;
 
 /// Bytes of a payload in one message, before base64.
 const CHUNK_BYTES: usize = 64 << 10;
-/// Longest payload. A tail is sealed at a sixteenth of it.
+/// The longest payload that is accepted. A tail is sealed long before it has this size.
 const PAYLOAD_BYTES_MAX: u64 = 16 << 20;
 /// After this time without an answer another holder is asked.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of requests waiting for our disk.
+/// Maximum number of other gateways' requests that wait for a read from disk.
 const REQUESTS_MAX: usize = 64;
 
-/// What is fetched, and what others fetch from us.
+/// The state of block transfers, both to and from this gateway.
 #[derive(Debug)]
 pub(super) struct Fetching {
     /// The length of each chain at each gateway that stores it.
@@ -42,24 +42,26 @@ pub(super) struct Fetching {
     in_flight: Option<BlockDownload>,
     batch: Batch,
     write_state: WriteState,
+    /// When the awaited chunk times out, or the pause after a failed write ends.
     due: Mono,
-    /// When the present chunk was asked for.
+    /// When the chunk that is awaited was requested.
     chunk_requested_at: Mono,
     /// Holders that have left a request unanswered since this gateway last had nothing to fetch.
     pub(super) silent_holders: BTreeSet<NodeId>,
-    /// Blocks whose payload our disk has lost.
+    /// Blocks whose payload is damaged here, each with its id.
     damaged: BTreeMap<(ChainId, u64), Hash>,
-    /// Blocks whose payload may exist only on a gateway that has just died.
+    /// Blocks that are not requested again until a gateway dies or returns, since no reachable holder has their
+    /// payload.
     postponed: BTreeSet<(ChainId, u64)>,
-    /// The blocks after the head of a chain of which no running holder has a header.
+    /// For each chain, the blocks after its head that were skipped because no running holder has their headers.
     skipped: BTreeMap<ChainId, RangeInclusive<u64>>,
     /// The blocks of the batch whose payload is damaged on all running holders.
     damaged_in_batch: Vec<u64>,
     /// The chains in which a block was left out since the start, or fetched without its damaged payload.
     incomplete: BTreeSet<ChainId>,
-    /// Requests waiting for our disk: requester, block and byte offset.
+    /// Requests that wait for a read from disk: requester, chain, block number and byte offset.
     pending_reads: Vec<(NodeId, ChainId, u64, u64)>,
-    /// The block that was last read for others.
+    /// The block that was last read for another gateway, cached for its next chunks.
     last_read_block: Option<(ChainId, u64, Arc<Block>)>,
 }
 
@@ -106,13 +108,13 @@ struct MissingPayload {
     is_pruned: bool,
 }
 
-/// The write of fetched blocks.
+/// The state of the write of fetched blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WriteState {
     Idle,
     /// The driver has not answered the write with this number.
     Pending(u64),
-    /// The blocks are fetched again after a pause.
+    /// The write has failed, and its blocks are fetched again after a pause.
     Failed,
 }
 
@@ -121,7 +123,7 @@ impl Fetching {
         self.due
     }
 
-    /// The link to `peer` is congested: its chunk is late, but on its way.
+    /// Extends the timeout of a chunk that is awaited from `peer`, whose link is congested.
     pub(super) fn on_congested(&mut self, now: Mono, peer: &NodeId) {
         if self.in_flight.as_ref().is_some_and(|in_flight| in_flight.from == *peer) {
             self.due = postponed(self.due, self.chunk_requested_at, now);
@@ -139,7 +141,7 @@ impl Fetching {
         cx.rng.pick(&answering).map(|holder| (*holder).clone())
     }
 
-    /// A gateway holds these chains at least so far.
+    /// Records that `holder` has these chains at least up to the given blocks.
     pub(super) fn add_chains(&mut self, holder: &NodeId, chains: &[Chain]) {
         for chain in chains {
             let id = ChainId { node: chain.node.clone(), store: chain.store };
@@ -175,7 +177,7 @@ impl Fetching {
         chains.filter_map(|(chain, holders)| Some((chain, *holders.values().max()?)))
     }
 
-    /// The gateways that hold a chain of this one.
+    /// The gateways that hold a chain of `node`.
     pub(super) fn holders_of(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
         self.holders.iter().filter(move |(chain, _)| chain.node == *node).flat_map(|(_, holders)| holders.keys())
     }
@@ -185,12 +187,12 @@ impl Fetching {
         self.damaged.contains_key(&(chain.clone(), number))
     }
 
-    /// A block is durable here.
+    /// Records that a block is durable here, and so no longer damaged.
     pub(super) fn on_kept(&mut self, chain: &ChainId, number: u64) {
         self.damaged.remove(&(chain.clone(), number));
     }
 
-    /// The driver has answered a write.
+    /// Ends the write of fetched blocks, if that is the write `seq`.
     pub(super) fn on_written(&mut self, now: Mono, seq: u64, is_durable: bool) {
         if self.write_state != WriteState::Pending(seq) {
             return;
@@ -210,7 +212,7 @@ impl Fetching {
         numbers.into_iter().nth_back(holders.checked_sub(1)?)
     }
 
-    /// The gateways that hold a chain at least up to here.
+    /// The gateways that hold `chain` at least up to the block `number`.
     pub(super) fn holders_with_block(&self, chain: &ChainId, number: u64) -> Vec<NodeId> {
         let holders = self.holders.get(chain).into_iter().flatten();
         holders.filter(|(_, newest)| **newest >= number).map(|(node, _)| node.clone()).collect()
@@ -218,7 +220,7 @@ impl Fetching {
 }
 
 impl History {
-    /// A gateway announces its chains.
+    /// Records the chains that `holder` announces, in place of its previous announcement.
     pub(crate) fn on_chains(&mut self, cx: &mut Cx<'_>, holder: &NodeId, announced: &Chains) {
         if *holder == self.me.node {
             return;
@@ -233,11 +235,11 @@ impl History {
         self.fetching.add_chains(holder, &announced.chains);
 
         if let Some(filling) = &self.filling {
-            // Its answer to an inquiry may be newer than this announcement.
+            // The holder's answer to an inquiry may be newer than this announcement.
             self.fetching.add_chains(holder, filling.holdings_of(holder).map_or(&[], |holdings| &holdings.chains));
         }
 
-        // It may now have a block that was skipped.
+        // The holder may now have a block that was skipped.
         for (chain, number) in before {
             if self.fetching.length_at(&chain, holder) != number {
                 self.fetching.skipped.remove(&chain);
@@ -246,7 +248,7 @@ impl History {
         self.fetch_next(cx);
     }
 
-    /// Nothing is fetched from this gateway any more.
+    /// Forgets which chains `node` holds, so that nothing more is fetched from it.
     pub(crate) fn forget_holder(&mut self, node: &NodeId) {
         self.fetching.holders.retain(|_, holders| {
             holders.remove(node);
@@ -254,7 +256,8 @@ impl History {
         });
     }
 
-    /// Gateways have died or come back. No answer of a dead one is waited for.
+    /// After gateways have died or returned: retries postponed and skipped blocks, and abandons a request to a dead
+    /// holder.
     pub(super) fn on_holders_changed(&mut self) {
         self.fetching.postponed.clear();
         self.fetching.skipped.clear();
@@ -263,6 +266,7 @@ impl History {
         }
     }
 
+    /// True if `holder` is a live gateway of the region, a guest or the host.
     pub(super) fn is_reachable(&self, holder: &NodeId) -> bool {
         self.live_ring.has(holder) || self.hosting.is_guest(holder) || self.hosting.host() == Some(holder)
     }
@@ -306,7 +310,7 @@ impl History {
         self.heads.get(chain).map_or(Header::no_parent(), |head| head.id)
     }
 
-    /// Another holder is asked if one does not answer.
+    /// Resumes fetching after a request has timed out, or after the pause that follows a failed write.
     pub(super) fn tick_fetch(&mut self, cx: &mut Cx<'_>) {
         if self.fetching.due <= cx.now.mono {
             let unanswered = self.fetching.in_flight.take();
@@ -316,7 +320,7 @@ impl History {
         }
     }
 
-    /// The payload of a block is damaged: another holder has it.
+    /// Records that the payload of a block is damaged here, so that it is fetched from another holder.
     pub fn on_damaged(&mut self, cx: &mut Cx<'_>, chain: ChainId, number: u64, id: Hash) {
         self.fetching.damaged.insert((chain, number), id);
         self.fetch_next(cx);
@@ -358,7 +362,7 @@ impl History {
         holders: Vec<NodeId>,
         missing: MissingPayload,
     ) {
-        // A metered link is the last choice.
+        // A guest is the last choice, since its link may be metered.
         let is_near =
             |holder: &&NodeId| !self.hosting.is_guest(holder) && !self.fetching.silent_holders.contains(*holder);
         let near: Vec<NodeId> = holders.iter().filter(is_near).cloned().collect();
@@ -376,7 +380,7 @@ impl History {
         self.fetching.due = cx.now.mono + ANSWER_TIMEOUT;
     }
 
-    /// A chunk has come.
+    /// Handles a chunk of a block, or the header that a stand-in has asked for.
     pub(super) fn on_block(&mut self, cx: &mut Cx<'_>, from: &NodeId, chunk: HistoryBlock) {
         if chunk.is_header() {
             let block = if chunk.chain.node == *from { chunk.block } else { None };
@@ -398,7 +402,7 @@ impl History {
 
         let chain = in_flight.chain.clone();
         if !self.is_expected_block(&block, &chain, in_flight.number) {
-            // It holds another chain of the same name.
+            // The holder has a different chain under the same id.
             return self.skip_holder(cx, &chain, from);
         }
 
@@ -430,7 +434,7 @@ impl History {
         self.fetch_next(cx);
     }
 
-    /// True if this is the block with that number: the one that is damaged here, or the next of the chain.
+    /// True if `block` is the one that was requested: the block that is damaged here, or the next of the chain.
     fn is_expected_block(&self, block: &Block, chain: &ChainId, number: u64) -> bool {
         let header = &block.header;
         if let Some(id) = self.fetching.damaged.get(&(chain.clone(), number)) {
@@ -450,7 +454,8 @@ impl History {
         block.header.parent == self.head_id(&chain) || block.header.number > self.chain_length(&chain) + 1
     }
 
-    /// A holder lacks the payload of a block, or all of it. Asks another one, waits for one, or goes on without it.
+    /// Handles a holder's answer that it lacks the payload of a block, or the whole block. Asks another holder, waits
+    /// for one that is away, or continues without the payload.
     fn on_payload_missing(&mut self, cx: &mut Cx<'_>, BlockDownload { chain, number, missing, .. }: BlockDownload) {
         let others =
             self.fetching.holders_with_block(&chain, number).into_iter().filter(|node| !missing.holders.contains(node));
@@ -460,7 +465,7 @@ impl History {
         }
 
         // Later blocks do not depend on a repair, so the repair can wait indefinitely. A block that is damaged on all
-        // its holders stays damaged, so that answers name it.
+        // its holders stays damaged, so that query results report it.
         let is_repair = self.fetching.is_damaged(&chain, number);
         let is_lost = is_repair && !missing.is_pruned;
         let awaits_holder = dead.iter().any(|node| is_repair || self.recent_ring.has(node));
@@ -477,9 +482,9 @@ impl History {
         self.on_block_complete(cx, *block);
     }
 
-    /// Goes on behind a block of which no running holder has the header.
+    /// Continues past a block of which no running holder has the header.
     fn skip_block(&mut self, cx: &mut Cx<'_>, chain: ChainId, number: u64) {
-        // The blocks before it are written first, and then it is asked for once more.
+        // The batch is written first, and then this block is requested once more.
         if self.fetching.batch.last().is_some() {
             return self.write_batch(cx);
         }
@@ -509,14 +514,15 @@ impl History {
         self.write_fetched(cx, &blocks, damaged);
     }
 
-    /// There is no timeout: the driver answers each write, and a second one would only queue up behind a slow disk.
+    /// Writes fetched blocks. There is no timeout: the driver answers each write, and a second one would only queue up
+    /// behind a slow disk.
     fn write_fetched(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>], damaged: Option<Keep>) {
         let seq = self.storing.write_blocks(cx, blocks, damaged);
         self.fetching.write_state = WriteState::Pending(seq);
         self.fetching.due = Mono::NEVER;
     }
 
-    /// A peer requests a chunk.
+    /// Answers a request for a chunk from the cached block, or asks the driver to read the block.
     pub(super) fn on_block_request(
         &mut self,
         cx: &mut Cx<'_>,
@@ -544,7 +550,7 @@ impl History {
         }
     }
 
-    /// The driver has read a block for those that asked.
+    /// Answers the requests for a block that the driver has read. `block` is `None` if the driver does not have it.
     pub(crate) fn on_block_read(&mut self, chain: ChainId, number: u64, block: Option<Arc<Block>>) {
         let is_damaged = self.fetching.is_damaged(&chain, number);
         let requested = self
@@ -558,6 +564,7 @@ impl History {
     }
 }
 
+/// The message with the chunk of `block` that begins at `offset`.
 pub(super) fn chunk(
     chain: &ChainId,
     number: u64,

@@ -1,11 +1,13 @@
 //! A history that begins empty is *filling* until it has what the other gateways hold for it. Meanwhile their disks are
 //! still needed, so its gateway is unhealthy.
 //!
-//! It sends an *inquiry* to its neighbours on the ring and to its host. Once no neighbour has segments left to return or
-//! adopt, it asks for their tails, each followed by another inquiry. A link keeps the order, so that answer marks the end
-//! of the tail. Filling ends when these tails and all blocks are on disk.
+//! The filling gateway sends an *inquiry* to its neighbours on the ring and to its host, which answer with their
+//! holdings. The *handover* is complete once no neighbour has segments left to return or adopt. Then the gateway asks
+//! its *origins*, the neighbours whose replica it is, for their tails, and follows each request with another inquiry. A
+//! link delivers in order, so the answer to that inquiry marks the end of the tail. Filling ends when these tails and
+//! all blocks are on disk.
 //!
-//! Invariant: filling does not end for lack of knowledge about the other gateways.
+//! Invariant: filling does not end while it is unknown what another gateway holds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,13 +23,13 @@ use crate::interface::message::history::{HistoryBlock, HistoryFetch, Holdings, P
 use sensorctl_values::id::{ChainId, NodeId, StoreId};
 use sensorctl_values::time::Mono;
 
-/// For this long after a start, progress is checked more often than each second, and nobody is named as awaited.
+/// For this long after a start, progress is checked more often than each second, and the lag names no awaited gateway.
 const STARTUP_TIME: Duration = Duration::from_secs(3);
-/// When a neighbour that has segments to hand over is asked again.
+/// Time between inquiries to a neighbour that still has segments to hand over.
 const NEIGHBOUR_INTERVAL: Duration = Duration::from_millis(200);
-/// When a host that is still fetching is asked again. Its link may be metered.
+/// Time between inquiries to a host that is still fetching. Its link may be metered.
 const HOST_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum names in a report.
+/// Maximum number of awaited gateways that the lag names.
 const AWAITED_NAMES_MAX: usize = 8;
 
 /// One run of a gateway.
@@ -54,18 +56,18 @@ pub(crate) struct Sources {
 pub(super) struct Filling {
     sources: Sources,
     inquiries: BTreeMap<NodeId, Inquiry>,
-    /// The write after which all that has arrived is on disk.
+    /// The number of the write after which everything that has arrived is on disk.
     final_write: Option<u64>,
 }
 
-/// What one gateway was asked, and has answered.
+/// The open request to one gateway, and its last answer.
 #[derive(Debug, Default)]
 struct Inquiry {
-    /// `None` for the host.
+    /// The incarnation that is asked; `None` for the host.
     incarnation: Option<Incarnation>,
     request: Option<Request>,
     answer: Option<(Holdings, Mono)>,
-    /// True once its tail has arrived.
+    /// True once the gateway's tail has arrived.
     has_tail: bool,
 }
 
@@ -73,18 +75,19 @@ struct Inquiry {
 struct Request {
     id: u64,
     sent: Mono,
+    /// True if the inquiry follows a request for the tail, so that its answer marks the end of the tail.
     follows_tail: bool,
 }
 
 impl Filling {
-    /// There is a new link to that gateway. What was on its way on the former one may be lost.
+    /// Repeats the open inquiry to `node` on its new link, since the inquiry or its answer may have been lost.
     pub(super) fn on_peer_up(&mut self, node: &NodeId) {
         if let Some(inquiry) = self.inquiries.get_mut(node) {
             inquiry.request = None;
         }
     }
 
-    /// That gateway is no longer the host, so its answer does not count.
+    /// Discards the answer of a gateway that is no longer the host.
     pub(super) fn on_host_left(&mut self, host: &NodeId) {
         self.inquiries.remove(host);
     }
@@ -93,7 +96,7 @@ impl Filling {
         self.final_write = None;
     }
 
-    /// What a gateway has answered last.
+    /// The last answer of `node`.
     pub(super) fn holdings_of(&self, node: &NodeId) -> Option<&Holdings> {
         self.inquiries.get(node)?.answer.as_ref().map(|(holdings, _)| holdings)
     }
@@ -112,7 +115,7 @@ impl History {
         tails.map(|(chain, _)| &chain.node)
     }
 
-    /// Asks for what is unknown, and ends the filling if nothing is missing. Call it after
+    /// Sends the inquiries that are due, and ends the filling if nothing is missing. Call it after
     /// [`on_members`](Self::on_members).
     pub(crate) fn advance_filling(&mut self, cx: &mut Cx<'_>, sources: Sources) {
         let Some(mut filling) = self.filling.take() else { return };
@@ -136,7 +139,7 @@ impl History {
         self.update_lag(cx.now.mono);
     }
 
-    /// A write is durable, which may be the last one that the filling needs.
+    /// Asks for a check of the filling at once if its final write has become durable.
     pub(super) fn on_filling_written(&mut self, now: Mono) {
         if self.filling.as_ref().and_then(|filling| filling.final_write).is_some_and(|seq| self.storing.is_written(seq))
         {
@@ -144,7 +147,7 @@ impl History {
         }
     }
 
-    /// How far the filling is, and for whom it waits.
+    /// The progress of the filling, and the gateways for which it waits.
     pub(super) fn filling_lag(&self, now: Mono) -> Option<HistoryLag> {
         let filling = self.filling.as_ref()?;
         let count = self.count_blocks(|holder| self.is_source(filling, holder));
@@ -160,6 +163,7 @@ impl History {
         self.first_member_check.is_none_or(|started| now.since(started) < STARTUP_TIME)
     }
 
+    /// True if the filling needs the blocks that `holder` has.
     fn is_source(&self, filling: &Filling, holder: &NodeId) -> bool {
         filling.sources.members.contains_key(holder) || (filling.sources.has_hub && self.hosting.host() == Some(holder))
     }
@@ -213,7 +217,7 @@ impl History {
             return !holdings.is_fetching;
         }
 
-        // The gateway that has made the segments still has them, unless it has restarted or lost its disk.
+        // The gateway that made the segments still has them, unless it has restarted or lost its disk.
         let is_at_origin = |chain: &ChainId, incarnation: Hlc| {
             let present = sources.members.get(&chain.node).copied().flatten();
             *chain == self.me || present.is_some_and(|it| it.store == chain.store && it.start <= incarnation)
@@ -222,7 +226,7 @@ impl History {
         tails.all(|(chain, incarnation)| is_at_origin(chain, *incarnation) || !self.replicates_chain(chain))
     }
 
-    /// True if the tails of the running members have all segments that any of them holds.
+    /// True if no running neighbour still has to return or adopt segments that are to be held here.
     fn is_handover_complete(&self, filling: &Filling) -> bool {
         let mut running = filling.inquiries.iter().filter(|(node, _)| self.live_ring.has(node));
         running.all(|(_, inquiry)| self.is_settled(&filling.sources, inquiry))
@@ -237,7 +241,7 @@ impl History {
         let now = cx.now.mono;
         for (node, inquiry) in &mut filling.inquiries {
             if !is_handover_complete {
-                // Its tail may yet get older readings.
+                // The neighbour's tail may still gain returned or adopted segments, so it is requested again later.
                 inquiry.has_tail = false;
                 inquiry.request.take_if(|request| request.follows_tail);
             }
@@ -298,7 +302,7 @@ impl History {
         self.facts.push(Fact::Send { to: to.clone(), message });
     }
 
-    /// A gateway that is filling asks what is held here.
+    /// Tells a gateway that is filling what is held here.
     pub(super) fn on_inquiry(&mut self, from: &NodeId, chain: ChainId, id: u64) {
         let mut chains = self.chains().chains;
         if !self.recent_ring.has(from) {
@@ -316,7 +320,7 @@ impl History {
         self.facts.push(Fact::Send { to: from.clone(), message });
     }
 
-    /// A gateway has answered an inquiry.
+    /// Records the answer to an inquiry.
     pub(super) fn on_holdings(&mut self, cx: &mut Cx<'_>, from: &NodeId, id: u64, mut holdings: Holdings) {
         let Some(filling) = &mut self.filling else { return };
         let Some(inquiry) = filling.inquiries.get_mut(from) else { return };

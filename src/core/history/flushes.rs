@@ -16,23 +16,25 @@ use crate::interface::keeping::TailPosition;
 use sensorctl_values::id::RequestId;
 use sensorctl_values::time::Mono;
 
-/// Live writes earn one flush in this time. A write that is answered from memory is flushed within it.
+/// The budget of live writes gains one flush in this time. A write that is answered from memory is flushed within this
+/// time.
 pub const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest that a live write waits for a flush.
 pub const LIVE_WAIT_MAX: Duration = Duration::from_millis(500);
-/// Live writes can save up this many flushes.
+/// The budget holds at most this many flushes.
 const SAVED_FLUSHES_MAX: u32 = 60;
-/// A flush that has not ended after this time hangs.
+/// A flush that has not ended after this time counts as hung.
 const HUNG_AFTER: Duration = Duration::from_secs(5);
 
 /// How a write waits for its flush.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FlushWait {
-    /// Within the budget, and for at most [`LIVE_WAIT_MAX`].
+    /// The write waits if the budget allows a flush, and for at most [`LIVE_WAIT_MAX`].
     Live,
-    /// Unless the disk fails or hangs. For a broker, which sends no live message while too many others are open.
+    /// The write waits unless the disk fails or hangs. This is for writes from a broker, which sends no live message
+    /// while too many others are unacknowledged.
     WhileDiskWorks,
-    /// In any case. If the flush fails, so does the write.
+    /// The write always waits. If the flush fails, so does the write.
     Always,
 }
 
@@ -47,7 +49,7 @@ pub(super) struct Flushes {
     budget: Budget,
     /// When the writes that were answered from memory are flushed.
     follow_up_due: Mono,
-    /// When the next waiter gives up, at the earliest.
+    /// The earliest time at which a waiter may time out.
     timeout_due: Mono,
 }
 
@@ -55,7 +57,7 @@ pub(super) struct Flushes {
 struct Waiter {
     request: RequestId,
     wait: FlushWait,
-    /// Position of its last segment.
+    /// Position of the write's last segment.
     last: TailPosition,
     began: Mono,
 }
@@ -66,7 +68,7 @@ struct Flush {
     began: Mono,
 }
 
-/// A token bucket, which counts in the time that it takes to earn the flushes.
+/// A token bucket of flushes. Its level is a duration, in which each [`FLUSH_INTERVAL`] stands for one flush.
 #[derive(Debug)]
 struct Budget {
     saved: Duration,
@@ -111,7 +113,7 @@ impl Waiter {
         }
     }
 
-    /// The answer if its flush does not come, for this reason.
+    /// The answer to a write whose flush has failed or timed out for the reason `why`.
     fn answer_without_flush(&self, why: &str) -> Fact {
         let outcome = match self.wait {
             FlushWait::Live | FlushWait::WhileDiskWorks => Ok(Ack::Memory),
@@ -139,7 +141,8 @@ impl History {
         self.disk_error().is_some() || self.flushes.has_run_for(now, HUNG_AFTER)
     }
 
-    /// Reports by [`Fact::Flushed`] when all that was taken so far is on disk, or is not waited for any longer.
+    /// Reports by [`Fact::Flushed`] when all samples taken so far are on disk, or when `wait` allows no further
+    /// waiting.
     pub(crate) fn await_flush(&mut self, cx: &mut Cx<'_>, request: RequestId, wait: FlushWait) {
         let now = cx.now.mono;
         let last = self.newest_sample_position();
@@ -165,7 +168,8 @@ impl History {
         self.begin_wanted_flush(cx);
     }
 
-    /// Whether a live write waits. The first that asks for a flush pays for it.
+    /// Decides whether a live write waits for a flush. Only the first write that asks for a flush is charged to the
+    /// budget.
     fn admit_live_write(&mut self, now: Mono, is_under_way: bool) -> bool {
         let is_slow = self.flushes.is_slow || self.flushes.has_run_for(now, LIVE_WAIT_MAX);
         if is_slow || self.disk_error().is_some() {
@@ -208,7 +212,7 @@ impl History {
         }
     }
 
-    /// The writes up to `seq` are durable.
+    /// Answers the waiters whose segments are on disk, now that the disk writes up to `seq` are durable.
     pub(super) fn on_flushed(&mut self, cx: &mut Cx<'_>, seq: u64) {
         if let Some(flush) = self.flushes.running.take_if(|flush| flush.seq <= seq) {
             self.flushes.is_slow = cx.now.mono.since(flush.began) > LIVE_WAIT_MAX;
@@ -222,7 +226,7 @@ impl History {
         self.flushes.schedule_timeout();
     }
 
-    /// A write has failed, so none counts that was asked for until now.
+    /// Answers all waiters after a disk write has failed, since no disk write requested so far counts as durable.
     pub(super) fn on_flush_failed(&mut self, now: Mono, why: &str) {
         let flushes = &mut self.flushes;
         self.facts.extend(flushes.waiting.drain(..).map(|waiter| waiter.answer_without_flush(why)));

@@ -1,7 +1,8 @@
-//! The history of a gateway that is alone in its site, kept at its hub (M6).
+//! The history of a gateway that is alone in its site, kept at its hub (rule M6 in `docs/developers/protocol.md`).
 //!
-//! A gateway of the hub to which it has a link, its *host*, gets the tail and fetches the blocks. Two more gateways of the hub
-//! fetch the blocks from the host, as they would those of any member.
+//! The site's gateway is the *guest*. Its *host* is a gateway of the hub to which it has a link. The host gets the
+//! guest's tail and fetches its blocks. Two more gateways of the hub fetch the blocks from the host, as they would
+//! those of any member.
 
 use crate::data::roster::Roster;
 use crate::data::system::Chains;
@@ -57,7 +58,7 @@ impl History {
         &self.hosting
     }
 
-    /// Sets the hub gateway that stores our history. Returns true if it has changed.
+    /// Sets this gateway's host. Returns true if the host has changed.
     pub(crate) fn set_host(&mut self, cx: &mut Cx<'_>, host: Option<NodeId>) -> bool {
         if self.hosting.host == host {
             return false;
@@ -68,7 +69,7 @@ impl History {
                 filling.on_host_left(&former);
             }
         }
-        // From the newest segment the host learns which ones it lacks.
+        // The newest segment shows the host which earlier segments it lacks.
         self.notify_host();
         true
     }
@@ -80,12 +81,12 @@ impl History {
         }
     }
 
-    /// The only gateway of a site announces its chains. Returns true if it is a new guest.
+    /// Records the chains that a guest announces. Returns true if the guest is new, or has reconnected.
     pub(crate) fn on_guest(&mut self, cx: &mut Cx<'_>, guest: ChainId, mut chains: Chains) -> bool {
         let node = guest.node.clone();
         let is_new = self.hosting.guests.insert(guest, Mono::NEVER) != Some(Mono::NEVER);
         if is_new {
-            // A copy of its former store may be here.
+            // A copy of the tail of the guest's former store may be here, and has to be returned or adopted.
             self.members_due = cx.now.mono;
         }
         chains.chains.retain(|chain| chain.node == node);
@@ -93,7 +94,8 @@ impl History {
         is_new
     }
 
-    /// The link to a peer is gone. If that is a guest and stays offline, its tail goes into our own history.
+    /// Handles the loss of the link to a peer. If the peer is a guest and stays offline for [`REPLACED_AFTER`], its
+    /// tail is adopted.
     pub(crate) fn on_guest_gone(&mut self, cx: &mut Cx<'_>, guest: &ChainId) {
         if let Some(until) = self.hosting.guests.get_mut(guest) {
             *until = cx.now.mono + REPLACED_AFTER;
@@ -101,7 +103,7 @@ impl History {
         }
     }
 
-    /// Stops waiting for guests that were removed from the cluster, so that their tails go into our own history now.
+    /// Stops waiting for guests that were removed from the cluster, so that their tails are adopted now.
     pub(crate) fn drop_removed_guests(&mut self, roster: &Roster) {
         if self.hosting.has_disconnected_guests() {
             let removed = roster.removed_names();
@@ -109,7 +111,7 @@ impl History {
         }
     }
 
-    /// The chains of one gateway, as far as they are held here.
+    /// The heads of the chains of `node` that are stored here.
     pub(crate) fn chains_of(&self, node: &NodeId) -> Chains {
         let mut stored = self.chains();
         stored.chains.retain(|chain| chain.node == *node);

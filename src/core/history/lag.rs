@@ -1,6 +1,7 @@
 //! How far the blocks here are behind those of other gateways.
 //!
-//! A history that is [filling](super::filling) always reports that. Any other lag is reported only once it lasts.
+//! A history that is [filling](super::filling) always reports its lag. Any other history reports a lag only once it has
+//! lasted for a minute.
 
 use std::time::Duration;
 
@@ -14,9 +15,9 @@ const REPORTED_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct LagTracker {
-    /// Since when blocks are missing without a break.
+    /// Since when blocks have been missing continuously.
     since: Option<Mono>,
-    /// What the other gateways are told.
+    /// The lag that is published to the other gateways.
     reported: Option<HistoryLag>,
 }
 
@@ -26,10 +27,12 @@ impl LagTracker {
     }
 }
 
-/// The blocks of the chains that are to be held here, and that some other gateways have.
+/// Numbers of blocks, summed over the chains that are to be held here.
 #[derive(Clone, Copy, Default)]
 pub(super) struct BlockCount {
+    /// Blocks that are stored here, or were skipped because no running holder has them.
     pub stored: u64,
+    /// Blocks that other gateways hold.
     pub total: u64,
 }
 
@@ -45,7 +48,7 @@ impl History {
         self.lag.reported.clone()
     }
 
-    /// Counts the missing blocks anew.
+    /// Recounts the missing blocks, and reports a change of the lag.
     pub(super) fn update_lag(&mut self, now: Mono) {
         let count = self.count_blocks(|holder| self.is_reachable(holder));
         let since = count.is_behind().then(|| self.lag.since.unwrap_or(now));
@@ -62,6 +65,7 @@ impl History {
         }
     }
 
+    /// Compares the chains here with those of the holders that `is_counted` accepts.
     pub(super) fn count_blocks(&self, is_counted: impl Fn(&NodeId) -> bool) -> BlockCount {
         let mut count = BlockCount::default();
         for chain in self.fetching.chains().filter(|chain| self.replicates_chain(chain)) {

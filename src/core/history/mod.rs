@@ -1,9 +1,18 @@
 //! History: a gateway's readings, stored locally and on two replicas.
 //!
-//! Readings are collected in *segments* (`Segment`) of about a second. The [`replicas`] get each segment
-//! immediately. All [write](storing) it to disk within a minute, or at once for [`flushes`] and waiting [`writers`]. Each
-//! hour the segments are [sealed](seal) into the next block of the gateway's chain, which replicas [`fetch`] in the background.
-//! A replica [`returns`] what the gateway has lost, or adopts it into its own history: see [`copies`].
+//! Readings are collected in *segments* of about a second, which form the gateway's [`tail`]. The [`replicas`] get each
+//! segment immediately, and hold it in their [`copies`] of that tail. The gateway and its replicas [write](storing)
+//! segments to disk within a minute, or at once for [`flushes`] and waiting [`writers`]. Each hour the tail is
+//! [sealed](seal) into the next block of the gateway's *chain*, which the replicas [`fetch`] in the background. A replica
+//! [`returns`] the segments that the gateway has lost, or *adopts* them: it appends them to its own tail.
+//!
+//! Other terms:
+//!
+//! - A chain belongs to one *store*, so a gateway that gets a new disk begins a new chain.
+//! - An *incarnation* is one run of a gateway, from its start to its stop or crash. Segments are numbered within it.
+//! - A block *covers* the segments that were sealed into it or into an earlier block of its chain.
+//! - A *holder* of a chain is a gateway that stores blocks of it.
+//! - A *stand-in* is a gateway that acts as a replica in place of one that is away.
 //!
 //! Does no I/O: the driver stores tail and blocks, and a failure there affects only the history.
 //!
@@ -78,13 +87,13 @@ const MEMBERS_DELAY: Duration = Duration::from_millis(100);
 /// A replica that has been dead for this long is replaced by another gateway, which fetches its data.
 pub(crate) const REPLACED_AFTER: Duration = Duration::from_secs(600);
 
-/// Bytes of samples in one message, before base64, if there are several segments.
+/// A message takes no further segment once it has this many bytes of samples, counted before base64.
 const MESSAGE_BYTES: usize = 256 << 10;
 
-/// Something that the node must know.
+/// An output of the history, on which the node acts.
 #[derive(Debug)]
 pub enum Fact {
-    /// Send this message to that node.
+    /// A message to send to another gateway.
     Send { to: NodeId, message: HistoryMessage },
     /// The chains held here have grown, or their lag has changed.
     ChainsChanged,
@@ -94,7 +103,7 @@ pub enum Fact {
     Flushed { request: RequestId, outcome: Result<Ack, String> },
 }
 
-/// The history that a node takes part in.
+/// One gateway's part of the history: its own readings, and its copies of other gateways' readings.
 #[derive(Debug)]
 pub struct History {
     /// This gateway's own chain.
@@ -189,16 +198,17 @@ impl History {
         history
     }
 
-    /// This node has started, and this is its first stamp.
+    /// Begins this incarnation. `start` is the node's first stamp.
     pub fn begin(&mut self, start: Hlc) {
         self.tail.begin_incarnation(start);
         self.has_begun = true;
-        // The first segment is sent immediately, even if empty: it shows the replicas what we have lost.
+        // The first segment is sent immediately, even if empty: it tells the replicas which segments were recovered, so
+        // that they can return the rest.
         self.open_segment.due = Mono::ZERO;
         self.members_due = Mono::ZERO;
     }
 
-    /// This gateway shuts down: it writes all that it has, and tells its replicas that nothing more will come.
+    /// Prepares for a shutdown: writes everything to disk, and tells the replicas that no more segments will come.
     pub(crate) fn leave(&mut self, cx: &mut Cx<'_>) {
         self.is_leaving = true;
         self.close_segment(cx);
@@ -207,12 +217,12 @@ impl History {
         self.store_unwritten(cx);
     }
 
-    /// True if a new gateway has a history, and [`on_members`](Self::on_members) should be called.
+    /// True if [`on_members`](Self::on_members) should be called now, ahead of the node's periodic call.
     pub(crate) fn wants_members(&self, now: Mono) -> bool {
         self.members_due <= now
     }
 
-    /// When something is due.
+    /// The time at which [`on_deadline`](Self::on_deadline) or [`wants_members`](Self::wants_members) is next due.
     pub fn deadline(&self) -> Mono {
         let deadlines = [
             self.members_due,
@@ -229,13 +239,13 @@ impl History {
         deadlines.into_iter().fold(Mono::NEVER, Mono::min)
     }
 
-    /// The link to `peer` is congested: what is awaited from it gets more time.
+    /// Extends the timeouts of requests to `peer`, whose link is congested.
     pub(crate) fn on_congested(&mut self, now: Mono, peer: &NodeId) {
         self.fetching.on_congested(now, peer);
         self.copies.on_congested(now, peer);
     }
 
-    /// Does what is due.
+    /// Runs the jobs whose deadlines have passed.
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>) {
         if self.open_segment.due <= cx.now.mono {
             self.close_and_send_segment(cx);
@@ -259,11 +269,12 @@ impl History {
         self.tick_fetch(cx);
     }
 
-    /// True if this block is durable here and whole.
+    /// True if this block is durable here and not damaged.
     fn has_intact_block(&self, chain: &ChainId, number: u64) -> bool {
         self.chain_length(chain) >= number && !self.fetching.is_damaged(chain, number)
     }
 
+    /// The number of the newest block of `chain` that is durable here; 0 if there is none.
     fn chain_length(&self, chain: &ChainId) -> u64 {
         self.heads.get(chain).map_or(0, |head| head.number)
     }
@@ -273,7 +284,7 @@ impl History {
         self.heads.get(chain).map(|head| head.covers).unwrap_or_default()
     }
 
-    /// What has happened since the last call.
+    /// Takes the facts that have arisen since the last call.
     pub fn take_facts(&mut self) -> Vec<Fact> {
         std::mem::take(&mut self.facts)
     }
@@ -289,7 +300,7 @@ impl History {
         Chains { chains: chains.collect() }
     }
 
-    /// Everything that is in no block yet: segments of all tails, and the newest samples of our own.
+    /// Everything that is in no block yet: the segments of all tails, and the samples of the open segment.
     pub fn unsealed_data(&self) -> (Vec<Arc<Segment>>, &Series) {
         let returning = self.returns.segments().map(|(_, segment)| segment);
         let segments = self.tail.segments().iter().chain(self.copies.segments()).chain(returning);
@@ -301,7 +312,7 @@ impl History {
         &self.heads
     }
 
-    /// True if this node is to hold that chain.
+    /// True if this gateway is to store the blocks of `chain`.
     fn replicates_chain(&self, chain: &ChainId) -> bool {
         let node = &chain.node;
         if *node == self.me.node || self.hosting.is_guest(node) {
@@ -310,8 +321,9 @@ impl History {
 
         let rank = |holder: &NodeId| self.recent_ring.successors(node).take(COPIES + 1).position(|next| next == holder);
         match rank(&self.me.node) {
-            // The third successor stands in for a gateway that is gone, unless another gateway, such as the host of a
-            // site, has the whole chain.
+            // A gateway that is gone no longer holds its own chain, so its third successor keeps the third copy. That
+            // is unnecessary if a gateway other than the three successors, such as the host of a site, has the whole
+            // chain.
             Some(COPIES) => {
                 let complete =
                     self.fetching.holders_with_block(chain, self.fetching.greatest_length(chain).unwrap_or(0));
@@ -322,7 +334,7 @@ impl History {
         }
     }
 
-    /// Hands a message to the part that it is for.
+    /// Dispatches a message from another gateway.
     pub fn on_message(&mut self, cx: &mut Cx<'_>, from: &NodeId, message: HistoryMessage) {
         match message {
             HistoryMessage::HistoryTail(tail) if tail.chain.node != *from => {
@@ -356,8 +368,9 @@ impl History {
         }
     }
 
-    /// The set of gateways with a history has changed. `recently_alive` is `alive` plus the recently dead. `is_lost` identifies
-    /// stores that will send nothing more, and `has_left` gateways that are known to keep no history here any more.
+    /// Updates the rings, and runs the jobs that depend on them. The node calls this periodically. `alive` has the live
+    /// gateways that keep a history, and `recently_alive` also the recently dead ones. `is_lost` identifies stores that
+    /// will send nothing more, and `has_left` gateways that are known to keep no history in this region any more.
     pub(crate) fn on_members(
         &mut self,
         cx: &mut Cx<'_>,
@@ -371,7 +384,7 @@ impl History {
         let alive = Ring::new(alive);
         let recently_alive = Ring::new(recently_alive);
         if alive != self.live_ring || recently_alive != self.recent_ring {
-            // The copy of a gateway that is lost has reached its end.
+            // The watermark of a gateway that has died advances no further, so its final value is written now.
             if self.live_ring.members().any(|node| !alive.has(node)) {
                 self.watermarks.schedule_write(cx.now.mono);
             }
@@ -397,8 +410,8 @@ impl History {
         self.fetch_next(cx);
     }
 
-    /// True if everything that `node` has measured is held here. A gateway that has just become its replica, or is one
-    /// no more, has a part of it.
+    /// True if everything that `node` has measured is held here. False on a gateway that has just become its replica,
+    /// or no longer is one, since that has only a part.
     pub fn holds_all_of(&self, node: &NodeId) -> bool {
         if *node == self.me.node {
             return true;
@@ -411,7 +424,7 @@ impl History {
             && self.copies.are_complete(node)
     }
 
-    /// The gateways of this region that are to hold everything that another one of it has measured.
+    /// The live gateways of this region that are to hold everything that `node` has measured.
     pub fn replicas_of(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
         self.live_ring.replicas_of(node)
     }
@@ -426,7 +439,7 @@ impl History {
         self.fetching.holders_of(node).cloned().collect()
     }
 
-    /// The gateways that keep what this one measures.
+    /// The replicas of this gateway's own history.
     pub(crate) fn replicas(&self) -> impl Iterator<Item = &NodeId> {
         self.replicas_of(&self.me.node)
     }

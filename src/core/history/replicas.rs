@@ -33,7 +33,7 @@ impl Ring {
         self.0.iter().map(|(_, node)| node)
     }
 
-    /// The replicas of what `node` measures. It need not be on the ring itself.
+    /// The replicas of the history of `node`, which need not be on the ring itself.
     pub(super) fn replicas_of(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
         self.successors(node).take(COPIES)
     }

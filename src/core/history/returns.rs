@@ -2,7 +2,8 @@
 //! into its own chain those that the gateway does not take back: it is gone, keeps no history, does not confirm them in
 //! time, or accepts none from an outpost.
 //!
-//! Invariant: a chain takes a segment only if it has none with the same identity, and a later write stays the last.
+//! Invariant: a chain takes a segment only if it has none with the same identity. Of two samples for the same time, the
+//! one that was written later still wins afterwards.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -20,8 +21,8 @@ use sensorctl_values::time::{Mono, Wall};
 
 /// Segments that their gateway has not confirmed are sent again after this time.
 const RESEND_INTERVAL: Duration = Duration::from_secs(3);
-/// Segments are adopted after this time if their gateway cannot take them back. A gateway that has just started is known
-/// by then.
+/// Segments are adopted after this time if their gateway is not a recipient. The delay lets a gateway that has just
+/// started become known.
 const ADOPT_UNKNOWN_AFTER: Duration = Duration::from_secs(6);
 /// Segments are adopted after this time in any case.
 const ADOPT_AFTER: Duration = Duration::from_secs(60);
@@ -32,20 +33,23 @@ const CORRECTION_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug)]
 pub(super) struct Returns {
     chains: BTreeMap<ChainId, PendingReturn>,
-    /// Our newest segments with corrections, which may be sealed before the readings that they correct return.
+    /// The newest own segments with corrections, which may be sealed before the readings that they correct return.
     corrections: VecDeque<Arc<Segment>>,
+    /// When segments are next sent or adopted.
     pub due: Mono,
     /// The gateways that take their segments back from this one.
     recipients: BTreeSet<NodeId>,
 }
 
+/// The segments of one chain that their gateway has not confirmed yet.
 #[derive(Debug)]
 struct PendingReturn {
     segments: BTreeMap<TailPosition, Arc<Segment>>,
     since: Mono,
-    /// The first segment of the last message, and when that was sent.
+    /// The position of the first segment in the last message, and when that message was sent.
     sent: Option<(TailPosition, Mono)>,
-    /// True if our own chain has all these segments. They are still offered, so that their gateway's chain becomes whole.
+    /// True if all these segments have been adopted. They are still offered, so that their gateway's chain becomes
+    /// complete.
     is_adopted: bool,
 }
 
@@ -56,7 +60,7 @@ impl Default for Returns {
 }
 
 impl Returns {
-    /// True while segments of this chain are on their way.
+    /// True while segments of `chain` wait to be returned.
     pub(super) fn has(&self, chain: &ChainId) -> bool {
         self.chains.contains_key(chain)
     }
@@ -71,6 +75,7 @@ impl Returns {
         unadopted.filter_map(|(chain, pending)| Some((chain, pending.segments.keys().next()?.incarnation)))
     }
 
+    /// Queues those of `segments` that have samples for their return.
     pub(super) fn add(&mut self, now: Mono, chain: &ChainId, segments: &[Arc<Segment>]) {
         for segment in segments.iter().filter(|segment| sensorctl_series::count(&segment.samples) > 0) {
             let pending = self.chains.entry(chain.clone()).or_insert(PendingReturn {
@@ -87,12 +92,12 @@ impl Returns {
 }
 
 impl History {
-    /// Sets which gateways take back from this one the segments that they have lost. Those of all others are adopted.
+    /// Sets the gateways to which lost segments are returned. The segments of all other gateways are adopted.
     pub(crate) fn set_return_recipients(&mut self, recipients: BTreeSet<NodeId>) {
         self.returns.recipients = recipients;
     }
 
-    /// Sends each gateway the first segments that it has lost.
+    /// Sends each gateway one message with the oldest of the segments that it has lost.
     pub(super) fn return_segments(&mut self, cx: &mut Cx<'_>) {
         if self.has_begun {
             self.adopt_overdue_segments(cx);
@@ -123,6 +128,7 @@ impl History {
         }
     }
 
+    /// Adopts the segments that their gateway has not taken back in time.
     fn adopt_overdue_segments(&mut self, cx: &mut Cx<'_>) {
         for (chain, mut pending) in std::mem::take(&mut self.returns.chains) {
             let waited = cx.now.mono.since(pending.since);
@@ -139,8 +145,8 @@ impl History {
         }
     }
 
-    /// Appends those of these segments of `chain` to the own tail that our chain lacks. They go to our replicas, and to
-    /// the `sender`, which is about to drop its copy.
+    /// Appends to the own tail those `segments` of `chain` that the own chain lacks. The new segments are sent to the
+    /// replicas, and to the `sender`, which is about to drop its copy.
     fn take_segments<'a>(
         &mut self,
         cx: &mut Cx<'_>,
@@ -161,7 +167,8 @@ impl History {
             }
         }
 
-        // What is adopted from another gateway yields to that gateway's own chain anyway.
+        // Only the gateway's own segments can override its later samples. For segments adopted from another gateway,
+        // that gateway's chain takes precedence anyway.
         if chain.node == self.me.node
             && let Some(newest) = taken.iter().map(|segment| segment.id(chain.store).1).max()
         {
@@ -176,8 +183,9 @@ impl History {
         }
     }
 
-    /// Our samples that were written after the segments `taken`, and replace samples in them. The last sample of a time
-    /// counts, so these have to follow `taken` once more. `newest` is the original position of the last of `taken`.
+    /// The own samples that were written after the segments `taken`, and replace samples in them. Of several samples
+    /// for one time, the last in the chain counts, so these must be appended again after `taken`. `newest` is the
+    /// original position of the last segment of `taken`.
     fn replacing_samples(&self, taken: &[&Arc<Segment>], newest: TailPosition) -> Series {
         let mut end = Wall::default();
         each_samples(
@@ -221,7 +229,7 @@ impl History {
         replacements
     }
 
-    /// The samples that were taken after the segment `before` are a correction.
+    /// Marks the samples taken after the segment `before` as a correction: keeps them in memory, and seals them soon.
     pub(crate) fn on_corrected(&mut self, cx: &mut Cx<'_>, before: TailPosition) {
         self.close_and_send_segment(cx);
         let corrections = &mut self.returns.corrections;
@@ -233,7 +241,7 @@ impl History {
         self.sealing.schedule_for_correction(cx.now.mono);
     }
 
-    /// A replica gives back what this gateway has lost.
+    /// Takes back lost segments from a replica, and confirms them once they are on disk.
     pub(super) fn on_returned(&mut self, cx: &mut Cx<'_>, from: &NodeId, returned: HistoryReturn) {
         let HistoryReturn { chain, segments } = returned;
         if chain.node != self.me.node || !self.has_begun {
@@ -244,7 +252,7 @@ impl History {
         self.store_own_tail(cx, Some((from.clone(), HistoryConfirm { chain, positions, medium: Medium::Disk })));
     }
 
-    /// A gateway confirms that the returned segments are on its disk.
+    /// Drops the returned segments that their gateway has confirmed, and sends it the next ones.
     pub(super) fn on_return_confirmed(&mut self, cx: &mut Cx<'_>, confirm: &HistoryConfirm) {
         let Some(PendingReturn { segments, .. }) = self.returns.chains.get_mut(&confirm.chain) else { return };
         let before = segments.len();
@@ -258,8 +266,8 @@ impl History {
     }
 }
 
-/// Calls `take` with the samples before `end` of each wanted channel, segment by segment. A seal skips unreadable
-/// segments too.
+/// Calls `take` with the samples before `end` of each wanted channel, segment by segment. Unreadable segments are
+/// skipped, as they are by a seal.
 fn each_samples<'a>(
     segments: impl Iterator<Item = &'a Arc<Segment>>,
     wanted: impl Fn(&NodeId, &Channel) -> bool,

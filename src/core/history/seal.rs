@@ -84,17 +84,18 @@ impl Sealing {
 }
 
 impl History {
-    /// True if the tail is sealed before its hour is over.
+    /// True if the tail is so long that it is sealed before its hour is over.
     pub(super) fn is_tail_long(&self) -> bool {
         self.tail.bytes() >= self.params.tail_bytes_max || self.tail.sample_count() >= SEAL_SAMPLES
     }
 
-    /// From now on, the channels that these rules retain are sealed apart from the others.
+    /// Sets the rules. The channels that they retain are sealed into separate blocks.
     pub(crate) fn set_retention_rules(&mut self, rules: Arc<Rules>, region: &RegionId) {
         self.sealing.retention = rules.longest_keep_ms().map(|_| (rules, region.clone()));
     }
 
-    /// Makes a block of the tail.
+    /// Starts to seal the tail, or its oldest part if it is very long. Tries again later if no block can be appended
+    /// now.
     pub(super) fn seal(&mut self, cx: &mut Cx<'_>) {
         if self.sealing.up_to.is_some() || self.sealing.is_rollup_running || self.is_own_chain_behind() {
             self.sealing.due = cx.now.mono + self.params.try_again;
@@ -133,8 +134,8 @@ impl History {
         }
     }
 
-    /// Our chain has grown. Sealing takes priority over rollups, which may have a backlog of years, unless a full
-    /// history waits for one.
+    /// Starts the next seal or rollup after the own chain has grown. Sealing takes priority over rollups, which may
+    /// have a backlog of years, unless the history is full and needs a rollup to make room.
     pub(super) fn continue_chain(&mut self, cx: &mut Cx<'_>) {
         self.start_requested_rollup(cx);
         if self.sealing.is_waiting || self.is_tail_long() {
@@ -143,7 +144,7 @@ impl History {
         self.start_rollup(cx);
     }
 
-    /// The driver cannot make room until a rollup is stored.
+    /// Gives the next rollup priority: the driver cannot make room until it is stored.
     pub(crate) fn request_rollup(&mut self) {
         self.sealing.is_rollup_needed = true;
     }
@@ -154,13 +155,14 @@ impl History {
         }
     }
 
-    /// True if others hold more of our chain than we do: then our disk is an older copy, and what is missing is fetched
-    /// before the chain goes on.
+    /// True if other gateways hold more of the own chain than this one, whose disk must then be an outdated copy. The
+    /// missing blocks are fetched before any is appended.
     fn is_own_chain_behind(&self) -> bool {
         self.fetching.greatest_length(&self.me).is_some_and(|number| number > self.fetched_up_to(&self.me))
     }
 
-    /// The payloads of new blocks are made: one, or more if there were readings of several days.
+    /// Appends the payloads that a seal has produced. There are several if, for example, the readings span several
+    /// days.
     pub fn on_sealed(&mut self, cx: &mut Cx<'_>, sealed: Vec<Sealed>) {
         let Some(up_to) = self.sealing.up_to else { return };
         if sealed.is_empty() {
@@ -170,7 +172,7 @@ impl History {
         self.append_blocks(cx, sealed, up_to);
     }
 
-    /// Stores blocks as the next of our chain. The last of them covers the tail up to this segment.
+    /// Appends blocks to the own chain. The last of them covers the tail up to `up_to`.
     fn append_blocks(&mut self, cx: &mut Cx<'_>, blocks: Vec<Sealed>, up_to: TailPosition) {
         let blocks = self.next_blocks(&self.me, blocks, up_to);
         let inventory = self.record_sealed(up_to);
@@ -188,7 +190,8 @@ impl History {
         exceeds_head.then(|| self.inventory.clone())
     }
 
-    /// The blocks with these payloads that follow the head of a chain.
+    /// Builds the blocks that follow the head of `chain` from these payloads. The last block covers the tail up to
+    /// `up_to`.
     pub(super) fn next_blocks(&self, chain: &ChainId, blocks: Vec<Sealed>, up_to: TailPosition) -> Vec<Arc<Block>> {
         let head = self.heads.get(chain).copied();
         let mut next = Vec::new();
@@ -224,7 +227,7 @@ impl History {
         }
     }
 
-    /// A rollup of our chain is done, or none is due until the next block.
+    /// Appends the rollup that the driver has made. `None` means that no rollup is due until the next block.
     pub(crate) fn on_rollup_done(&mut self, cx: &mut Cx<'_>, rollup: Option<Sealed>) {
         match rollup {
             Some(rollup) => {

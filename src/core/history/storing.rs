@@ -1,7 +1,7 @@
-//! Writing segments to disk: the own tail, and the copies of other gateways' tails.
+//! Writes to disk: the own tail, the copies of other gateways' tails, and blocks.
 //!
-//! Invariant: after a failed write nothing counts as durable that was asked for before the failure was known. All of it is
-//! written again.
+//! Invariant: once a write has failed, no write of segments that was requested before the failure became known counts
+//! as durable. All those segments are written again.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use sensorctl_values::id::{ChainId, NodeId};
 use sensorctl_values::time::Mono;
 use sensorctl_values::vec_map::VecMap;
 
-/// The progress of writing segments to disk.
+/// The progress of writes to disk.
 #[derive(Debug)]
 pub(super) struct Storing {
     /// The newest own segment that is on disk.
     pub durable: TailPosition,
     /// The newest own segment whose write was requested.
     pub requested: TailPosition,
-    /// When everything is written that is not on disk yet.
+    /// The time of the next write of everything that is not on disk yet.
     pub due: Mono,
     /// The number of the newest write. Writes of segments and of blocks are numbered together.
     last_seq: u64,
@@ -40,13 +40,13 @@ pub(super) struct Storing {
 #[derive(Debug)]
 struct Write {
     seq: u64,
-    /// The newest own segment that is on disk after it.
+    /// The newest own segment that is on disk after this write.
     tail: TailPosition,
     /// The confirmation to send once the write is durable.
     confirm: Option<(NodeId, HistoryConfirm)>,
 }
 
-/// Copies that may be deleted once the own tail is durable up to `after`.
+/// Copied segments that may be deleted from disk once the own tail is durable up to `after`.
 #[derive(Debug)]
 struct Release {
     after: TailPosition,
@@ -68,7 +68,7 @@ impl Storing {
         }
     }
 
-    /// True if no write of segments up to this number is in flight.
+    /// True if no write of segments with a number up to `seq` is in flight.
     pub(super) fn is_written(&self, seq: u64) -> bool {
         self.in_flight.front().is_none_or(|write| write.seq > seq)
     }
@@ -156,12 +156,12 @@ impl History {
         self.storing.write_items(cx, vec![Keep::Filled], None);
     }
 
-    /// Something is not on disk yet, and is written within the interval.
+    /// Schedules a write within `keep_interval`.
     pub(super) fn schedule_store(&mut self, cx: &Cx<'_>) {
         self.storing.due = self.storing.due.min(cx.now.mono + self.params.keep_interval);
     }
 
-    /// These copies are no longer needed, once all that was taken into the own history so far is durable.
+    /// Schedules the deletion of copied segments from disk, once everything taken into the own tail so far is durable.
     pub(super) fn schedule_release(&mut self, cx: &Cx<'_>, chain: &ChainId, positions: Vec<TailPosition>) {
         if !positions.is_empty() {
             self.storing.releases.push(Release {
@@ -173,6 +173,7 @@ impl History {
         }
     }
 
+    /// Closes the open segment, and returns the item that writes the own segments whose write was not requested yet.
     fn unwritten_tail(&mut self, cx: &mut Cx<'_>) -> Vec<Keep> {
         if !self.open_segment.is_empty() {
             self.close_and_send_segment(cx);
@@ -183,7 +184,7 @@ impl History {
         vec![Keep::Tail(new)]
     }
 
-    /// A write by the driver has succeeded or failed.
+    /// Handles the driver's answer to the write `seq`.
     pub fn on_kept(&mut self, cx: &mut Cx<'_>, seq: u64, outcome: Result<(), String>) {
         self.start_requested_rollup(cx);
         let blocks = self.storing.pending_blocks.remove(&seq).unwrap_or_default();
@@ -245,7 +246,8 @@ impl History {
             return;
         }
 
-        // The blocks may be of several incarnations, and each says where its own ends.
+        // The blocks may span several incarnations. Each block tells only where its own incarnation ends, so the head
+        // advances block by block.
         for block in blocks {
             self.advance_head(cx, &chain, block);
         }

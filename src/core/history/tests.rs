@@ -1,4 +1,4 @@
-//! The history of one gateway, driven by hand.
+//! Tests that call the history of one gateway directly, without a node.
 
 mod batches;
 mod holders;

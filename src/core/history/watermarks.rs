@@ -1,4 +1,5 @@
-//! Tracks how far the copies of other gateways' tails reach, and when that is written to disk.
+//! Watermarks: for each other gateway, the time until which the copy of its tail is known to be complete here. Tracks
+//! them, and decides when they are written to disk.
 //!
 //! Invariant: a watermark that is found after a restart counts only if the copy that it describes is found too.
 
@@ -27,7 +28,8 @@ impl WatermarkTracker {
         Self { by_node: Watermarks::new(), due: Mono::NEVER }
     }
 
-    /// A gateway has sent its tail up to `position`, and nothing of it is missing here. `is_last` if it is stopping.
+    /// Records that the copy of `chain` is complete up to `position`. `is_last` is true if its gateway is stopping, and
+    /// sends no further segment.
     pub(super) fn advance(&mut self, cx: &Cx<'_>, chain: &ChainId, position: TailPosition, is_last: bool) {
         let before = self.by_node.get(&chain.node).copied();
         if let Some(known) = before.filter(|known| known.store == chain.store) {
@@ -43,7 +45,8 @@ impl WatermarkTracker {
         let stored = StoredWatermark { watermark, store: chain.store, position, is_adopted: false };
         self.by_node.insert(chain.node.clone(), stored);
 
-        // Without a first watermark on disk, a power cut would leave all of that gateway's past in doubt.
+        // A first watermark and a change between running and stopped are written at once. Without a watermark on disk,
+        // none of that gateway's past would count as complete after a power cut.
         let has_changed = before.is_none_or(|known| known.watermark.stopped_start != stopped_start);
         self.schedule_write(cx.now.mono + if has_changed { Duration::ZERO } else { WRITE_INTERVAL });
     }
@@ -57,7 +60,8 @@ impl WatermarkTracker {
         }
     }
 
-    /// The copy of this chain leaves the file of copies, and its readings stay in a chain that is stored here.
+    /// Records that the copy of `chain` is being adopted. Its readings then stay here in the own chain, so the
+    /// watermark remains valid.
     pub(super) fn on_copy_adopted(&mut self, now: Mono, chain: &ChainId) {
         if let Some(stored) = self.by_node.get_mut(&chain.node).filter(|stored| stored.store == chain.store) {
             stored.is_adopted = true;
@@ -65,7 +69,8 @@ impl WatermarkTracker {
         }
     }
 
-    /// Segments of this gateway are dropped here although the block that has them is not stored here.
+    /// Removes the watermark of `node`, whose segments are dropped here although the block that covers them is not
+    /// stored here.
     pub(super) fn forget(&mut self, now: Mono, node: &NodeId) {
         if self.by_node.remove(node).is_some() {
             self.due = now;
@@ -79,7 +84,7 @@ impl WatermarkTracker {
         }
     }
 
-    /// The watermarks, if their write is due.
+    /// The item that writes the watermarks, if that write is due.
     pub(super) fn take_due_write(&mut self, now: Mono) -> Option<Keep> {
         if self.due > now {
             return None;
@@ -95,7 +100,7 @@ impl History {
         self.watermarks.by_node.iter().map(|(node, stored)| (node.clone(), stored.watermark)).collect()
     }
 
-    /// Takes those of the stored watermarks whose copies are intact. Adopted copies are in the own tail.
+    /// Restores those of the stored watermarks whose copies are intact. An adopted copy is intact if the own tail is.
     pub(super) fn recover_watermarks(&mut self, mut stored: Watermarks, is_tail_intact: bool) {
         stored.retain(|node, watermark| {
             if watermark.is_adopted {

@@ -1,6 +1,7 @@
 //! Writers waiting for their readings to reach the requested durability in the history.
 //!
-//! Invariant: a write is called safe only after the own disk and enough replicas have confirmed each of its segments.
+//! Invariant: a write is reported as durable only after the own disk, if required, and enough replicas have confirmed
+//! each of its segments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,10 +32,11 @@ pub(crate) struct Durability {
     pub medium: Medium,
 }
 
-/// The writes that wait.
+/// The writes that wait for their durability.
 #[derive(Debug)]
 pub(super) struct Writers {
     waiting: BTreeMap<RequestId, Writer>,
+    /// When a request for confirmations is next repeated.
     pub due: Mono,
     /// The gateways of the region that confirm segments.
     confirming: BTreeSet<NodeId>,
@@ -46,8 +48,9 @@ pub(super) struct Writers {
 struct Writer {
     durability: Durability,
     segments: Vec<Arc<Segment>>,
-    /// Position of its last segment.
+    /// Position of the write's last segment.
     last: TailPosition,
+    /// The segments that each replica has confirmed.
     confirmed: BTreeMap<NodeId, BTreeSet<TailPosition>>,
     /// When each replica was last sent the segments.
     asked: BTreeMap<NodeId, Mono>,
@@ -60,6 +63,7 @@ impl Writer {
         self.confirmed.get(replica).is_some_and(|positions| positions.len() == self.segments.len())
     }
 
+    /// The number of replicas that have confirmed all segments of the write.
     fn copies(&self) -> usize {
         if self.segments.is_empty() {
             COPIES
@@ -76,13 +80,14 @@ impl Default for Writers {
 }
 
 impl History {
-    /// Sets which gateways confirm segments, and how many more may soon. Call [`on_members`](Self::on_members) next.
+    /// Sets the gateways that confirm segments, and the number of `absent` ones that may soon do so. Call
+    /// [`on_members`](Self::on_members) next.
     pub fn set_confirming_gateways(&mut self, confirming: BTreeSet<NodeId>, absent: usize) {
         self.writers.confirming = confirming;
         self.writers.absent = absent;
     }
 
-    /// Reports by [`Fact::Durable`] when all that was taken after the segment `after` is safe.
+    /// Reports by [`Fact::Durable`] when all samples taken after the segment `after` have reached `durability`.
     pub(crate) fn await_durability(
         &mut self,
         cx: &mut Cx<'_>,
@@ -116,7 +121,8 @@ impl History {
         self.answer_writers(cx);
     }
 
-    /// Asks replicas again if that is due, or in any case if they are `new`.
+    /// Fails the writes that have waited too long, and repeats the requests for confirmations that are due. If there
+    /// are new replicas, all requests are repeated.
     pub(super) fn remind_replicas(&mut self, cx: &mut Cx<'_>, has_new_replicas: bool) {
         let now = cx.now.mono;
         for (request, _) in self.writers.waiting.extract_if(.., |_, writer| now.since(writer.began) >= WAIT_MAX) {
@@ -161,7 +167,7 @@ impl History {
         }
     }
 
-    /// A replica holds segments of our tail.
+    /// Records a replica's confirmation that it holds segments of the own tail.
     pub(super) fn on_confirmed(&mut self, cx: &mut Cx<'_>, from: &NodeId, confirm: &HistoryConfirm) {
         for writer in self.writers.waiting.values_mut().filter(|writer| writer.durability.medium <= confirm.medium) {
             for segment in writer.segments.iter().filter(|segment| confirm.positions.contains(&segment.position)) {
@@ -177,6 +183,7 @@ impl History {
         confirming + self.writers.absent.min(COPIES - self.replicas().count())
     }
 
+    /// Answers the writes that have reached their durability, and writes the own tail if a waiting write needs that.
     pub(super) fn answer_writers(&mut self, cx: &mut Cx<'_>) {
         if self.writers.waiting.is_empty() {
             return;
@@ -211,7 +218,7 @@ impl History {
         }
     }
 
-    /// The local disk has failed: fails the writes that need it.
+    /// Fails the writes that need the local disk, after a write to it has failed.
     pub(super) fn refuse_writers(&mut self, why: &str) {
         let durable = self.storing.durable;
         let failed =

@@ -36,7 +36,7 @@ fn answer(gateway: &mut Gateway, holdings: Option<&Holdings>) {
     }
 }
 
-/// Some seconds in which all running gateways answer. Returns true if the filling is over.
+/// Runs for some seconds in which all running gateways answer. Returns true if the filling is over.
 fn settle(gateway: &mut Gateway, alive: &[&str], dead: &[&str], holdings: Option<&Holdings>) -> bool {
     for _ in 0..12 {
         tick(gateway, alive, dead);

@@ -30,7 +30,7 @@ fn a_stand_in_does_not_deliver_past_blocks_that_it_lacks() {
     let mut gateway = replica(&["gw-2"]);
     assert_eq!(following(&gateway, at(1, 1)), [at(1, 2), at(2, 1), at(2, 2)]);
 
-    // The header of a block makes it drop the first incarnation.
+    // The header of a block makes the replica drop the first incarnation.
     let block = Block { payload: None, ..blocks("gw-2", 2, 1).remove(1) };
     let header = HistoryBlock {
         chain: chain("gw-2"),
