@@ -29,7 +29,7 @@ use crate::print::{output, time};
 use crate::values;
 use crate::verbs::checkpoint::fetch_rules;
 use crate::verbs::status::refuse_lost_store;
-use previous::{Identity, Previous, with_suffix};
+use previous::{ClusterIdentity, PreviousBackups, with_suffix};
 use region::RegionWriter;
 use sensorctl_api::endpoints;
 use sensorctl_api::events::Event;
@@ -209,7 +209,7 @@ async fn write_backup(
         if rules.is_some() {
             lines.finish()?;
         }
-        (Previous::without_history(&args.file), 0, Vec::new())
+        (PreviousBackups::without_history(&args.file), 0, Vec::new())
     };
     file.flush()?;
     file.get_ref().sync_all()?;
@@ -242,7 +242,7 @@ fn create(path: &Path, is_secret: bool) -> io::Result<File> {
 /// Writes the history lines of a new file.
 struct Writer<W> {
     file: HistoryWriter<W>,
-    previous: Previous,
+    previous: PreviousBackups,
     /// The time of the backup.
     now: Wall,
     blocks: u64,
@@ -261,7 +261,7 @@ impl<W: Write> Writer<W> {
     ) -> Result<Self, CliError> {
         let listed = client.get(&endpoints::CHAINS, TIMEOUT).await?;
         let stores = listed.chains.iter().map(|chain| chain.store);
-        let previous = Previous::open(path, &Identity::new(checkpoint, Some(&roster), stores));
+        let previous = PreviousBackups::open(path, &ClusterIdentity::new(checkpoint, Some(&roster), stores));
 
         // For some seconds after a restart, a gateway's stamps are ahead of its clock.
         let taken_at = checkpoint.header().taken_at.time.wall();

@@ -19,12 +19,12 @@ use sensorctl_core::interface::message::history::HistoryReturn;
 use sensorctl_values::id::{ChainId, GroupId, Hash, RegionId, StoreId};
 
 /// Whose history a backup has, also after the ledger was lost: the keys and stores of the gateways.
-pub(super) struct Identity {
+pub(super) struct ClusterIdentity {
     keys: BTreeSet<Hash>,
     stores: BTreeSet<StoreId>,
 }
 
-impl Identity {
+impl ClusterIdentity {
     pub(super) fn new(
         checkpoint: &Document,
         roster: Option<&RosterBackup>,
@@ -44,7 +44,7 @@ impl Identity {
 
 /// The earlier backups at a path, the newest first.
 #[derive(Default)]
-pub(super) struct Previous {
+pub(super) struct PreviousBackups {
     files: Vec<Backup>,
     /// Why the file at the path must not be overwritten.
     objection: Option<String>,
@@ -55,38 +55,38 @@ struct Backup {
     file: BufReader<File>,
     /// False for a file beside the one that is replaced.
     is_replaced: bool,
-    identity: Identity,
+    identity: ClusterIdentity,
     checkpoint: Document,
     has_key: bool,
     events: Vec<Event>,
-    regions: BTreeMap<RegionId, Section>,
+    regions: BTreeMap<RegionId, RegionSection>,
 }
 
 /// The history of one region in a file.
 #[derive(Default)]
-struct Section {
-    chains: BTreeMap<ChainId, BTreeMap<u64, StoredBlock>>,
+struct RegionSection {
+    chains: BTreeMap<ChainId, BTreeMap<u64, BlockLocation>>,
     tail_offsets: Vec<u64>,
     times: Vec<BackupTime>,
 }
 
 #[derive(Clone, Copy)]
-struct StoredBlock {
+struct BlockLocation {
     id: Hash,
     offset: u64,
     is_lost: bool,
 }
 
 /// A block of an earlier backup.
-pub(super) struct Copy {
+pub(super) struct PreviousBlock {
     pub block: Block,
     /// True if it has no payload although retention had not deleted that.
     pub is_lost: bool,
 }
 
-impl Previous {
+impl PreviousBackups {
     /// Reads the file at `path`, and the one that earlier releases kept beside it.
-    pub(super) fn open(path: &Path, cluster: &Identity) -> Self {
+    pub(super) fn open(path: &Path, cluster: &ClusterIdentity) -> Self {
         let mut previous = Self::default();
         match Backup::open_related(path, cluster) {
             Ok(backup) => previous.files.extend(backup),
@@ -183,22 +183,22 @@ impl Previous {
         Ok(tails)
     }
 
-    /// The best copy of a block that `fits`.
+    /// The best copy of a block that `is_acceptable`.
     pub(super) fn block(
         &mut self,
         region: &RegionId,
         chain: &ChainId,
         number: u64,
-        fits: impl Fn(&Block) -> bool,
-    ) -> io::Result<Option<Copy>> {
+        is_acceptable: impl Fn(&Block) -> bool,
+    ) -> io::Result<Option<PreviousBlock>> {
         let mut found = None;
         for backup in &mut self.files {
-            let Some(stored) = backup.stored(region, chain, number) else { continue };
-            if let Keep::Block(block) = read_at(&mut backup.file, stored.offset)?
-                && fits(&block)
+            let Some(location) = backup.locate_block(region, chain, number) else { continue };
+            if let Keep::Block(block) = read_at(&mut backup.file, location.offset)?
+                && is_acceptable(&block)
             {
-                found = Some(Copy { block: Arc::unwrap_or_clone(block), is_lost: stored.is_lost });
-                if !stored.is_lost {
+                found = Some(PreviousBlock { block: Arc::unwrap_or_clone(block), is_lost: location.is_lost });
+                if !location.is_lost {
                     break;
                 }
             }
@@ -211,18 +211,18 @@ impl Previous {
     pub(super) fn compare(&mut self, region: &RegionId, chain: &ChainId, written: &BTreeMap<u64, Hash>) {
         let replaced = self.files.iter().filter(|backup| backup.is_replaced);
         let mut blocks = replaced.filter_map(|backup| backup.regions.get(region)?.chains.get(chain)).flatten();
-        if blocks.any(|(number, stored)| written.get(number) != Some(&stored.id)) {
+        if blocks.any(|(number, location)| written.get(number) != Some(&location.id)) {
             self.objection = Some(format!("it has blocks of {} in place of which the cluster has others", chain.node));
         }
     }
 
-    fn sections(&self, region: &RegionId) -> impl Iterator<Item = &Section> {
+    fn sections(&self, region: &RegionId) -> impl Iterator<Item = &RegionSection> {
         self.files.iter().filter_map(move |backup| backup.regions.get(region))
     }
 }
 
 impl Backup {
-    fn open_related(path: &Path, cluster: &Identity) -> Result<Option<Self>, String> {
+    fn open_related(path: &Path, cluster: &ClusterIdentity) -> Result<Option<Self>, String> {
         match Self::open(path)? {
             Some(backup) if !backup.identity.is_related_to(cluster) => Err("it is of another cluster".to_owned()),
             backup => Ok(backup),
@@ -239,14 +239,14 @@ impl Backup {
 
     fn read(path: &Path) -> Result<Self, BackupError> {
         let file = BufReader::new(File::open(path).map_err(BackupError::Io)?);
-        let mut sections = BTreeMap::<Option<RegionId>, Section>::new();
+        let mut sections = BTreeMap::<Option<RegionId>, RegionSection>::new();
         let mut stores = BTreeSet::new();
         let contents = read_with_offsets(path, |region, item, offset| {
             let section = sections.entry(region.cloned()).or_default();
             if let Keep::Block(block) = item {
                 stores.insert(block.header.store);
-                let stored = StoredBlock { id: block.header.id(), offset, is_lost: false };
-                section.chains.entry(block.chain()).or_default().insert(block.header.number, stored);
+                let location = BlockLocation { id: block.header.id(), offset, is_lost: false };
+                section.chains.entry(block.chain()).or_default().insert(block.header.number, location);
             } else {
                 section.tail_offsets.push(offset);
             }
@@ -254,12 +254,12 @@ impl Backup {
         })?;
 
         let (checkpoint, _) = read(&contents.checkpoint)?;
-        let GroupId::Region(first) = &checkpoint.header().group else { return Err(BackupError::NoBody) };
+        let GroupId::Region(home) = &checkpoint.header().group else { return Err(BackupError::NoBody) };
         for (region, header) in &contents.lost_blocks {
             let chain = ChainId { node: header.node.clone(), store: header.store };
             let blocks = sections.get_mut(region).and_then(|section| section.chains.get_mut(&chain));
-            if let Some(stored) = blocks.and_then(|blocks| blocks.get_mut(&header.number)) {
-                stored.is_lost = true;
+            if let Some(location) = blocks.and_then(|blocks| blocks.get_mut(&header.number)) {
+                location.is_lost = true;
             }
         }
 
@@ -267,17 +267,17 @@ impl Backup {
         if contents.has_history {
             for region in contents.regions.iter().cloned().map(Some).chain([None]) {
                 let times = contents.times(region.as_ref(), &checkpoint);
-                let section = Section { times, ..sections.remove(&region).unwrap_or_default() };
-                regions.entry(region.unwrap_or_else(|| first.clone())).or_insert(section);
+                let section = RegionSection { times, ..sections.remove(&region).unwrap_or_default() };
+                regions.entry(region.unwrap_or_else(|| home.clone())).or_insert(section);
             }
         }
 
-        let identity = Identity::new(&checkpoint, contents.roster.as_ref(), stores);
+        let identity = ClusterIdentity::new(&checkpoint, contents.roster.as_ref(), stores);
         let has_key = contents.roster.is_some_and(|roster| roster.key.is_some());
         Ok(Self { file, is_replaced: true, identity, checkpoint, has_key, events: contents.events, regions })
     }
 
-    fn stored(&self, region: &RegionId, chain: &ChainId, number: u64) -> Option<StoredBlock> {
+    fn locate_block(&self, region: &RegionId, chain: &ChainId, number: u64) -> Option<BlockLocation> {
         self.regions.get(region)?.chains.get(chain)?.get(&number).copied()
     }
 }

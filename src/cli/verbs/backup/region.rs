@@ -7,7 +7,7 @@ use crate::backup_file::BackupTime;
 use crate::client::Client;
 use crate::error::{CliError, Kind};
 use crate::print::output::print_note;
-use crate::verbs::backup::previous::Copy;
+use crate::verbs::backup::previous::PreviousBlock;
 use crate::verbs::backup::unsealed::Unsealed;
 use crate::verbs::backup::{TIMEOUT, Writer};
 use crate::verbs::history::tails::tails;
@@ -185,7 +185,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
         Ok(())
     }
 
-    fn write_copy(&mut self, Copy { block, is_lost }: Copy) -> io::Result<()> {
+    fn write_copy(&mut self, PreviousBlock { block, is_lost }: PreviousBlock) -> io::Result<()> {
         self.copied.insert(block.header.node.clone());
         self.write(block.header, block.payload.as_deref(), is_lost)
     }

@@ -35,7 +35,7 @@ fn a_region_that_is_not_fetched_is_copied_with_its_own_time() {
 
     // A new backup fetches nothing of the region.
     let checkpoint = Document::parse(&document("")).unwrap();
-    let previous = Previous::open(&path, &Identity::new(&checkpoint, None, []));
+    let previous = PreviousBackups::open(&path, &ClusterIdentity::new(&checkpoint, None, []));
     let new = dir.path().join("new");
     let mut out = fs::File::create(&new).unwrap();
     writeln!(out, "{}", document("")).unwrap();
@@ -79,8 +79,8 @@ fn a_file_that_is_damaged_unrelated_or_forked_is_renamed() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
     let checkpoint = Document::parse(&document("")).unwrap();
-    let ours = Identity::new(&checkpoint, None, []);
-    let stays = |previous: Previous| {
+    let ours = ClusterIdentity::new(&checkpoint, None, []);
+    let stays = |previous: PreviousBackups| {
         previous.set_aside_if_needed(&path).unwrap();
         path.exists()
     };
@@ -88,25 +88,28 @@ fn a_file_that_is_damaged_unrelated_or_forked_is_renamed() {
 
     // An intact backup of this cluster is not renamed.
     write();
-    assert!(stays(Previous::open(&path, &ours)));
+    assert!(stays(PreviousBackups::open(&path, &ours)));
 
     // The cluster has another block under the same number.
-    let mut forked = Previous::open(&path, &ours);
+    let mut forked = PreviousBackups::open(&path, &ours);
     forked.compare(&"main".parse().unwrap(), &chain(), &BTreeMap::from([(1, header(&[11]).id())]));
     assert!(!stays(forked));
 
     // The new backup is made without the history.
     write();
-    assert!(!stays(Previous::without_history(&path)));
+    assert!(!stays(PreviousBackups::without_history(&path)));
 
     // A cluster of the same name was founded on another store.
     write();
     let voters = BTreeMap::from([("main".parse().unwrap(), vec![Voter { node: chain().node, store: StoreId(2) }])]);
-    assert!(!stays(Previous::open(&path, &Identity::new(&Document::genesis("lab", voters).unwrap(), None, []))));
+    assert!(!stays(PreviousBackups::open(
+        &path,
+        &ClusterIdentity::new(&Document::genesis("lab", voters).unwrap(), None, [])
+    )));
 
     // The file is no backup. It is the fourth to be renamed, and overwrites none of the others.
     fs::write(&path, "notes").unwrap();
-    assert!(!stays(Previous::open(&path, &ours)));
+    assert!(!stays(PreviousBackups::open(&path, &ours)));
     assert_eq!(fs::read_to_string(with_suffix(&path, ".old-4")).unwrap(), "notes");
 }
 
