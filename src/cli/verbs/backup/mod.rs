@@ -29,7 +29,7 @@ use crate::print::{output, time};
 use crate::values;
 use crate::verbs::checkpoint::fetch_rules;
 use crate::verbs::status::refuse_lost_store;
-use previous::{ClusterIdentity, PreviousBackups, with_suffix};
+use previous::{ClusterIdentity, KeepReason, PreviousBackups, set_aside, with_suffix};
 use region::RegionWriter;
 use sensorctl_api::endpoints;
 use sensorctl_api::events::Event;
@@ -200,22 +200,24 @@ async fn write_backup(
         lines.rules(rules)?;
     }
 
-    let (mut previous, blocks, missing) = if let Some(roster) = roster {
+    let (previous, fork, blocks, missing) = if let Some(roster) = roster {
         let mut writer = Writer::begin(client, &args.file, document, roster, lines).await?;
         writer.write_regions(client, document, args.all).await?;
         writer.file.finish()?;
-        (writer.previous, writer.blocks, writer.missing)
+        (writer.previous, writer.fork, writer.blocks, writer.missing)
     } else {
         if rules.is_some() {
             lines.finish()?;
         }
-        (PreviousBackups::without_history(&args.file), 0, Vec::new())
+        (PreviousBackups::without_history(&args.file), None, 0, Vec::new())
     };
     file.flush()?;
     file.get_ref().sync_all()?;
 
-    previous.compare_ledger_and_key(client, document, has_key).await?;
-    previous.set_aside_if_needed(&args.file)?;
+    let conflict = previous.ledger_or_key_conflict(client, document, has_key).await?;
+    if let Some(reason) = conflict.or(fork).or_else(|| previous.unused_because()) {
+        set_aside(&args.file, &reason)?;
+    }
     std::fs::rename(part, &args.file)?;
     if let Some(dir) = std::path::absolute(&args.file)?.parent() {
         file::sync_dir(dir)?;
@@ -243,6 +245,8 @@ fn create(path: &Path, is_secret: bool) -> io::Result<File> {
 struct Writer<W> {
     file: HistoryWriter<W>,
     previous: PreviousBackups,
+    /// Set if the replaced file has another branch of a chain than the new one.
+    fork: Option<KeepReason>,
     /// The time of the backup.
     now: Wall,
     blocks: u64,
@@ -266,7 +270,7 @@ impl<W: Write> Writer<W> {
         // For some seconds after a restart, a gateway's stamps are ahead of its clock.
         let taken_at = checkpoint.header().taken_at.time.wall();
         let now = Clock::default().now().wall.clamp(taken_at - STAMP_LEAD_MAX, taken_at);
-        let mut writer = Self { file, previous, now, blocks: 0, missing: Vec::new() };
+        let mut writer = Self { file, previous, fork: None, now, blocks: 0, missing: Vec::new() };
 
         let events = writer.fetch_alarm_record(client, home_of(checkpoint)?).await?;
         writer.file.roster(roster, events)?;

@@ -1,6 +1,8 @@
-//! The file that a backup replaces, as a source of what the cluster cannot give.
+//! The file that a backup replaces. It supplies what the cluster can no longer give. If it has something that the new
+//! file cannot hold, it is renamed instead of overwritten: see [`KeepReason`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
@@ -16,9 +18,9 @@ use sensorctl_api::fleet::RosterBackup;
 use sensorctl_core::data::ledger::document::Document;
 use sensorctl_core::interface::keeping::{Block, Keep};
 use sensorctl_core::interface::message::history::HistoryReturn;
-use sensorctl_values::id::{ChainId, GroupId, Hash, RegionId, StoreId};
+use sensorctl_values::id::{ChainId, GroupId, Hash, NodeId, RegionId, StoreId};
 
-/// Whose history a backup has, also after the ledger was lost: the keys and stores of the gateways.
+/// Identifies a cluster by the keys and stores of its gateways, which stay the same even if the ledger is lost.
 pub(super) struct ClusterIdentity {
     keys: BTreeSet<Hash>,
     stores: BTreeSet<StoreId>,
@@ -37,26 +39,55 @@ impl ClusterIdentity {
         }
     }
 
+    /// True if the two share a key or a store, and so are the same cluster.
     fn is_related_to(&self, other: &Self) -> bool {
         !self.keys.is_disjoint(&other.keys) || !self.stores.is_disjoint(&other.stores)
     }
 }
 
 /// The earlier backups at a path, the newest first.
-#[derive(Default)]
 pub(super) struct PreviousBackups {
     files: Vec<Backup>,
-    /// Why the file at the path must not be overwritten.
-    objection: Option<String>,
+    /// Set when the files are opened, and never changed.
+    unused_because: Option<KeepReason>,
 }
 
-/// An earlier backup. Only the positions of its parts are in memory.
+/// Why the file at the path must not be overwritten.
+#[derive(Clone)]
+pub(super) enum KeepReason {
+    /// The file cannot be read as a backup, because of this error.
+    Unreadable(String),
+    OtherCluster,
+    OtherLedger,
+    /// The file has a history, and the new backup has none.
+    HasHistory,
+    /// The file has the hub's private key, and the new backup does not.
+    HasKey,
+    /// The file and the cluster have different branches of a chain of this gateway.
+    ForkedChain(NodeId),
+}
+
+impl fmt::Display for KeepReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unreadable(error) => write!(f, "it is not a complete backup: {error}"),
+            Self::OtherCluster => f.write_str("it is of another cluster"),
+            Self::OtherLedger => f.write_str("it has the checkpoint and rules of another ledger"),
+            Self::HasHistory => f.write_str("it has a history, unlike the new one"),
+            Self::HasKey => f.write_str("it has the hub's private key, unlike the new one"),
+            Self::ForkedChain(node) => write!(f, "it has blocks of {node} in place of which the cluster has others"),
+        }
+    }
+}
+
+/// An earlier backup. Its blocks and tails stay in the file, and only their byte offsets are in memory.
 struct Backup {
     file: BufReader<File>,
-    /// False for a file beside the one that is replaced.
+    /// True for the file that the new backup replaces, false for `PATH.before-gap`.
     is_replaced: bool,
     identity: ClusterIdentity,
     checkpoint: Document,
+    /// True if the file has the hub's private key.
     has_key: bool,
     events: Vec<Event>,
     regions: BTreeMap<RegionId, RegionSection>,
@@ -70,78 +101,82 @@ struct RegionSection {
     times: Vec<BackupTime>,
 }
 
+/// Where a block is in a file.
 #[derive(Clone, Copy)]
 struct BlockLocation {
     id: Hash,
     offset: u64,
+    /// See [`PreviousBlock::is_lost`].
     is_lost: bool,
 }
 
 /// A block of an earlier backup.
 pub(super) struct PreviousBlock {
     pub block: Block,
-    /// True if it has no payload although retention had not deleted that.
+    /// True if the block's payload is missing because of damage, and not because retention had deleted it.
     pub is_lost: bool,
 }
 
 impl PreviousBackups {
-    /// Reads the file at `path`, and the one that earlier releases kept beside it.
+    /// Reads the file at `path`, and `PATH.before-gap`, which release 0.1.1 kept beside it.
     pub(super) fn open(path: &Path, cluster: &ClusterIdentity) -> Self {
-        let mut previous = Self::default();
-        match Backup::open_related(path, cluster) {
-            Ok(backup) => previous.files.extend(backup),
-            Err(why) => previous.objection = Some(why),
-        }
+        let (mut files, unused_because) = match Backup::open_related(path, cluster) {
+            Ok(backup) => (Vec::from_iter(backup), None),
+            Err(reason) => (Vec::new(), Some(reason)),
+        };
+
         let beside = with_suffix(path, ".before-gap");
         match Backup::open_related(&beside, cluster) {
-            Ok(backup) => previous.files.extend(backup.map(|backup| Backup { is_replaced: false, ..backup })),
-            Err(why) => print_note(&format!("{} is not used: {why}", beside.display())),
+            Ok(backup) => files.extend(backup.map(|backup| Backup { is_replaced: false, ..backup })),
+            Err(reason) => print_note(&format!("{} is not used: {reason}", beside.display())),
         }
-        previous
+        Self { files, unused_because }
     }
 
-    /// For a new backup that has no history, and so copies nothing.
+    /// Reads the file at `path` for a new backup that has no history, and so copies nothing.
     pub(super) fn without_history(path: &Path) -> Self {
         match Backup::open(path) {
             Ok(backup) => {
                 let has_history = backup.as_ref().is_some_and(|backup| !backup.regions.is_empty());
-                let objection = has_history.then(|| "it has a history, unlike the new one".to_owned());
-                Self { files: backup.into_iter().collect(), objection }
+                Self { files: Vec::from_iter(backup), unused_because: has_history.then_some(KeepReason::HasHistory) }
             }
-            Err(why) => Self { files: Vec::new(), objection: Some(why) },
+            Err(reason) => Self { files: Vec::new(), unused_because: Some(reason) },
         }
     }
 
-    /// Compares the replaced file with the new one's checkpoint, and with whether that file `has_key`.
-    pub(super) async fn compare_ledger_and_key(
-        &mut self,
+    /// Why the contents of the file at the path are not copied into the new backup, if they are not.
+    pub(super) fn unused_because(&self) -> Option<KeepReason> {
+        self.unused_because.clone()
+    }
+
+    /// The reason to keep the replaced file, if the new backup's `checkpoint` does not continue that file's ledger, or
+    /// only that file has the hub's key. `has_key` tells whether the new backup has the key.
+    pub(super) async fn ledger_or_key_conflict(
+        &self,
         client: &Client,
         checkpoint: &Document,
         has_key: bool,
-    ) -> Result<(), CliError> {
-        let Some(replaced) = self.files.iter().find(|backup| backup.is_replaced) else { return Ok(()) };
+    ) -> Result<Option<KeepReason>, CliError> {
+        let Some(replaced) = self.replaced() else { return Ok(None) };
         if !lineage::continues(client, checkpoint, &replaced.checkpoint).await? {
-            self.objection = Some("it has the checkpoint and rules of another ledger".to_owned());
-        } else if replaced.has_key && !has_key {
-            self.objection = Some("it has the hub's private key, unlike the new one".to_owned());
+            return Ok(Some(KeepReason::OtherLedger));
         }
-        Ok(())
+
+        let would_lose_key = replaced.has_key && !has_key;
+        Ok(would_lose_key.then_some(KeepReason::HasKey))
     }
 
-    /// Renames the file at `path` if it may have something that the new backup lacks.
-    pub(super) fn set_aside_if_needed(&self, path: &Path) -> io::Result<()> {
-        let Some(why) = &self.objection else { return Ok(()) };
-        let mut names = (1..).map(|number| with_suffix(path, &format!(".old-{number}")));
-        let aside = names.find(|name| name.symlink_metadata().is_err()).expect("an unused suffix exists");
-        fs::rename(path, &aside)?;
-        print_note(&format!("the former {} is kept as {}: {why}", path.display(), aside.display()));
-        Ok(())
+    /// True if the replaced file has a block of `chain` that is not among the ids `written` to the new backup. That
+    /// happens if a gateway has lost the end of its chain and continued it. No file can hold both branches.
+    pub(super) fn is_forked(&self, region: &RegionId, chain: &ChainId, written: &BTreeMap<u64, Hash>) -> bool {
+        let blocks = self.replaced().and_then(|backup| backup.regions.get(region)?.chains.get(chain));
+        blocks.into_iter().flatten().any(|(number, location)| written.get(number) != Some(&location.id))
     }
 
     /// The record of a region's alarms in the replaced file.
     pub(super) fn events(&self, region: &RegionId) -> Vec<Event> {
         let group = GroupId::Region(region.clone());
-        let replaced = self.files.iter().find(|backup| backup.is_replaced && backup.checkpoint.header().group == group);
+        let replaced = self.replaced().filter(|backup| backup.checkpoint.header().group == group);
         replaced.map(|backup| backup.events.clone()).unwrap_or_default()
     }
 
@@ -158,11 +193,11 @@ impl PreviousBackups {
         all
     }
 
-    /// The backup times of a region's gateways, from the newest file that has some.
+    /// For each gateway of a region, the time until which it is backed up, from the newest file that has such times.
     pub(super) fn times(&self, region: &RegionId) -> Vec<BackupTime> {
         let mut sections = self.sections(region).filter(|section| !section.times.is_empty());
         let mut times = sections.next().map(|section| section.times.clone()).unwrap_or_default();
-        // An older file may have a disk that was lost since.
+        // The older file may have the time of a disk that its gateway has lost since.
         for time in sections.flat_map(|section| &section.times) {
             if !times.iter().any(|known| known.node == time.node && known.until == time.until) {
                 times.push(BackupTime { is_former: true, ..time.clone() });
@@ -183,7 +218,7 @@ impl PreviousBackups {
         Ok(tails)
     }
 
-    /// The best copy of a block that `is_acceptable`.
+    /// Reads a block that `is_acceptable` accepts. A copy whose payload is not lost is preferred.
     pub(super) fn block(
         &mut self,
         region: &RegionId,
@@ -206,14 +241,9 @@ impl PreviousBackups {
         Ok(found)
     }
 
-    /// Compares the replaced file with the ids that the new one has for a chain. They differ if a gateway has lost the
-    /// end of its chain and continued it, and no file can hold both.
-    pub(super) fn compare(&mut self, region: &RegionId, chain: &ChainId, written: &BTreeMap<u64, Hash>) {
-        let replaced = self.files.iter().filter(|backup| backup.is_replaced);
-        let mut blocks = replaced.filter_map(|backup| backup.regions.get(region)?.chains.get(chain)).flatten();
-        if blocks.any(|(number, location)| written.get(number) != Some(&location.id)) {
-            self.objection = Some(format!("it has blocks of {} in place of which the cluster has others", chain.node));
-        }
+    /// The file that the new backup replaces, if it was read.
+    fn replaced(&self) -> Option<&Backup> {
+        self.files.iter().find(|backup| backup.is_replaced)
     }
 
     fn sections(&self, region: &RegionId) -> impl Iterator<Item = &RegionSection> {
@@ -222,23 +252,25 @@ impl PreviousBackups {
 }
 
 impl Backup {
-    fn open_related(path: &Path, cluster: &ClusterIdentity) -> Result<Option<Self>, String> {
+    /// Like [`open`](Self::open), but refuses a backup of another cluster.
+    fn open_related(path: &Path, cluster: &ClusterIdentity) -> Result<Option<Self>, KeepReason> {
         match Self::open(path)? {
-            Some(backup) if !backup.identity.is_related_to(cluster) => Err("it is of another cluster".to_owned()),
+            Some(backup) if !backup.identity.is_related_to(cluster) => Err(KeepReason::OtherCluster),
             backup => Ok(backup),
         }
     }
 
     /// `None` if there is no file, or an empty one.
-    fn open(path: &Path) -> Result<Option<Self>, String> {
+    fn open(path: &Path) -> Result<Option<Self>, KeepReason> {
         if !fs::metadata(path).is_ok_and(|file| file.is_file() && file.len() > 0) {
             return Ok(None);
         }
-        Self::read(path).map(Some).map_err(|why| format!("it is not a complete backup: {why}"))
+        Self::read(path).map(Some).map_err(|error| KeepReason::Unreadable(error.to_string()))
     }
 
     fn read(path: &Path) -> Result<Self, BackupError> {
         let file = BufReader::new(File::open(path).map_err(BackupError::Io)?);
+        // The key `None` stands for the history before any region line, which is of the checkpoint's own region.
         let mut sections = BTreeMap::<Option<RegionId>, RegionSection>::new();
         let mut stores = BTreeSet::new();
         let contents = read_with_offsets(path, |region, item, offset| {
@@ -280,6 +312,15 @@ impl Backup {
     fn locate_block(&self, region: &RegionId, chain: &ChainId, number: u64) -> Option<BlockLocation> {
         self.regions.get(region)?.chains.get(chain)?.get(&number).copied()
     }
+}
+
+/// Renames the file at `path` to the first unused `PATH.old-N`, and tells the user why.
+pub(super) fn set_aside(path: &Path, reason: &KeepReason) -> io::Result<()> {
+    let mut names = (1..).map(|number| with_suffix(path, &format!(".old-{number}")));
+    let aside = names.find(|name| name.symlink_metadata().is_err()).expect("an unused suffix exists");
+    fs::rename(path, &aside)?;
+    print_note(&format!("the former {} is kept as {}: {reason}", path.display(), aside.display()));
+    Ok(())
 }
 
 pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {

@@ -7,7 +7,7 @@ use crate::backup_file::BackupTime;
 use crate::client::Client;
 use crate::error::{CliError, Kind};
 use crate::print::output::print_note;
-use crate::verbs::backup::previous::PreviousBlock;
+use crate::verbs::backup::previous::{KeepReason, PreviousBlock};
 use crate::verbs::backup::unsealed::Unsealed;
 use crate::verbs::backup::{TIMEOUT, Writer};
 use crate::verbs::history::tails::tails;
@@ -181,7 +181,11 @@ impl<'a, W: Write> RegionWriter<'a, W> {
             let Some(copy) = self.out.previous.block(self.region, chain, number, follows)? else { break };
             self.write_copy(copy)?;
         }
-        self.out.previous.compare(self.region, chain, self.written.entry(chain.clone()).or_default());
+
+        let written = self.written.entry(chain.clone()).or_default();
+        if self.out.previous.is_forked(self.region, chain, written) {
+            self.out.fork = Some(KeepReason::ForkedChain(chain.node.clone()));
+        }
         Ok(())
     }
 

@@ -40,7 +40,8 @@ fn a_region_that_is_not_fetched_is_copied_with_its_own_time() {
     let mut out = fs::File::create(&new).unwrap();
     writeln!(out, "{}", document("")).unwrap();
     let now = Wall::from_millis(99);
-    let mut writer = Writer { file: HistoryWriter::new(out), previous, now, blocks: 0, missing: Vec::new() };
+    let mut writer =
+        Writer { file: HistoryWriter::new(out), previous, fork: None, now, blocks: 0, missing: Vec::new() };
     let until = RegionWriter::new(&mut writer, &"main".parse().unwrap()).unwrap().finish().unwrap();
     writer.file.finish().unwrap();
 
@@ -81,7 +82,9 @@ fn a_file_that_is_damaged_unrelated_or_forked_is_renamed() {
     let checkpoint = Document::parse(&document("")).unwrap();
     let ours = ClusterIdentity::new(&checkpoint, None, []);
     let stays = |previous: PreviousBackups| {
-        previous.set_aside_if_needed(&path).unwrap();
+        if let Some(reason) = previous.unused_because() {
+            set_aside(&path, &reason).unwrap();
+        }
         path.exists()
     };
     let write = || write_file(&path, |file| file.block(header(&[10]), Some(&samples(&[10]))));
@@ -91,9 +94,12 @@ fn a_file_that_is_damaged_unrelated_or_forked_is_renamed() {
     assert!(stays(PreviousBackups::open(&path, &ours)));
 
     // The cluster has another block under the same number.
-    let mut forked = PreviousBackups::open(&path, &ours);
-    forked.compare(&"main".parse().unwrap(), &chain(), &BTreeMap::from([(1, header(&[11]).id())]));
-    assert!(!stays(forked));
+    let previous = PreviousBackups::open(&path, &ours);
+    let region: RegionId = "main".parse().unwrap();
+    assert!(!previous.is_forked(&region, &chain(), &BTreeMap::from([(1, header(&[10]).id())])));
+    assert!(previous.is_forked(&region, &chain(), &BTreeMap::from([(1, header(&[11]).id())])));
+    set_aside(&path, &KeepReason::ForkedChain(chain().node)).unwrap();
+    assert!(!path.exists());
 
     // The new backup is made without the history.
     write();
