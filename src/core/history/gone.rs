@@ -1,4 +1,4 @@
-//! Corrections to the history of a gateway that is gone: removed, or dead for longer than
+//! Corrections to the history of a gateway that is gone, such as one that was removed, or has been dead for longer than
 //! [`REPLACED_AFTER`](super::REPLACED_AFTER).
 //!
 //! Only a chain's own store may append to it. So the correcting gateway writes a separate *correction chain*, under the

@@ -1,5 +1,5 @@
-//! This gateway's own tail: the segments that are in no durable block yet. Closes the [open segment](super::open_segment),
-//! appends it to the tail, and sends it to the replicas.
+//! This gateway's own tail: the segments that are in no durable block yet. Closes the
+//! [open segment](super::open_segment), appends it to the tail, and sends it to the replicas.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
