@@ -284,7 +284,7 @@ impl Gateway {
             let node = node.clone();
             let health = health.clone();
             let intake = intake.clone();
-            let auth = AuthConfig { gate: origin_check, keyring, access: config.access, door: shutdown.clone() };
+            let auth = AuthConfig { origin_check, keyring, access: config.access, shutdown: shutdown.clone() };
             if process.is_none_or(|all| all.net.listeners() <= WATCHERS_MAX) || watches_for_region(node.params()) {
                 task::spawn(events::watch(node.clone(), fuser.clone(), events.clone()));
             }
@@ -350,7 +350,7 @@ impl Gateway {
     }
 
     /// The handle that ends its API, and through which clients ask to restart the process.
-    pub fn door(&self) -> Shutdown {
+    pub fn shutdown_handle(&self) -> Shutdown {
         self.shutdown.clone()
     }
 

@@ -60,10 +60,10 @@ pub async fn closed(access: &str) -> Closed {
     let sources: SourcesStatus = Arc::new(Vec::new);
     let health = Health::new(node.clone(), sources.clone(), intake.clone(), Default::default(), None);
     let auth = AuthConfig {
-        gate: OriginCheck::new(Vec::new(), Vec::new()),
+        origin_check: OriginCheck::new(Vec::new(), Vec::new()),
         keyring: keyring.clone(),
         access: config.access,
-        door: Shutdown::default(),
+        shutdown: Shutdown::default(),
     };
     let api = Api::new(node, sources, health, fuser, intake, auth, Events::default());
 

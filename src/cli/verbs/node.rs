@@ -141,7 +141,7 @@ async fn serve(mut config: NodeConfig, manager: &Manager, mut signals: GatewaySi
     });
     task::spawn(manager.clone().follow(gateway.node.clone()));
 
-    let api = gateway.door();
+    let api = gateway.shutdown_handle();
     let node = gateway.node.clone();
     let mut terminated = std::pin::pin!(signals.terminated());
     // Completes when a restart is due, with true if the reason is a restore of the cluster.

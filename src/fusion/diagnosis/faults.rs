@@ -7,9 +7,9 @@ use sensorctl_values::reading::fault::Fault;
 use sensorctl_values::time::Wall;
 
 /// A fault becomes active at this score.
-pub(crate) const CONDEMNED: f64 = 0.5;
+pub(crate) const ACTIVE_SCORE: f64 = 0.5;
 /// A fault clears below this score.
-pub(crate) const ABSOLVED: f64 = 0.1;
+pub(crate) const CLEARED_SCORE: f64 = 0.1;
 
 /// The score of each kind of fault, from 0 to 1, and since when it is active.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -31,14 +31,14 @@ impl Scores {
     /// The active fault with the highest score among those that `is_wanted` accepts, with its score and start time.
     /// Statistical faults rank below all others.
     pub(super) fn active(&self, is_wanted: impl Fn(Fault) -> bool) -> Option<(Fault, f64, Wall)> {
-        let stands = Fault::ALL.into_iter().filter(|fault| self.stands(*fault) && is_wanted(*fault));
-        let fault = stands
+        let active = Fault::ALL.into_iter().filter(|fault| self.is_active(*fault) && is_wanted(*fault));
+        let fault = active
             .max_by(|a, b| b.is_statistical().cmp(&a.is_statistical()).then(self.of(*a).total_cmp(&self.of(*b))))?;
         Some((fault, self.of(fault), self.since[fault as usize]))
     }
 
     /// Whether a fault is active.
-    pub(super) fn stands(&self, fault: Fault) -> bool {
+    pub(super) fn is_active(&self, fault: Fault) -> bool {
         self.active & (1 << fault as u8) != 0
     }
 
@@ -51,10 +51,10 @@ impl Scores {
     /// Sets a score.
     pub(super) fn set(&mut self, fault: Fault, score: f64, at: Wall) {
         self.scores[fault as usize] = score as f32;
-        if score >= CONDEMNED && !self.stands(fault) {
+        if score >= ACTIVE_SCORE && !self.is_active(fault) {
             self.since[fault as usize] = at;
             self.active |= 1 << fault as u8;
-        } else if score < ABSOLVED {
+        } else if score < CLEARED_SCORE {
             self.active &= !(1 << fault as u8);
         }
     }

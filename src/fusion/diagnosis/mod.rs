@@ -228,7 +228,7 @@ impl Diagnosis {
 
     /// The active fault that could not be detected again without the learned state.
     pub fn lasting_fault(&self) -> Option<Fault> {
-        [Fault::Stuck, Fault::Drift, Fault::Noise].into_iter().find(|fault| self.scores.stands(*fault))
+        [Fault::Stuck, Fault::Drift, Fault::Noise].into_iter().find(|fault| self.scores.is_active(*fault))
     }
 
     /// Evaluates the sensor against its peers' values at the same moment. Replaces the `peers` of

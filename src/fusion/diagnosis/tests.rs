@@ -54,7 +54,7 @@ impl TestSensor {
         diagnosis.observe(&observation, &self.limits, peers)
     }
 
-    fn stands(&self) -> Option<Fault> {
+    fn active_fault(&self) -> Option<Fault> {
         Some(self.diagnosis.as_ref()?.standing()?.fault)
     }
 }
@@ -168,7 +168,7 @@ fn a_jump_is_suspected_once_and_is_a_new_level_if_it_stays() {
         "both levels are known"
     );
     assert_eq!(sensor.measures(70.0), Some(Fault::Spike));
-    assert_eq!((sensor.measures(20.0), sensor.stands()), (None, None), "once is no fault");
+    assert_eq!((sensor.measures(20.0), sensor.active_fault()), (None, None), "once is no fault");
 }
 
 #[test]
@@ -187,11 +187,11 @@ fn spikes_are_a_fault_and_trust_is_earned_back() {
     (0..40).for_each(|i| {
         sensor.measures(if i % 4 == 3 { 35.0 } else { 20.0 });
     });
-    assert_eq!(sensor.stands(), Some(Fault::Spike));
+    assert_eq!(sensor.active_fault(), Some(Fault::Spike));
     (0..100).for_each(|_| {
         sensor.measures(20.0);
     });
-    assert_eq!(sensor.stands(), None);
+    assert_eq!(sensor.active_fault(), None);
 }
 
 #[test]
@@ -239,7 +239,7 @@ fn an_impossible_time_does_not_disable_detection() {
         (0..200).for_each(|i| {
             signal(20.0, 20.0 + 0.02 * f64::from(i));
         });
-        assert_eq!(sensor.stands(), Some(Fault::Stuck));
+        assert_eq!(sensor.active_fault(), Some(Fault::Stuck));
     }
 }
 
@@ -298,11 +298,11 @@ fn silence_and_a_low_battery_stand_until_they_are_over() {
     assert_eq!((verdict.fault, verdict.why.as_str()), (Fault::Silent, "has said nothing for 16 min"));
     sensor.second += 960;
     (0..30).for_each(|_| assert_eq!(sensor.measures(20.0), None, "it speaks"));
-    assert_eq!(sensor.stands(), None, "trust is earned back");
+    assert_eq!(sensor.active_fault(), None, "trust is earned back");
     (0..10).for_each(|_| sensor.diagnosis.as_mut().unwrap().note_battery(at(sensor.second), true));
     assert_eq!(sensor.judged(20.0, None).unwrap().why, "its battery is low");
     (0..30).for_each(|_| sensor.diagnosis.as_mut().unwrap().note_battery(at(sensor.second), false));
-    assert_eq!(sensor.stands(), None);
+    assert_eq!(sensor.active_fault(), None);
 }
 
 #[test]

@@ -48,7 +48,7 @@ const HEAD_BYTES_MAX: usize = 16 * 1024;
 /// connections, and returns when those that it has are done.
 pub(crate) async fn serve(listener: TcpListener, api: Api, stop: CancellationToken) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let shutdown = api.door.clone();
+    let shutdown = api.shutdown.clone();
 
     task::spawn(stop.clone().run_until_cancelled_owned(api.clone().keep_records()).map(drop));
     task::spawn(stop.clone().run_until_cancelled_owned(super::history::withdraw_own_losses(api.clone())).map(drop));

@@ -56,7 +56,7 @@ pub struct Parts {
     pub(super) health: Health,
     pub(super) fuser: Fuser,
     pub(super) intake: Intake,
-    pub(super) gate: Arc<OriginCheck>,
+    pub(super) origin_check: Arc<OriginCheck>,
     pub(super) keyring: Arc<Keyring>,
     pub(super) access: Arc<Access>,
     /// For the bodies of requests.
@@ -69,7 +69,7 @@ pub struct Parts {
     pub(super) file_with_secrets: Option<PathBuf>,
     pub(super) links: Arc<Links>,
     pub(super) tls: Arc<Tls>,
-    pub(super) past: ChartCache,
+    pub(super) charts: ChartCache,
     /// The alarms that each site has last answered with.
     pub(super) site_alarms: RegionCache<AlarmList>,
     /// The alarms of other regions for the pages that take a site's last answer.
@@ -90,20 +90,20 @@ pub struct Parts {
     pub(super) checkpointed: SharedRecord,
     pub(super) removal_turn: RemovalTurn,
     pub(super) events: Events,
-    pub(super) door: Shutdown,
+    pub(super) shutdown: Shutdown,
     tasks: OnceLock<Weak<Tasks>>,
 }
 
 /// The API's access control settings and its shutdown handle.
 pub struct AuthConfig {
     /// Rejects cross-site browser requests.
-    pub gate: OriginCheck,
+    pub origin_check: OriginCheck,
     /// Knows who belongs to a closed cluster.
     pub keyring: Arc<Keyring>,
     /// The roles of clients without a token.
     pub access: AccessConfig,
     /// Ends the API.
-    pub door: Shutdown,
+    pub shutdown: Shutdown,
 }
 
 impl Api {
@@ -117,11 +117,11 @@ impl Api {
         auth_config: AuthConfig,
         events: Events,
     ) -> Self {
-        let AuthConfig { gate, keyring, access, door } = auth_config;
+        let AuthConfig { origin_check, keyring, access, shutdown } = auth_config;
 
         let name = node.params().node.clone();
         let certificate = access.certificate.clone().map(CertificateFile::new);
-        let tls = Arc::new(Tls::new(keyring.clone(), name.as_str(), gate.own(), certificate));
+        let tls = Arc::new(Tls::new(keyring.clone(), name.as_str(), origin_check.own(), certificate));
         let embed_in = access.embed_in.clone();
         let file_with_secrets = access.file_with_secrets.clone();
         let access =
@@ -133,7 +133,7 @@ impl Api {
             health,
             fuser,
             intake,
-            gate: Arc::new(gate),
+            origin_check: Arc::new(origin_check),
             keyring,
             access,
             budget: Budget::default(),
@@ -143,7 +143,7 @@ impl Api {
             file_with_secrets,
             links: Arc::default(),
             tls,
-            past: ChartCache::default(),
+            charts: ChartCache::default(),
             site_alarms: RegionCache::default(),
             cached_alarms: SharedRequest::default(),
             current_alarms: SharedRequest::default(),
@@ -155,7 +155,7 @@ impl Api {
             checkpointed: SharedRecord::default(),
             removal_turn: RemovalTurn::default(),
             events,
-            door,
+            shutdown,
             tasks: OnceLock::new(),
         }))
     }
@@ -182,7 +182,7 @@ impl Api {
         role: Option<Role>,
         body: Body,
     ) -> Result<(Caller, Body), Box<Response>> {
-        let checked = self.gate.check(head, connection.peer).and_then(|()| {
+        let checked = self.origin_check.check(head, connection.peer).and_then(|()| {
             let mut caller = Caller::new(&self.access, self.node.clock().now(), connection, &head.headers);
             caller.is_for_own_gateway = head.extensions.get::<OwnGatewayOnly>().is_some();
             role.map_or(Ok(()), |role| caller.require(&head.headers, role)).map(|()| caller)

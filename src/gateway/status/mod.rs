@@ -1,6 +1,6 @@
 //! The state of a gateway and its cluster, as HTTP, MQTT, events and systemd all report it.
 
-pub(crate) mod currency;
+pub(crate) mod freshness;
 pub mod health;
 pub(crate) mod history_lag;
 pub(crate) mod lost_store;

@@ -53,7 +53,7 @@ pub struct WebArgs {
 #[derive(Clone)]
 struct Web {
     client: Client,
-    gate: Arc<OriginCheck>,
+    origin_check: Arc<OriginCheck>,
     /// The gateway that has answered last.
     found: Arc<Mutex<Option<String>>>,
 }
@@ -93,7 +93,7 @@ pub(crate) async fn run(cx: &Context, args: WebArgs) -> Result<(), CliError> {
     println!("http://{}/", listener.local_addr()?);
     print_note("the page is served until you press Ctrl-C, for your own programs on this machine");
 
-    let web = Web { client, gate: Arc::new(OriginCheck::new(Vec::new(), Vec::new())), found: Arc::default() };
+    let web = Web { client, origin_check: Arc::new(OriginCheck::new(Vec::new(), Vec::new())), found: Arc::default() };
     let service = Router::new().fallback(answer).with_state(web);
     Ok(axum::serve(listener, service.into_make_service_with_connect_info::<Visitor>()).await?)
 }
@@ -137,7 +137,7 @@ const TRIAL_BYTES_MAX: usize = 4096;
 
 async fn answer(State(web): State<Web>, ConnectInfo(visitor): ConnectInfo<Visitor>, request: Request) -> Response {
     let (head, body) = request.into_parts();
-    if let Some(refusal) = web.gate.refusal(&head, visitor.addr.ip()) {
+    if let Some(refusal) = web.origin_check.refusal(&head, visitor.addr.ip()) {
         return refusal;
     }
     if !visitor.user.is_root_or_own() {

@@ -35,7 +35,7 @@ pub(super) async fn check_file(api: &Api) -> Result<(), Failure> {
         Err(error) => error,
     };
     // A newer program may know more settings.
-    if let Some(program) = &api.door.program
+    if let Some(program) = &api.shutdown.program
         && program.is_replaced()
         && program.accepts(&origin.path).await
     {

@@ -14,7 +14,7 @@ use crate::http::extract::Query;
 use crate::http::routes::health_metrics;
 use crate::http::state::Api;
 use crate::membership::regions::Regions;
-use crate::status::currency::CurrencyInput;
+use crate::status::freshness::FreshnessInput;
 use crate::status::members;
 use crate::status::rooms::is_automatic;
 use sensorctl_core::data::state::entry::{Entry, Key, KeyRef, Value};
@@ -86,16 +86,16 @@ fn calibrated_channels(groups: &Groups) -> BTreeSet<(RegionId, String)> {
 async fn readings_of(api: &Api, whose: Whose) -> Result<Vec<(Key, Reading)>, Failure> {
     let rules = api.node.rules().get();
     let copied = api.node.inspect(move |node, now| {
-        let currency = CurrencyInput::of(node, &members::view(node, now), rules, now);
-        (stored_values(node, whose), Regions::known_to(node), currency)
+        let freshness = FreshnessInput::of(node, &members::view(node, now), rules, now);
+        (stored_values(node, whose), Regions::known_to(node), freshness)
     });
-    let (values, regions, currency) = copied.await?;
-    let currency = currency.finish();
+    let (values, regions, freshness) = copied.await?;
+    let freshness = freshness.finish();
 
     let readings = values.into_iter().filter_map(|(key, value)| {
         let mut reading = value.reading()?;
         let region = regions.get(&key.origin).unwrap_or(&api.node.params().region);
-        if currency.of_reading(region, &key, &reading).is_some() {
+        if freshness.of_reading(region, &key, &reading).is_some() {
             reading.quality = Quality::Bad;
         }
         Some((key, reading))

@@ -20,7 +20,7 @@ use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
 use crate::intake::channel_limit::TooManyChannels;
 use crate::intake::{Submitted, append_channels_to_devices};
-use crate::status::currency::CurrencyInput;
+use crate::status::freshness::FreshnessInput;
 use crate::status::members;
 use crate::status::readings::Candidates;
 use sensorctl_api::endpoints;
@@ -153,13 +153,13 @@ async fn latest_if_admitted(
     let _turn = api.answers.turn().await;
     let rules = api.node.rules().get();
     let copied = api.node.inspect(move |node, now| {
-        (Candidates::of(node, pattern, now.wall), CurrencyInput::of(node, &members::view(node, now), rules, now))
+        (Candidates::of(node, pattern, now.wall), FreshnessInput::of(node, &members::view(node, now), rules, now))
     });
-    let (candidates, currency) = copied.await?;
+    let (candidates, freshness) = copied.await?;
     let matching = candidates.matching();
     admit(matching.bytes_min())?;
-    let currency = currency.finish();
-    let mut readings = Vec::from_iter(matching.judged_rows(|region, key, it| currency.of_reading(region, key, it)));
+    let freshness = freshness.finish();
+    let mut readings = Vec::from_iter(matching.judged_rows(|region, key, it| freshness.of_reading(region, key, it)));
 
     let mut forwarded = Vec::new();
     for (region, node, theirs) in survey.answers {

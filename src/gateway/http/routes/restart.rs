@@ -51,7 +51,7 @@ pub(super) async fn restart(
     Query(RestartQuery { in_turn }): Query<RestartQuery>,
 ) -> Result<Json<Value>, Failure> {
     let me = &api.node.params().node;
-    if api.door.program.is_none() {
+    if api.shutdown.program.is_none() {
         let why = format!("{me} runs in one process with others and cannot restart alone");
         return Err(Failure::refused(why));
     }
@@ -59,6 +59,6 @@ pub(super) async fn restart(
         let _ = take_turn(&api).await?;
     }
     check_file(&api).await?;
-    api.door.request_restart();
+    api.shutdown.request_restart();
     Ok(done())
 }

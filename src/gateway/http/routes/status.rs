@@ -154,7 +154,7 @@ fn notes(api: &Api, view: &View) -> Vec<Problem> {
     if let Some(text) = reasons::openness(api.keyring.roster().closed(), &params.addr, params.api.as_ref()) {
         notes.push(Problem::of_gateway(Code::OpenCluster, me, text));
     }
-    if api.door.program.as_ref().is_some_and(|program| program.is_replaced()) {
+    if api.shutdown.program.as_ref().is_some_and(|program| program.is_replaced()) {
         let text = format!(
             "{me} still runs the old program (sensorctl {}); to start the installed one: \
              `sensorctl restart --in-turn --node {me}`",

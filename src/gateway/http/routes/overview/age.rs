@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::rooms::SENSORS_MAX;
 use crate::fusion::EstimateView;
-use crate::status::currency::Currency;
+use crate::status::freshness::Freshness;
 use crate::status::rooms::{by_region, rounded};
 use sensorctl_api::model::Stopped;
 use sensorctl_api::overview::{OfflineRow, OldValue, RoomRow};
@@ -30,7 +30,7 @@ pub(super) struct Age {
 pub(super) fn estimates(
     groups: &Groups,
     subjects: Vec<(GroupKey, Option<RegionId>)>,
-    currency: &Currency,
+    freshness: &Freshness,
     at: Wall,
 ) -> (Vec<EstimateView>, BTreeMap<Subject, Age>) {
     let mut views = Vec::new();
@@ -40,11 +40,11 @@ pub(super) fn estimates(
         let explain = |at| groups.explain(&key, Some(&region), at);
 
         let (mut estimate, mut contributions) = explain(at);
-        if let Some(until) = currency.received_until(&region).filter(|_| estimate.stale > 0) {
+        if let Some(until) = freshness.received_until(&region).filter(|_| estimate.stale > 0) {
             (estimate, contributions) = explain(until);
         }
 
-        let mut age = Age::of_sensors(&contributions, currency);
+        let mut age = Age::of_sensors(&contributions, freshness);
         if estimate.n == 0 {
             age.last = groups.newest_of(&key, &region).map(|time| (explain(time).0, time));
         }
@@ -56,10 +56,10 @@ pub(super) fn estimates(
 }
 
 impl Age {
-    fn of_sensors(parts: &[Contribution], currency: &Currency) -> Self {
+    fn of_sensors(parts: &[Contribution], freshness: &Freshness) -> Self {
         let mut age = Self::default();
         for part in parts.iter().filter(|part| part.rejection() != Some(Rejection::Copy)) {
-            match currency.of_part(part) {
+            match freshness.of_part(part) {
                 Some(Stopped::Offline) => age.offline.push(part.clone()),
                 Some(Stopped::Replaced) => age.replaced += 1,
                 None => {}
@@ -102,8 +102,8 @@ impl Age {
 
 /// Marks a room as old if its whole region is lost. Its row may be from a cache, or of so many sensors that it has no
 /// contributions.
-pub(super) fn mark_if_region_is_lost(row: &mut RoomRow, currency: &Currency, at: Wall) {
-    let is_lost = row.region.as_deref().is_some_and(|region| currency.is_region_lost(region));
+pub(super) fn mark_if_region_is_lost(row: &mut RoomRow, freshness: &Freshness, at: Wall) {
+    let is_lost = row.region.as_deref().is_some_and(|region| freshness.is_region_lost(region));
     let Some(age_ms) = row.newest_age_ms.filter(|_| is_lost && row.old.is_none()) else { return };
 
     let time = rfc3339(at - Duration::from_millis(age_ms));
@@ -139,15 +139,15 @@ mod tests {
     }
 
     /// The row of a room with these probes: `(gateway, value, age in seconds)`.
-    fn room(probes: &[(&str, f64, u64)], currency: &Currency) -> RoomRow {
-        room_with_lost(probes, &[], currency)
+    fn room(probes: &[(&str, f64, u64)], freshness: &Freshness) -> RoomRow {
+        room_with_lost(probes, &[], freshness)
     }
 
     fn losses(lost: &[&str]) -> Losses {
         lost.iter().map(|node| (node.parse().unwrap(), Loss::lost(NOW - RESTART_MAX))).collect()
     }
 
-    fn room_with_lost(probes: &[(&str, f64, u64)], lost: &[&str], currency: &Currency) -> RoomRow {
+    fn room_with_lost(probes: &[(&str, f64, u64)], lost: &[&str], freshness: &Freshness) -> RoomRow {
         let rule = GroupRule { name: "kühlraum".into(), channels: vec!["kühlraum/*".into()], ..GroupRule::default() };
         let params = FusionParams { groups: vec![rule], ttl_ms: TTL_S * 1000, ..FusionParams::default() };
         let mut groups = Groups::new(Rules::new(params).unwrap());
@@ -158,13 +158,13 @@ mod tests {
             groups.put(&site(), &key.origin, &key.channel, &reading);
         }
 
-        let (mut views, mut ages) = estimates(&groups, groups.subjects(), currency, NOW);
+        let (mut views, mut ages) = estimates(&groups, groups.subjects(), freshness, NOW);
         let view = views.remove(0);
         ages.remove(&view.estimate.subject).unwrap().add_to(rooms::row(view, None, NOW))
     }
 
-    fn plain() -> Currency {
-        Currency::assuming(NOW, &[], &[])
+    fn plain() -> Freshness {
+        Freshness::assuming(NOW, &[], &[])
     }
 
     fn offline(row: &RoomRow) -> Vec<&str> {
@@ -203,19 +203,19 @@ mod tests {
 
     #[test]
     fn a_sensor_that_another_gateway_reads_is_not_offline() {
-        let currency = Currency::assuming(NOW, &[probe_of("a")], &[]);
+        let freshness = Freshness::assuming(NOW, &[probe_of("a")], &[]);
 
         for age in [10, 7200] {
-            let row = room_with_lost(&[("a", -20.0, age), ("b", -20.0, 1)], &["a"], &currency);
+            let row = room_with_lost(&[("a", -20.0, age), ("b", -20.0, 1)], &["a"], &freshness);
             assert_eq!((row.offline.len(), row.stale, row.lost, row.old), (0, 0, 0, None));
         }
     }
 
     #[test]
     fn the_readings_of_a_metered_site_age_only_up_to_its_last_batch() {
-        let currency = Currency::assuming(NOW, &[], &[(site(), ago(45))]);
+        let freshness = Freshness::assuming(NOW, &[], &[(site(), ago(45))]);
 
-        let row = room(&[("a", -20.0, 46), ("b", -20.0, 46 + TTL_S)], &currency);
+        let row = room(&[("a", -20.0, 46), ("b", -20.0, 46 + TTL_S)], &freshness);
         assert_eq!((row.value, offline(&row), &row.old), (Some(-20.0), vec!["b"], &None));
         assert!(room(&[("a", -20.0, 46)], &plain()).old.is_some());
     }
@@ -230,7 +230,7 @@ mod tests {
         let old_since = |lost: &[&str]| {
             let rules = Rules::new(FusionParams::default()).unwrap().into();
             let mut row: RoomRow = serde_json::from_str(&released).unwrap();
-            mark_if_region_is_lost(&mut row, &Currency::with_lost(&view, losses(lost), rules, NOW), NOW);
+            mark_if_region_is_lost(&mut row, &Freshness::with_lost(&view, losses(lost), rules, NOW), NOW);
             row.old.map(|old| old.time)
         };
 

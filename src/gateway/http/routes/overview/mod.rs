@@ -30,7 +30,7 @@ use crate::http::region_cache::ChartPoll;
 use crate::http::routes::alarms;
 use crate::http::routes::history::moment;
 use crate::http::state::Api;
-use crate::status::currency::CurrencyInput;
+use crate::status::freshness::FreshnessInput;
 use crate::status::reasons;
 use sensorctl_api::alarms::AlarmList;
 use sensorctl_api::events::Event;
@@ -146,10 +146,10 @@ async fn assemble(api: &Api, query: &OverviewQuery) -> Result<(Overview, Recorde
     let rules = api.node.rules().get();
     let known = api.node.inspect(move |node, now| {
         let view = status::members::view(node, now);
-        (CurrencyInput::of(node, &view, rules, now), view, sensors(node), node.history().is_some(), now)
+        (FreshnessInput::of(node, &view, rules, now), view, sensors(node), node.history().is_some(), now)
     });
-    let (currency, mut view, mut sensors, has_history, now) = known.await?;
-    let mut currency = currency.finish();
+    let (freshness, mut view, mut sensors, has_history, now) = known.await?;
+    let mut freshness = freshness.finish();
     let filter = RoomFilter {
         region: query.region.clone(),
         group: query.group.clone(),
@@ -174,7 +174,7 @@ async fn assemble(api: &Api, query: &OverviewQuery) -> Result<(Overview, Recorde
             let saved = view.top.as_ref().unwrap_or(&view.group).checkpoint.as_ref().map(|saved| saved.taken_at);
             let estimated = api
                 .fuser
-                .with_groups(|groups, now| age::estimates(groups, status::rooms::candidates(groups), &currency, now));
+                .with_groups(|groups, now| age::estimates(groups, status::rooms::candidates(groups), &freshness, now));
             let (fused, ages) = estimated.await?;
             let problems = reasons::all(&api.node, &api.keyring.roster(), &api.health, &view, now);
             if !query.here {
@@ -191,8 +191,8 @@ async fn assemble(api: &Api, query: &OverviewQuery) -> Result<(Overview, Recorde
             let measured = Box::pin(then::measured(api, &mut view, &log, region, at)).await?;
             missing.clone_from(&measured.missing);
             sensors = measured.sensors();
-            currency = measured.currency(api, &view, at);
-            let (mut estimates, ages) = measured.rooms(api, currency.clone(), at).await?;
+            freshness = measured.freshness(api, &view, at);
+            let (mut estimates, ages) = measured.rooms(api, freshness.clone(), at).await?;
 
             // The events may lack a leader that a region had, and all of a time before the cluster.
             let lacks_record = |region: &&RegionView| match region_state(&view, region) {
@@ -236,17 +236,17 @@ async fn assemble(api: &Api, query: &OverviewQuery) -> Result<(Overview, Recorde
         let subjects: Vec<&Subject> = rooms.iter().map(|room| &room.estimate.subject).collect();
         let is_throttled = at.is_none() && other_regions::are_charts_metered(api, &view, &subjects);
         let uplinks = view.regions.iter().filter(|region| region.uplink.is_some()).count();
-        let poll = ChartPoll { span, rooms: subjects.len(), uplinks, is_empty: api.past.is_empty(window) };
+        let poll = ChartPoll { span, rooms: subjects.len(), uplinks, is_empty: api.charts.is_empty(window) };
         if !is_throttled || api.metered_charts.admits(poll, now.mono) {
-            Box::pin(api.past.prepare(api, window, &subjects, now.wall)).await;
+            Box::pin(api.charts.prepare(api, window, &subjects, now.wall)).await;
         } else {
-            api.past.extend(window, rooms.iter().map(|room| &room.estimate));
+            api.charts.extend(window, rooms.iter().map(|room| &room.estimate));
         }
-        missing.extend(api.past.missing(window));
+        missing.extend(api.charts.missing(window));
     }
 
     let rooms = rooms.into_iter().map(|room: EstimateView| {
-        let past = has_charts.then(|| api.past.line(window, &room.estimate));
+        let past = has_charts.then(|| api.charts.line(window, &room.estimate));
         let label = room.label(&api.node.rules().get());
         let limits = alarm_rules.limits(&room.estimate);
         let age = ages.remove(&room.estimate.subject).unwrap_or_default();
@@ -286,7 +286,7 @@ async fn assemble(api: &Api, query: &OverviewQuery) -> Result<(Overview, Recorde
         overview.more_rooms += rooms::trim_rows(&mut overview.rooms, &ringing);
     }
     for room in &mut overview.rooms {
-        age::mark_if_region_is_lost(room, &currency, until);
+        age::mark_if_region_is_lost(room, &freshness, until);
     }
     for region in overview.regions.iter_mut().filter(|region| of_unknown_state.contains(&region.id)) {
         region.state = RegionState::Ok;

@@ -34,13 +34,13 @@ pub(in crate::http) async fn readings(
 
     let events = api.events.by_time();
     let measured = then::measured(&api, &mut view, &Log::around(&events, at), None, at).await?;
-    let currency = measured.currency(&api, &view, at);
+    let freshness = measured.freshness(&api, &view, at);
 
     let rows = measured.records.into_iter().map(|Record { region, sensor, reading, .. }| {
         let member = view.members.iter().find(|member| member.node == sensor.node);
         let key = Key::new(sensor.node, sensor.channel);
         ReadingRow {
-            stopped: currency.of_reading(&region, &key, &reading),
+            stopped: freshness.of_reading(&region, &key, &reading),
             liveness: member.map(|member| member.liveness.into()),
             node: key.origin.to_string(),
             region: region.to_string(),

@@ -11,7 +11,7 @@ use crate::history::{Record, latest};
 use crate::http::error::Failure;
 use crate::http::history::past::{ClusterHistory, known_sensors};
 use crate::http::state::Api;
-use crate::status::currency::Currency;
+use crate::status::freshness::Freshness;
 use crate::status::rooms::candidates;
 use sensorctl_api::events::Event;
 use sensorctl_api::kinds::EventKind;
@@ -50,12 +50,12 @@ impl Measured {
     }
 
     /// Which of the readings were current. `view` is of that time.
-    pub(super) fn currency(&self, api: &Api, view: &View, at: Wall) -> Currency {
+    pub(super) fn freshness(&self, api: &Api, view: &View, at: Wall) -> Freshness {
         let losses = self.outages.iter().map(|(node, outage)| {
             (node.clone(), if outage.is_shutdown { Loss::shut_down(outage.start) } else { Loss::lost(outage.start) })
         });
         let losses = losses.filter(|(_, loss)| loss.stopped <= at).collect();
-        let mut currency = Currency::with_lost(view, losses, api.node.rules().get(), at);
+        let mut freshness = Freshness::with_lost(view, losses, api.node.rules().get(), at);
 
         let mut of_devices = BTreeMap::<_, Vec<_>>::new();
         for Record { region, sensor, reading, .. } in self.records.iter().filter(|it| it.reading.device.is_some()) {
@@ -63,16 +63,16 @@ impl Measured {
             of_devices.entry(region).or_default().push((key, reading.clone()));
         }
         for (region, readings) in of_devices {
-            currency.find_replaced(region, &readings);
+            freshness.find_replaced(region, &readings);
         }
-        currency
+        freshness
     }
 
     /// The rooms of that time, and what was not current in them.
     pub(super) async fn rooms(
         self,
         api: &Api,
-        currency: Currency,
+        freshness: Freshness,
         at: Wall,
     ) -> Result<(Vec<EstimateView>, BTreeMap<Subject, Age>), Failure> {
         let mut groups = Groups::new((*api.node.rules().get()).clone());
@@ -80,8 +80,8 @@ impl Measured {
             for Record { region, sensor, reading, .. } in &self.records {
                 groups.put(region, &sensor.node, &sensor.channel, reading);
             }
-            groups.set_stops(currency.losses().stops());
-            age::estimates(&groups, candidates(&groups), &currency, at)
+            groups.set_stops(freshness.losses().stops());
+            age::estimates(&groups, candidates(&groups), &freshness, at)
         });
         Ok(estimated.await?)
     }

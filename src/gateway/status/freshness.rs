@@ -28,7 +28,7 @@ const BATCH_TRANSIT_MAX: Duration = Duration::from_secs(12);
 
 /// What decides, at one time, which values are current.
 #[derive(Clone)]
-pub(crate) struct Currency {
+pub(crate) struct Freshness {
     at: Wall,
     rules: Arc<Rules>,
     losses: Losses,
@@ -40,53 +40,53 @@ pub(crate) struct Currency {
     replaced: BTreeSet<Key>,
 }
 
-/// What a [`Currency`] needs of the node.
-pub(crate) struct CurrencyInput {
-    currency: Currency,
+/// What a [`Freshness`] needs of the node.
+pub(crate) struct FreshnessInput {
+    freshness: Freshness,
     /// The values that may name a device, by region.
     of_devices: BTreeMap<RegionId, Vec<(Key, Value)>>,
 }
 
-impl CurrencyInput {
+impl FreshnessInput {
     /// As of now. `view` is that of [`super::members::view`].
     pub(crate) fn of(node: &Node, view: &View, rules: Arc<Rules>, now: Now) -> Self {
         let home = &node.params().region;
-        let mut currency = Currency::with_lost(view, node.losses(now), rules, now.wall);
+        let mut freshness = Freshness::with_lost(view, node.losses(now), rules, now.wall);
         if view.metered {
             // A site gets no readings of other regions, so all count as lost here. It has their rooms from those that do.
-            currency.lost_regions.clear();
+            freshness.lost_regions.clear();
         }
 
         let metered = view.regions.iter().filter(|region| region.id != *home && region.pays_for_traffic());
         let overdue = now.wall - (BATCH_INTERVAL + BATCH_TRANSIT_MAX);
-        currency.received_until = metered.map(|region| (region.id.clone(), overdue)).collect();
+        freshness.received_until = metered.map(|region| (region.id.clone(), overdue)).collect();
 
         let regions = Regions::known_to(node);
         let mut of_devices: BTreeMap<RegionId, Vec<(Key, Value)>> = BTreeMap::new();
         for (key, entry) in node.replica().iter().filter(|(key, _)| !key.channel.is_system()) {
             let region = regions.get(key.origin).unwrap_or(home);
-            if let Some(until) = currency.received_until.get_mut(region) {
+            if let Some(until) = freshness.received_until.get_mut(region) {
                 *until = entry.stamp.wall().min(now.wall).max(*until);
             }
             if entry.value.as_str().contains("device") {
                 of_devices.entry(region.clone()).or_default().push((key.to_key(), entry.value.clone()));
             }
         }
-        Self { currency, of_devices }
+        Self { freshness, of_devices }
     }
 
     /// Finds the channels that other gateways have taken over. The node need not wait for that.
-    pub(crate) fn finish(self) -> Currency {
-        let Self { mut currency, of_devices } = self;
+    pub(crate) fn finish(self) -> Freshness {
+        let Self { mut freshness, of_devices } = self;
         for (region, values) in of_devices {
             let readings = Vec::from_iter(values.into_iter().filter_map(|(key, value)| Some((key, value.reading()?))));
-            currency.find_replaced(&region, &readings);
+            freshness.find_replaced(&region, &readings);
         }
-        currency
+        freshness
     }
 }
 
-impl Currency {
+impl Freshness {
     /// As of a time at which the readings of these gateways had stopped.
     pub(crate) fn with_lost(view: &View, losses: Losses, rules: Arc<Rules>, at: Wall) -> Self {
         let (gone, running): (Vec<_>, Vec<_>) = view.members.iter().partition(|member| losses.contains(&member.node));
@@ -139,7 +139,7 @@ impl Currency {
 }
 
 #[cfg(test)]
-impl Currency {
+impl Freshness {
     /// With default rules, these channels replaced, and the batches of these sites received.
     pub(crate) fn assuming(at: Wall, replaced: &[Key], received_until: &[(RegionId, Wall)]) -> Self {
         Self {
