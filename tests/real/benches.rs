@@ -174,6 +174,8 @@ fn a_simulated_fault_is_judged_drawn_and_written_as_samples() {
     for wrong in [&["--transport", "tcp"][..], &["--transport", "model"], &["--victim", "border"], &["--live"]] {
         c.fails(2, &[&fault[..], wrong].concat());
     }
+    let same_file = ["--report", samples.to_str().unwrap(), "--samples", samples.to_str().unwrap()];
+    assert!(c.fails(2, &[&fault[..], &same_file].concat()).contains("the same file"));
 }
 
 #[test]

@@ -269,6 +269,9 @@ pub(super) async fn run(driver: &Driver<'_>, mut args: ConvergenceArgs) -> Resul
     args.sweep |= args.compare;
     args.hub |= args.filtered && !args.joined;
     threshold::check("--threshold", &args.threshold, FIGURES)?;
+    if args.samples.is_some() && args.samples == args.report {
+        return Err(CliError::usage("--samples and --report name the same file").hint("give each a file of its own"));
+    }
     let baseline = args.baseline.as_deref().map(table::read_baseline).transpose()?;
 
     let host = Host::here();
