@@ -121,14 +121,18 @@ fn readings_of_twelve_sites_behind_nat_wait_at_most_three_seconds_for_a_hub_gate
 }
 
 #[test]
-#[ignore = "takes a minute"]
+#[ignore = "takes minutes"]
 fn opt_in_a_hundred_sites_behind_nat_exchange_readings_soon_after_the_border_gateway_of_the_hub_hangs() {
-    let mut fleet = Fleet::around_hub(303, 101, 1, true);
-    assert_eq!(fleet.border_links().len(), 100);
+    // With seed 4, many sites open their repair while the successor exchanges filters with another.
+    for seed in [1, 4] {
+        let mut fleet = Fleet::around_hub(303, 101, seed, true);
+        assert_eq!(fleet.border_links().len(), 100);
 
-    let (longest_us, recovered_us) = fleet.fail(0, Failure::Hang);
-    println!("the longest delay is {longest_us} µs");
-    assert!(recovered_us <= 15 * SECOND, "updates were late for {recovered_us} µs");
+        let (longest_us, recovered_us) = fleet.fail(0, Failure::Hang);
+        println!("seed {seed}: the longest delay is {longest_us} µs");
+        assert!(longest_us <= 3 * SECOND, "seed {seed}: {longest_us} µs");
+        assert!(recovered_us <= 6 * SECOND, "seed {seed}: updates were late for {recovered_us} µs");
+    }
 }
 
 #[test]

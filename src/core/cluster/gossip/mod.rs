@@ -359,6 +359,7 @@ impl Gossip {
         let settled = self.merge(cx, replica, (link, Mechanism::Repair), update.entries);
         let merged = Merged { session: update.session, settled: &settled, more: update.more };
         self.repair.on_update(cx, replica, link, merged);
+        self.repair.answer_deferred(cx, replica, self.routes.border_links().map(|(link, _)| link));
         self.push.flush(cx, replica);
     }
 

@@ -17,7 +17,7 @@
 
 mod stale;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use crate::cluster::session::Peer;
@@ -85,6 +85,8 @@ pub(super) struct Repair {
     cross_due: Mono,
     /// New links whose first repair is still to begin.
     awaiting_first: BTreeSet<LinkId>,
+    /// The digests with which peers have opened an exchange while another peer was filling our replica.
+    deferred: BTreeMap<LinkId, StateDigest>,
     suspects: Suspects,
 }
 
@@ -190,6 +192,7 @@ impl Repair {
             partners: VecMap::new(),
             cross_due: Mono::ZERO,
             awaiting_first: BTreeSet::new(),
+            deferred: BTreeMap::new(),
             suspects: Suspects::default(),
         }
     }
@@ -217,6 +220,7 @@ impl Repair {
     /// A link is no longer in use.
     pub(super) fn on_link_down(&mut self, cx: &Cx<'_>, link: LinkId) {
         self.partners.remove(&link);
+        self.deferred.remove(&link);
         self.awaiting_first.remove(&link);
         self.schedule_first_repair(cx);
     }
@@ -287,8 +291,11 @@ impl Repair {
     fn on_opened(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, theirs: &StateDigest) {
         if self.is_filled_by_another(cx, link) {
             // While another peer fills our replica, a second one would only send the same again.
+            self.deferred.insert(link, theirs.clone());
             return;
         }
+        self.deferred.remove(&link);
+
         // What we lack is on its way. The first exchange of a link is answered, since that peer may lack everything.
         if self.has_compared(link) && self.has_backlog(cx) {
             return;
@@ -316,6 +323,28 @@ impl Repair {
         let run = Run::of(&replica.symbols_of(share, FIRST_SYMBOLS + FIRST_COUNTS), FIRST_SYMBOLS, FIRST_COUNTS);
         let answer = digest(cx, replica, share, session, &run);
         cx.send(link, GossipMessage::StateDigest(answer));
+    }
+
+    /// Once no peer fills our replica, answers the exchanges that were opened meanwhile on border links (B4).
+    ///
+    /// When a hub's border changes hands, all sites open one at once, and each holds entries that no other has. Other
+    /// peers wait for their next repair.
+    pub(super) fn answer_deferred(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &Replica,
+        borders: impl Iterator<Item = LinkId>,
+    ) {
+        if self.deferred.is_empty() || self.partners.keys().any(|link| self.is_filled(cx, *link)) {
+            return;
+        }
+
+        let deferred = std::mem::take(&mut self.deferred);
+        for link in borders {
+            if let Some(digest) = deferred.get(&link) {
+                self.on_opened(cx, replica, link, digest);
+            }
+        }
     }
 
     /// Symbols came: the answer to our digest, or to our request for more.

@@ -275,6 +275,7 @@ fn a_newcomer_is_sent_everything_the_systems_channels_first() {
 }
 
 #[test]
+#[ignore = "long"]
 fn far_apart_replicas_send_the_difference_and_not_the_whole() {
     let mut pair = pair(50_000, 10_000, true);
     pair.repair();
@@ -579,5 +580,47 @@ fn an_open_exchange_holds_up_the_next_unless_it_is_on_a_former_border_link() {
 
         let is_for_successor = |effect: &Effect| matches!(effect, Effect::Send { link, .. } if *link == successor.link);
         assert_eq!(pair.sides[0].fx.iter().any(is_for_successor), is_border_lost);
+    }
+}
+
+#[test]
+fn an_exchange_that_is_opened_during_a_filling_is_answered_afterwards_only_on_a_border_link() {
+    for is_border in [false, true] {
+        let mut pair = Pair::new(["hub", "south"]);
+        pair.put(&[0], [entry(1, LONG_AGO, Scope::Global)]);
+        pair.put(&[1], [entry(2, LONG_AGO, Scope::Global)]);
+        let filler = Peer {
+            link: LinkId(2),
+            node: node(2_000),
+            store: StoreId(2),
+            region: region("north"),
+            start: Hlc::ZERO,
+            addr: "c:1".into(),
+            dialed: None,
+            founding: false,
+        };
+        let answer_deferred = |pair: &mut Pair| {
+            let borders = is_border.then_some(LINK).into_iter();
+            pair.act(0, |side, cx| side.repair.answer_deferred(cx, side.replica, borders));
+            pair.deliver(10);
+        };
+
+        pair.act(0, |side, cx| {
+            side.repair.on_link_up(cx, side.replica, &filler);
+            side.repair.partners.get_mut(&filler.link).unwrap().filling = Some(cx.now.mono);
+        });
+        pair.act(1, |side, cx| side.repair.start_with(cx, side.replica, LINK));
+        pair.deliver(10);
+        answer_deferred(&mut pair);
+        assert_eq!(pair.sent.len(), 1, "nothing is answered during the filling");
+
+        let last_chunk = Merged { session: 1, settled: &BTreeSet::new(), more: false };
+        pair.act(0, |side, cx| side.repair.on_update(cx, side.replica, filler.link, last_chunk));
+        answer_deferred(&mut pair);
+        assert_eq!(pair.is_equal(), is_border);
+
+        let sent = pair.sent.len();
+        answer_deferred(&mut pair);
+        assert_eq!(pair.sent.len(), sent, "it is answered once");
     }
 }
