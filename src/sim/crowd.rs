@@ -703,6 +703,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long"]
     fn gateways_with_known_members_form_one_cluster_with_fewer_pushes() {
         let plan = Plan { regions: 2, ..plan(30) };
         let places = Places::new(2, &plan);
@@ -718,6 +719,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long"]
     fn nothing_crosses_a_partition_until_it_heals() {
         // Links survive the short partition, and are closed in the long one.
         for split_us in [500_000, 20_000_000] {

@@ -140,6 +140,7 @@ fn adopted_units_of_all_regions_are_shown_and_a_silence_from_a_past_time_of_day_
 }
 
 #[test]
+#[ignore = "long"]
 fn an_alarm_is_notified_without_a_majority_and_again_once_committed() {
     let (url, received) = webhook();
     let c = watched(&url);

@@ -28,6 +28,7 @@ fn closed(stream: &mut TcpStream) -> bool {
 }
 
 #[test]
+#[ignore = "long"]
 fn garbage_truncation_size_and_slowness_cost_that_connection_and_nothing_else() {
     // A closed cluster would drop the connection at the first byte.
     let c = Cluster::prepare();

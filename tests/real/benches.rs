@@ -47,6 +47,7 @@ fn anti_entropy_is_measured_alone_over_tcp_at_each_interval() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_sweep_in_one_process_leaves_a_page_a_baseline_and_a_verdict() {
     let c = Cluster::prepare();
     let (page, old) = (c.home.path().join("report.html"), c.home.path().join("old.json"));

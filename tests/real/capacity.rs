@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::sync::{Condvar, Mutex};
 
-const GATEWAYS_PER_CORE: usize = 6;
+const GATEWAYS_PER_CORE: usize = 8;
 
 static RUNNING: Mutex<usize> = Mutex::new(0);
 static RELEASED: Condvar = Condvar::new();

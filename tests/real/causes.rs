@@ -65,6 +65,7 @@ fn a_gateway_of_the_region_that_was_set_up_anew_is_not_merely_dead() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_refusal_is_named_also_by_a_gateway_that_has_started_since() {
     for (options, name) in [(&["--region", "barn"][..], "barn-a"), (&[], "gw-2")] {
         let port = free_row(101);

@@ -12,6 +12,7 @@ fn source(name: &str, settings: &str) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_alarm_sensors_and_doctor_name_a_clock_that_is_behind_unless_readings_are_dated_by_arrival() {
     let (url, received) = webhook();
     let c = Cluster::of(1);

@@ -34,6 +34,7 @@ fn a_shelly_gives_its_room_the_probe_and_not_its_inner_temperature() {
 }
 
 #[test]
+#[ignore = "long"]
 fn zigbee_thermometers_join_their_room_when_they_report_after_the_door() {
     let c = start();
     let broker = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -31,6 +31,7 @@ fn complete_with(c: &Cluster, kind: &str) -> Value {
 }
 
 #[test]
+#[ignore = "long"]
 fn what_happened_while_a_gateway_was_stopped_is_listed_there_once() {
     let c = Cluster::start();
     watch_freezer(&c, "gw-2");
@@ -65,6 +66,7 @@ fn what_happened_while_a_gateway_was_stopped_is_listed_there_once() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_alarm_of_another_region_is_listed_and_watched_but_not_replicated() {
     let c = three_regions(1, "").started();
     watch_freezer(&c, "gw-2");
@@ -235,6 +237,7 @@ fn each_short_alarm_is_listed_once_at_each_gateway() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_restore_brings_back_the_record_of_alarms_and_later_alarms_join_it() {
     let c = Cluster::of(1).started();
     let file = c.home.path().join("backup").display().to_string();

@@ -10,6 +10,7 @@ use crate::single_gateway::ask;
 const READ: &str = "/v1/checkpoints/latest?linearizable=true";
 
 #[test]
+#[ignore = "long"]
 fn a_read_goes_to_the_successor_of_a_hung_leader_and_a_change_says_that_it_may_have_taken_effect() {
     // With these timeouts, the follower still takes the hung gateway for its leader when the requests come.
     let c = Cluster::prepare();

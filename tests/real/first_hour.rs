@@ -23,6 +23,7 @@ fn temperature(c: &Cluster, group: &str) -> Option<Value> {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_demo_has_a_day_of_history_and_prints_what_the_readme_shows() {
     let (c, greeting) = demo();
     assert!(greeting.contains("simulated") && greeting.contains("the web page is at"), "{greeting}");

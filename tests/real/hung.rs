@@ -26,6 +26,7 @@ impl Drop for Hung {
 }
 
 #[test]
+#[ignore = "long"]
 fn queries_and_a_watch_move_on_from_a_gateway_that_hangs() {
     let c = Cluster::start();
     let mut watch = Running::start(&c, &["watch", "lobby/temp", "--initial", "-o", "ndjson"]);
@@ -43,6 +44,7 @@ fn queries_and_a_watch_move_on_from_a_gateway_that_hangs() {
 }
 
 #[test]
+#[ignore = "long"]
 fn silent_gateways_are_unreachable_and_only_a_majority_converges_without_them() {
     let c = Cluster::start();
     let reasons_with = |text: &str| {

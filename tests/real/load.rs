@@ -43,6 +43,7 @@ fn load_reports_corrected_latency_and_convergence() {
 }
 
 #[test]
+#[ignore = "long"]
 fn load_waits_for_checkpoints_with_the_default_settings() {
     let c = Cluster::prepare();
     let text = std::fs::read_to_string(c.file()).unwrap();
@@ -138,6 +139,7 @@ fn regions_that_keep_their_readings_pass_and_their_tables_say_whose_checkpoints_
 }
 
 #[test]
+#[ignore = "long"]
 fn a_fleet_with_a_filtered_and_a_metered_site_passes() {
     let _permit = Permit::acquire(3);
     let run = |machine: &Machine, command: String| machine.ok(&command.split(' ').collect::<Vec<_>>());

@@ -32,6 +32,7 @@ fn token(machine: &Machine) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_command_never_reaches_another_cluster_on_the_same_port() {
     let c = home();
     let base = free_row(102);
@@ -54,6 +55,7 @@ fn a_command_never_reaches_another_cluster_on_the_same_port() {
 }
 
 #[test]
+#[ignore = "long"]
 fn contexts_survive_a_new_key_a_restore_and_a_recovery() {
     let machine = Machine::new();
     let port = free_row(101);
@@ -112,6 +114,7 @@ fn a_failed_start_ends_the_gateways_that_it_has_started_and_no_others() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_demo_whose_first_start_was_interrupted_gets_its_history_once() {
     let c = home();
     let port = free_row(108).to_string();

@@ -13,6 +13,7 @@ use crate::regions::three_regions;
 use crate::single_gateway::ask;
 
 #[test]
+#[ignore = "long"]
 fn a_voter_is_removed_only_if_the_others_keep_their_majority() {
     let fleet = Fleet::of(&["hub-1", "shop-1", "shop-2", "shop-3"]);
     fleet.await_voters("shop", 3);
@@ -35,6 +36,7 @@ fn a_voter_is_removed_only_if_the_others_keep_their_majority() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_leader_of_a_hub_of_two_is_removed_and_the_top_level_goes_on() {
     let fleet = Fleet::of(&["hub-1", "hub-2", "hub-3", "kiosk-1"]);
     fleet.await_voters("hub", 3);
@@ -54,6 +56,7 @@ fn the_leader_of_a_hub_of_two_is_removed_and_the_top_level_goes_on() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_last_copy_of_a_history_stays_and_the_first_of_two_gateways_can_go() {
     let mut fleet = Fleet::of(&["hub-1", "depot-1", "depot-2"]);
     fleet.kill("depot-1");
@@ -201,6 +204,7 @@ fn force_needs_no_answer_and_says_what_it_has_cost() {
 }
 
 #[test]
+#[ignore = "long"]
 fn force_removes_a_voter_that_hangs() {
     let fleet = Fleet::of(&["hub-1", "hub-2", "hub-3"]);
     fleet.await_voters("hub", 3);

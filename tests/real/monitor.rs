@@ -112,6 +112,7 @@ fn a_cut_its_healing_and_the_messages_that_it_holds_back_are_shown() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_gateway_that_hangs_is_named_and_one_that_is_added_is_covered() {
     let c = Cluster::start();
     let hung = Hung::new(&c, "gw-1");

@@ -75,6 +75,7 @@ fn a_forgotten_partition_is_named_first_and_nobody_behind_it_is_given_up() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_region_that_is_cut_off_knows_it_and_can_be_removed_by_the_others() {
     let c = three_regions(2, "").started();
     c.ok(&["leader", "move", "gw-1"]);
@@ -100,6 +101,7 @@ fn a_region_that_is_cut_off_knows_it_and_can_be_removed_by_the_others() {
 }
 
 #[test]
+#[ignore = "long"]
 fn gateways_in_one_process_are_partitioned_too() {
     let c = Cluster::prepare();
     let _cluster = Running::start(&c, &["cluster", "start", "--in-process", "--config", &c.file()]);

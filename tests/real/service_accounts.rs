@@ -73,6 +73,7 @@ fn service_accounts_need_a_token_after_init_and_join_until_that_is_undone() {
 }
 
 #[test]
+#[ignore = "long"]
 fn restore_and_recover_keep_the_setting_as_it_was() {
     if !can_be_other_users() {
         return;

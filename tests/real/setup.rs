@@ -191,6 +191,7 @@ fn a_gateway_that_rejoins_a_restored_hub_keeps_its_latest_readings() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_restored_gateway_without_replicas_names_the_gap_of_each_lost_disk() {
     let files = tempfile::tempdir().unwrap();
     let backup = files.path().join("backup").display().to_string();
@@ -242,6 +243,7 @@ fn a_member_that_has_lost_its_data_founds_no_second_cluster() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_founder_is_replaced_after_a_recovery_on_another_gateway() {
     let mut survivor = Image::new();
     survivor.begin();

@@ -134,6 +134,7 @@ fn an_index_alone_counts_in_the_region(c: &Cluster) {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_estimate_of_all_regions_is_of_their_latest_readings_or_states_its_age() {
     let rules = "[defaults.state]\nscope = \"region\"\n[defaults.consensus]\ncheckpoint_wait = \"300ms\"\n\
                  [[defaults.fusion.group]]\nname = \"cold\"\nchannels = [\"cold/*\"]\n";

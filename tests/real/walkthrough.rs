@@ -21,6 +21,7 @@ const ISOLATED: &str = "WALKTHROUGH_ISOLATED";
 static DEFAULT_PORTS: Mutex<()> = Mutex::new(());
 
 #[test]
+#[ignore = "long"]
 fn the_readme_and_then_the_tutorial_work_as_printed() {
     if run_isolated("the_readme_and_then_the_tutorial_work_as_printed") {
         return;

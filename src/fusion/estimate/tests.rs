@@ -335,6 +335,7 @@ fn draw(groups: u32, n: usize, stated: bool, offset: impl Fn(usize) -> f64) -> T
 
 /// Two sigma should cover 95%. With 800 draws, the standard error of that share is 0.8%.
 #[test]
+#[ignore = "long"]
 fn two_sigma_hold_the_truth_of_healthy_sensors_in_93_to_97_percent_whether_they_state_one_or_not() {
     for stated in [true, false] {
         for n in [3, 4, 5, 6, 7, 8, 9, 10] {

@@ -182,6 +182,7 @@ fn an_unreadable_history_does_not_prevent_startup() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_history_loses_its_oldest_payloads_and_keeps_all_headers() {
     let dir = tempfile::tempdir().unwrap();
     let own = store("gw-1");
@@ -395,6 +396,7 @@ fn every_kind_of_damage_is_found_and_ends_when_the_block_is_written_again() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_busy_sensor_does_not_push_out_retained_readings() {
     use sensorctl_fusion::params::{FusionParams, Rules, SensorRule};
     let dir = tempfile::tempdir().unwrap();

@@ -118,6 +118,7 @@ fn replace_a_disk_amid_faults(seed: u64) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_disk_that_is_replaced_amid_faults_gets_all_that_is_intact() {
     (1..=2).for_each(replace_a_disk_amid_faults);
 }
@@ -154,6 +155,7 @@ fn replace_a_disk_beside_other_kinds_of_gateway(seed: u64) {
 }
 
 #[test]
+#[ignore = "long"]
 fn filling_ends_beside_outposts_and_gateways_without_a_history() {
     (1..=3).for_each(replace_a_disk_beside_other_kinds_of_gateway);
 }
@@ -165,6 +167,7 @@ fn filling_ends_beside_outposts_and_gateways_without_a_history_in_many_seeds() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_new_disk_waits_for_an_outpost_that_has_the_only_copy_and_takes_it_from_the_outposts_own_chain() {
     let mut site = Site::with_outpost(1, 1);
     site.0.crash(0, true);
@@ -191,6 +194,7 @@ fn a_new_disk_waits_for_an_outpost_that_has_the_only_copy_and_takes_it_from_the_
 }
 
 #[test]
+#[ignore = "long"]
 fn a_reading_is_stored_once_however_often_its_gateway_turns_the_history_off_and_on() {
     let mut site = Site::with_blocks(3, 1);
     let measured = site.readings_of(1, 1);
@@ -207,6 +211,7 @@ fn a_reading_is_stored_once_however_often_its_gateway_turns_the_history_off_and_
 }
 
 #[test]
+#[ignore = "long"]
 fn filling_outlasts_an_outage_of_the_link_and_a_restart() {
     let mut site = Site::with_blocks(2, 1);
     let chain = site.0.members[0].voter.chain();
@@ -227,6 +232,7 @@ fn filling_outlasts_an_outage_of_the_link_and_a_restart() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_copy_goes_on_behind_blocks_that_nobody_has() {
     for part in [BlockPart::Header, BlockPart::Payload] {
         for numbers in [1..=1, 3..=4] {

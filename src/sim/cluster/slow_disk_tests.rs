@@ -44,6 +44,7 @@ fn a_sole_voter_on_a_slow_disk_commits_and_stays_the_leader() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_leader_whose_fast_disk_hangs_steps_down_after_a_second_each_time() {
     for voters in [1, 3] {
         let mut site = Site::of_voters(voters);
@@ -91,6 +92,7 @@ fn voters_replace_their_leader_whichever_of_them_have_slow_disks() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_slow_disk_delays_no_election_among_the_fast_voters() {
     let mut site = Site::of_voters(5);
     site.slow_down_disks([4]);

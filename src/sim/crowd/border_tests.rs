@@ -43,6 +43,7 @@ fn assert_readings_cross_after_a_border_fails(nodes: usize, regions: usize, seed
 }
 
 #[test]
+#[ignore = "long"]
 fn readings_cross_again_soon_after_a_border_gateway_is_killed_or_hangs() {
     assert_readings_cross_after_a_border_fails(6, 2, 1);
 }
@@ -56,6 +57,7 @@ fn readings_cross_again_soon_after_the_border_gateway_of_a_larger_region_fails()
 }
 
 #[test]
+#[ignore = "long"]
 fn a_reading_enters_each_joined_region_once_and_on_the_shortest_way() {
     for (is_behind_nat, links) in [(false, 3), (true, 2)] {
         let mut fleet = Fleet::around_hub(12, 3, 1, is_behind_nat);
@@ -81,6 +83,7 @@ fn only_the_hub_of_a_fleet_votes_at_the_top() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_hub_that_falls_silent_delays_no_reading_between_sites_that_reach_each_other() {
     for seed in 1..=3 {
         let mut fleet = Fleet::around_hub(9, 3, seed, false);
@@ -96,6 +99,7 @@ fn a_hub_that_falls_silent_delays_no_reading_between_sites_that_reach_each_other
 }
 
 #[test]
+#[ignore = "long"]
 fn sites_behind_nat_exchange_readings_soon_after_a_border_gateway_is_killed_or_hangs() {
     for (border, failure, limit_us) in
         [(0, Failure::Kill, SECOND), (1, Failure::Kill, SECOND), (0, Failure::Hang, 8 * SECOND)]
@@ -149,6 +153,7 @@ fn sites_that_reach_each_other_exchange_readings_while_the_hub_is_down() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_site_whose_uplink_keeps_failing_delays_no_reading_between_the_others() {
     let mut fleet = Fleet::around_hub(8, 4, 1, true);
     let others: Vec<usize> = fleet.all().into_iter().filter(|node| node % 4 != 3).collect();

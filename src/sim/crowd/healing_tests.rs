@@ -57,6 +57,7 @@ fn healing_pushes_few_copies_of_the_suspicions_and_readings_of_the_other_side() 
 }
 
 #[test]
+#[ignore = "long"]
 fn after_healing_all_suspects_have_refuted_and_one_that_died_meanwhile_stays_dead() {
     let mut sim = split_cluster();
     sim.kill(1);

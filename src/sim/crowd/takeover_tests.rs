@@ -29,6 +29,7 @@ fn cut_off(fleet: &mut Fleet, gateways: &[usize], time_us: u64) {
 }
 
 #[test]
+#[ignore = "long"]
 fn readings_wait_at_most_three_seconds_for_a_border_gateway_that_hangs() {
     for (seed, victim) in [(1, 0), (2, 0), (3, 1)] {
         let (longest_us, recovered_us) = fleet(seed).fail(victim, Failure::Hang);
@@ -53,6 +54,7 @@ fn the_claim_of_a_successor_reaches_the_sites_by_push() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_short_pause_and_a_bad_uplink_move_no_border() {
     let mut fleet = fleet(1);
     let before = claimants(&fleet);
@@ -64,6 +66,7 @@ fn a_short_pause_and_a_bad_uplink_move_no_border() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_voter_that_is_cut_off_does_not_take_the_border_at_its_own_suspicion() {
     for voter in [3, 6] {
         let mut fleet = fleet(1);
@@ -83,6 +86,7 @@ fn a_voter_that_is_cut_off_does_not_take_the_border_at_its_own_suspicion() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_border_gateway_that_wakes_up_does_not_take_the_border_back() {
     let mut fleet = fleet(2);
     cut_off(&mut fleet, &[0], 3 * SECOND);

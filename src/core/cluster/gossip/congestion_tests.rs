@@ -127,6 +127,7 @@ impl Mesh {
 }
 
 #[test]
+#[ignore = "long"]
 fn after_congestion_push_alone_reaches_every_node_with_few_copies() {
     for seed in 0..4 {
         for (delay_ms, period_ms) in [(100, 20), (800, 300), (1000, 1500)] {

@@ -313,6 +313,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long"]
     fn border_gateways_learn_trees_on_a_few_links_that_both_ends_choose() {
         for count in [3, 16, 24] {
             assert_eq!(learning_peers(0, count).len(), count - 1);

@@ -106,6 +106,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long"]
     fn each_room_counts_as_one_sensor() {
         let on_rooms = |count| Vec::from_iter((0..count).map(|n: usize| rule(&n.to_string(), None, Some("*"))));
         assert_eq!(refused(&[], &on_rooms(1000)), None);

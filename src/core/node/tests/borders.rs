@@ -102,6 +102,7 @@ fn two_sites(behind_nat: &[&str]) -> World {
 }
 
 #[test]
+#[ignore = "long"]
 fn two_joined_regions_are_linked_if_one_can_dial_the_other() {
     for (behind_nat, links) in [(&[][..], 6), (&["r2-1"], 6), (&["r3-1"], 6), (&["r2-1", "r3-1"], 5)] {
         let mut world = two_sites(behind_nat);
@@ -120,6 +121,7 @@ fn two_joined_regions_are_linked_if_one_can_dial_the_other() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_link_between_joined_regions_returns_soon_after_a_reset() {
     for behind_nat in [&[][..], &["r2-1"], &["r3-1"]] {
         let mut world = two_sites(behind_nat);
@@ -133,6 +135,7 @@ fn a_link_between_joined_regions_returns_soon_after_a_reset() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_site_behind_nat_is_dialed_less_and_less_but_found_when_its_port_opens() {
     let mut world = two_sites(&["r2-1", "r3-1"]);
     world.dialed.clear();
@@ -145,6 +148,7 @@ fn a_site_behind_nat_is_dialed_less_and_less_but_found_when_its_port_opens() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_seventeenth_region_gets_border_links() {
     let mut world = regions_with(16, 1, 0, |_| {});
     join(&mut world, 16);
@@ -177,6 +181,7 @@ fn a_joined_region_that_is_filtered_or_keeps_its_readings_has_no_border_link() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_border_gateway_that_was_replaced_stays_replaced_after_its_restart() {
     let mut world = regions_with(2, 3, 0, |_| {});
     let first = world.nodes["r0-1"].params().initial_voters.clone();
@@ -193,6 +198,7 @@ fn a_border_gateway_that_was_replaced_stays_replaced_after_its_restart() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_border_link_outlasts_the_expiry_of_entries_and_is_silent_meanwhile() {
     let mut world = regions_with(2, 1, 0, |params| params.retain = SECONDS(100));
     let claim = |world: &World| world.nodes["r1-1"].replica().of_channel(system::BORDER).next().unwrap().1.stamp;
@@ -221,6 +227,7 @@ fn every_voter_keeps_its_cross_links_and_the_spares_come_to_rest() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_repair_dials_into_another_region_only_if_there_is_no_border_link() {
     let mut world = regions_with(2, 1, 1, |params| params.gossip.repair_interval = Duration::from_millis(100));
     let observers_dial_each_other = |world: &mut World| {

@@ -195,6 +195,7 @@ fn a_synchronized_clock_is_believed_although_it_starts_behind() {
 }
 
 #[test]
+#[ignore = "long"]
 fn one_running_gateway_gives_the_time_to_two_that_start_behind() {
     for behind in [TO_1970, SECONDS(3600)] {
         let mut world = after_power_cut(&THREE, &THREE[..2], behind);

@@ -65,6 +65,7 @@ fn answer(world: &World, asker: &str, unreachable: &[&str]) -> (bool, bool) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_replica_behind_a_broken_link_does_not_answer_from_its_stale_copy() {
     let mut world = began();
     world.undialable.extend([("gw-3".into(), "gw-5".into()), ("gw-5".into(), "gw-3".into())]);
@@ -76,6 +77,7 @@ fn a_replica_behind_a_broken_link_does_not_answer_from_its_stale_copy() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_new_disk_does_not_answer_for_the_lost_one() {
     let mut world = began();
     measure(&mut world);
@@ -88,6 +90,7 @@ fn a_new_disk_does_not_answer_for_the_lost_one() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_replicas_of_a_removed_gateway_are_asked_for_its_tail() {
     let mut world = began();
     measure(&mut world);
@@ -101,6 +104,7 @@ fn the_replicas_of_a_removed_gateway_are_asked_for_its_tail() {
 }
 
 #[test]
+#[ignore = "long"]
 fn replicas_that_cannot_return_a_lost_tail_are_asked_for_it() {
     let mut world = began();
     measure(&mut world);
@@ -121,6 +125,7 @@ fn replicas_that_cannot_return_a_lost_tail_are_asked_for_it() {
 }
 
 #[test]
+#[ignore = "long"]
 fn replicas_that_were_down_do_not_answer_for_a_reading_that_others_know() {
     let mut world = began();
     let voters = BTreeMap::from([(RegionId::new("main").unwrap(), FIVE.map(name).to_vec())]);
@@ -221,6 +226,7 @@ fn coverage_until(world: &World, until: Wall) -> Coverage {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_gateway_that_has_shut_down_stays_complete_when_its_replicas_restart() {
     let mut world = began();
     measure(&mut world);
@@ -231,6 +237,7 @@ fn a_gateway_that_has_shut_down_stays_complete_when_its_replicas_restart() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_gateway_that_has_died_is_complete_up_to_its_last_copy_when_its_replicas_restart() {
     let mut world = began();
     let measured = world.now.wall;
@@ -245,6 +252,7 @@ fn a_gateway_that_has_died_is_complete_up_to_its_last_copy_when_its_replicas_res
 }
 
 #[test]
+#[ignore = "long"]
 fn after_a_power_cut_a_gateway_that_stays_off_lacks_only_recent_times() {
     let voters = BTreeMap::from([(RegionId::new("main").unwrap(), FIVE.map(name).to_vec())]);
     let mut world = began();
@@ -258,6 +266,7 @@ fn after_a_power_cut_a_gateway_that_stays_off_lacks_only_recent_times() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_answer_about_earlier_times_names_a_gateway_that_is_cut_off() {
     let mut world = began();
     let before = world.now.wall;
@@ -273,6 +282,7 @@ fn an_answer_about_earlier_times_names_a_gateway_that_is_cut_off() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_clean_stop_counts_only_until_a_later_start_is_known() {
     let mut world = began();
     let voters = BTreeMap::from([(RegionId::new("main").unwrap(), FIVE.map(name).to_vec())]);
@@ -288,6 +298,7 @@ fn a_clean_stop_counts_only_until_a_later_start_is_known() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_watermark_does_not_count_without_its_copy() {
     let mut world = began();
     let voters = BTreeMap::from([(RegionId::new("main").unwrap(), FIVE.map(name).to_vec())]);

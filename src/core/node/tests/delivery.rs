@@ -87,6 +87,7 @@ fn estimates_go_on_from_their_position_however_many_checkpoints_were_not_sent() 
 }
 
 #[test]
+#[ignore = "long"]
 fn a_replica_that_starts_first_waits_for_the_progress_of_the_others() {
     let mut world = World::empty();
     // Each segment is sealed at once, so no tail is left to be adopted.

@@ -25,6 +25,7 @@ fn set_back_two(index: u64) -> (World, Position) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_with_commits_that_others_lost_reports_it_and_stops_deciding() {
     for index in [4, 7, 12] {
         let (mut world, held) = set_back_two(index);

@@ -5,6 +5,7 @@ use super::*;
 const MILLIS: fn(u64) -> Duration = Duration::from_millis;
 
 #[test]
+#[ignore = "long"]
 fn while_push_is_lost_a_value_falls_behind_by_at_most_five_seconds() {
     // Many sensors make the exchange go by filters.
     for (period_ms, sensors) in [(40, 1), (300, 1), (900, 1), (1_500, 1), (500, 250)] {

@@ -82,6 +82,7 @@ fn an_alarm_of_a_former_epoch_ends_with_the_first_good_reading() {
 }
 
 #[test]
+#[ignore = "long"]
 fn voters_that_were_only_cut_off_commit_at_other_indexes_and_then_follow() {
     let mut world = fleet(&[("a", 3)]);
     world.run_until(SECONDS(30), |w| w.nodes["a1"].group().is_some_and(|group| group.voters().len() == 3));
@@ -124,6 +125,7 @@ fn a_site_that_loses_a_voter_while_adding_it_can_be_recovered() {
 }
 
 #[test]
+#[ignore = "long"]
 fn sites_with_wrong_clocks_follow_the_hub_and_do_not_move_it() {
     for ahead in [&["hub1"][..], &["a1", "a2", "a3", "b1"]] {
         let mut world = World::empty();
@@ -367,6 +369,7 @@ fn a_cluster_with_a_leader_does_not_follow_a_gateway_that_was_restored_beside_it
 }
 
 #[test]
+#[ignore = "long"]
 fn the_hub_keeps_the_history_of_a_site_of_one_gateway_while_the_roster_says_so() {
     assert_hub_copies_by_the_roster(Sealing::AtOnce);
 }

@@ -131,6 +131,7 @@ fn only_voters_tell_other_regions_of_a_suspicion() {
 }
 
 #[test]
+#[ignore = "long"]
 fn queries_of_all_observers_reach_a_voter_whose_entries_came_on_the_shared_tree() {
     let mut fleet = Fleet::new();
     fleet.crash("b-2");

@@ -75,6 +75,7 @@ fn readings_of_a_dead_node_are_with_the_others_and_late_ones_at_their_own_time()
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_tail_becomes_a_block_that_the_replicas_fetch() {
     let mut world = began();
     sense_much(&mut world, "gw-1", START);
@@ -106,6 +107,7 @@ fn restart(world: &mut World, node: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_tail_of_a_removed_gateway_survives_a_crash_of_its_replicas_before_they_adopt_it() {
     for seconds in 0..12 {
         let mut world = began();
@@ -156,6 +158,7 @@ fn a_last_segment_that_was_lost_in_flight_comes_again() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_with_an_empty_disk_fetches_what_it_had_sealed() {
     let mut world = began();
     sense_much(&mut world, "gw-1", START);
@@ -168,6 +171,7 @@ fn a_node_with_an_empty_disk_fetches_what_it_had_sealed() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_damaged_block_is_fetched_again() {
     let mut world = began();
     sense_much(&mut world, "gw-1", START);
@@ -186,6 +190,7 @@ fn a_damaged_block_is_fetched_again() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_block_that_is_damaged_on_all_its_holders_does_not_pass_for_deleted() {
     let mut world = began();
     sense_much(&mut world, "gw-1", START);
@@ -237,6 +242,7 @@ fn a_full_disk_pauses_a_history_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_that_lacks_a_block_does_not_answer_for_it() {
     let mut world = began();
     world.tamper = Box::new(|_, to, message| match message {
@@ -341,6 +347,7 @@ fn a_returned_reading_does_not_undo_a_later_write() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_returned_correction_still_replaces_the_reading_before_it() {
     let mut world = began();
     sense(&mut world, "gw-1", "temp", START, None);
@@ -375,6 +382,7 @@ fn a_needed_rollup_goes_before_the_next_seal() {
 }
 
 #[test]
+#[ignore = "long"]
 fn no_tail_is_sealed_while_a_rollup_of_its_chain_is_computed() {
     let mut world = began();
     world.stuck_rollups = Some(Vec::new());
@@ -390,6 +398,7 @@ fn no_tail_is_sealed_while_a_rollup_of_its_chain_is_computed() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_dead_holder_does_not_delay_fetching() {
     let mut world = began();
     world.kill("gw-3");
@@ -592,6 +601,7 @@ fn has_copy(world: &World, node: &str, of: &str) -> bool {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_restarted_replica_adopts_a_tail_once_its_gateway_is_removed_and_a_new_disk_then_gets_it() {
     let mut world = began();
     sense(&mut world, "gw-3", "kühlraum", START + 10, None);

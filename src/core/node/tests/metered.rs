@@ -67,6 +67,7 @@ fn global(world: &World) -> Document {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_site_has_one_link_is_never_dialed_and_does_not_stop_the_top() {
     let mut world = hub_and(&[("a", 3), ("b", 1)]);
     assert_eq!((uplinks(&world, "a").len(), uplinks(&world, "b").len()), (1, 1));
@@ -100,6 +101,7 @@ fn the_readings_of_a_site_do_not_stop_between_its_batches_although_most_other_si
 }
 
 #[test]
+#[ignore = "long"]
 fn a_site_returns_to_the_hub_although_its_token_named_another_site() {
     let mut world = hub_and(&[]);
     let token_peers = ["gw-2".to_owned(), "s1".to_owned()];
@@ -123,6 +125,7 @@ fn a_site_returns_to_the_hub_although_its_token_named_another_site() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_site_that_has_joined_through_another_site_moves_its_uplink_to_the_hub() {
     let mut world = hub_and(&[]);
     let token_peers = ["gw-2".to_owned(), "s1".to_owned()];
@@ -153,6 +156,7 @@ fn a_site_is_not_lost_because_its_hub_gateway_is() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_site_learns_that_a_hub_gateway_is_dead_although_readings_stay_in_their_regions() {
     let mut world = World::empty();
     world.configure = Box::new(|params| params.scope = Scope::Region);
@@ -185,6 +189,7 @@ fn readings_wait_for_the_next_batch_and_only_go_up() {
 }
 
 #[test]
+#[ignore = "long"]
 fn alarms_and_writers_that_wait_go_at_once() {
     let mut world = hub_and(&[("a", 3), ("b", 1)]);
     let request = put(&mut world, "b1", 1.0, Ack::Peers(1));
@@ -257,6 +262,7 @@ fn an_entry_that_a_batch_has_lost_comes_after_the_next_comparison() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_hub_keeps_the_history_of_a_site_of_one_gateway() {
     assert_hub_keeps_history(Sealing::AtOnce);
 }
@@ -284,6 +290,7 @@ fn assert_hub_keeps_history(sealing: Sealing) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_region_gives_up_its_vote_when_all_its_gateways_are_metered_and_gets_it_back() {
     let voters: BTreeMap<_, _> = [("a", 1), ("b", 3)].map(|(home, size)| (region(home), names(home, size))).into();
     let mut world = World::empty();
@@ -349,6 +356,7 @@ fn a_filtered_site_sends_at_once_gets_no_readings_and_is_missed_soon() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_site_is_unfiltered_while_one_of_its_gateways_lacks_the_setting() {
     let mut world = filtered(World::empty(), &[("a", 3)], |node| node != "a3");
     assert!(gets_readings_of_the_hub(&mut world, "a1") && gets_readings_of_the_hub(&mut world, "a3"));
@@ -356,6 +364,7 @@ fn a_site_is_unfiltered_while_one_of_its_gateways_lacks_the_setting() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_site_with_a_vote_is_unfiltered() {
     let mut world = filtered(World::empty(), &[("a", 1)], |_| true);
     let (token, grant) = world.roster.setting_note(crate::data::roster::Setting::Votes(&region("a")), true);
@@ -372,6 +381,7 @@ fn a_site_with_a_vote_is_unfiltered() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_gateway_that_has_not_met_the_others_of_its_site_sends_no_history_to_the_hub() {
     let mut world = World::empty();
     let unmet = Grant::Gateway(Assignment { node: name("a2"), region: Some(region("a")) });

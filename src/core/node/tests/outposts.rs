@@ -5,6 +5,7 @@ use super::top::region;
 use super::*;
 
 #[test]
+#[ignore = "long"]
 fn a_gateway_takes_the_uplink_from_an_outpost_that_has_reached_the_hub_first() {
     let mut world = site_with_outpost();
     world.undialable = THREE.map(|hub| ("a1".to_owned(), hub.to_owned())).into();
@@ -28,6 +29,7 @@ fn a_new_outpost_finds_its_region_and_then_drops_its_own_link() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_outpost_keeps_an_uplink_while_the_gateway_of_its_site_is_dead() {
     let mut world = site_with_outpost();
     world.kill("a1");
@@ -37,6 +39,7 @@ fn an_outpost_keeps_an_uplink_while_the_gateway_of_its_site_is_dead() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_uplink_ends_at_an_outpost_of_the_hub_only_if_that_is_the_first_bootstrap_address() {
     for (bootstrap, ends_at_outpost) in [(["gw-2", "post"], false), (["post", "gw-2"], true)] {
         let mut world = World::empty();

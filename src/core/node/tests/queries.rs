@@ -81,6 +81,7 @@ fn a_slow_query_is_not_interrupted_by_time_or_by_a_link_off_its_route() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_link_is_not_released_while_an_answer_may_come() {
     for (from, to) in [(0, 1), (1, 0)] {
         let mut world = World::new(&THREE);

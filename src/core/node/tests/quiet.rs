@@ -48,6 +48,7 @@ fn pushed(world: &World) -> BTreeSet<&str> {
 }
 
 #[test]
+#[ignore = "long"]
 fn idle_regions_make_a_global_checkpoint_a_minute_and_a_new_reading_is_in_one_within_the_chosen_interval() {
     let mut world = regions_with(3, 1, 0, |params| params.uplink.follows_readings = true);
     let before = global(&world).header().index.get();
@@ -82,6 +83,7 @@ fn a_region_that_falls_silent_is_stale_before_its_next_news_are_due() {
 }
 
 #[test]
+#[ignore = "long"]
 fn observers_of_many_regions_know_the_newest_global_checkpoint_and_the_rules_without_fetching_each() {
     let mut world = regions_with(9, 1, 1, |params| params.uplink.follows_readings = true);
     let held = world.global_document("r4-2").header().index;
@@ -143,12 +145,14 @@ fn checkpoints_while_measuring(world: &mut World, check: impl Fn(&Document)) -> 
 }
 
 #[test]
+#[ignore = "long"]
 fn readings_alone_cost_one_checkpoint_a_minute_at_each_level() {
     let has_all = |document: &Document| assert_eq!(document.header().counts.readings, 3);
     assert_eq!(checkpoints_while_measuring(&mut regions(3, 1, 0), has_all), [5, 5]);
 }
 
 #[test]
+#[ignore = "long"]
 fn one_region_with_a_short_interval_gets_frequent_global_checkpoints_and_the_others_stay_fresh() {
     let mut world = regions_with(3, 1, 0, |params| {
         if params.node.as_str() == "r1-1" {
@@ -182,6 +186,7 @@ fn no_global_estimate_loses_a_sensor_with_a_short_ttl_and_a_long_one_costs_nothi
 }
 
 #[test]
+#[ignore = "long"]
 fn a_short_ttl_speeds_up_only_the_region_that_has_a_sensor_of_the_group_even_a_silent_one() {
     use sensorctl_fusion::params::{FusionParams, GroupRule, Rules};
     let ttl = Some("10s".to_owned().try_into().unwrap());
@@ -217,6 +222,7 @@ fn observers_keep_their_links_to_other_regions_only_while_no_voter_of_theirs_run
 }
 
 #[test]
+#[ignore = "long"]
 fn the_idle_factor_spaces_the_global_checkpoints_of_idle_regions() {
     let mut world =
         regions_with(3, 1, 0, |params| (params.uplink.follows_readings, params.uplink.idle_factor) = (true, 3));

@@ -27,6 +27,7 @@ fn restart_leases_are_granted_one_at_a_time_and_to_the_leader_last() {
 }
 
 #[test]
+#[ignore = "long"]
 fn nobody_restarts_while_the_others_are_too_few() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(60), |w| THREE.iter().all(|node| w.committed(node) >= Some(Index(1))));

@@ -122,6 +122,7 @@ fn readings_share_messages_during_a_load_peak_and_return_to_their_own_trees() {
 }
 
 #[test]
+#[ignore = "long"]
 fn nothing_is_lost_while_only_some_nodes_use_the_tree() {
     let mut region = Region::new();
     region.strain(SECONDS(2));

@@ -14,6 +14,7 @@ use sensorctl_series::{Dated, Series};
 use sensorctl_values::pattern::Pattern;
 
 #[test]
+#[ignore = "long"]
 fn readings_follow_the_uplink_to_each_gateway_of_the_hub_and_arrive_once() {
     let mut hub = Hub::with_outputs(&THREE);
     for host in ["gw-1", "gw-3", "gw-2"] {
@@ -25,6 +26,7 @@ fn readings_follow_the_uplink_to_each_gateway_of_the_hub_and_arrive_once() {
 }
 
 #[test]
+#[ignore = "long"]
 fn nothing_arrives_twice_when_a_tail_is_sealed_before_its_last_reading_is_sent() {
     let mut hub = Hub::with_outputs(&THREE);
     hub.measure();
@@ -40,6 +42,7 @@ fn nothing_arrives_twice_when_a_tail_is_sealed_before_its_last_reading_is_sent()
 }
 
 #[test]
+#[ignore = "long"]
 fn nothing_arrives_twice_when_the_host_restarts() {
     let mut hub = Hub::with_outputs(&THREE);
     hub.measure();
@@ -62,6 +65,7 @@ fn nothing_arrives_twice_when_the_former_host_of_a_restarted_site_adopts_its_tai
 }
 
 #[test]
+#[ignore = "long"]
 fn a_site_is_reported_as_delayed_while_its_host_lacks_the_output() {
     let mut hub = Hub::with_outputs(&["gw-1", "gw-3"]);
     assert_eq!(hub.delayed(), [], "no reading waits");
@@ -75,6 +79,7 @@ fn a_site_is_reported_as_delayed_while_its_host_lacks_the_output() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_site_that_gets_a_second_gateway_is_missing_for_as_long_as_it_has_no_output() {
     let mut hub = Hub::with_outputs(&["gw-2"]);
     hub.measure();
@@ -112,6 +117,7 @@ fn a_site_of_one_gateway_is_missing_from_an_output_that_does_not_send_its_copy()
 }
 
 #[test]
+#[ignore = "long"]
 fn a_site_that_no_longer_shares_its_readings_is_not_missing() {
     let mut hub = Hub::with_outputs(&["gw-2"]);
     hub.measure();

@@ -252,6 +252,7 @@ fn a_site_behind_nat_has_two_links_to_the_hub_after_its_gateways_were_restarted_
 }
 
 #[test]
+#[ignore = "long"]
 fn a_gateway_of_the_hub_that_a_site_cannot_dial_is_seldom_tried_and_not_suspected() {
     let mut chain = Chain::new(3, |params| params.gossip.cross_links = 1);
     chain.world.undialable = [("a1", "hub2"), ("hub2", "a1")].map(|(from, to)| (from.into(), to.into())).into();

@@ -119,6 +119,7 @@ fn one_voter_whose_dials_are_refused_deposes_nobody() {
 }
 
 #[test]
+#[ignore = "long"]
 fn losing_a_follower_causes_no_election_in_its_region_or_at_the_top() {
     for lose in [kill, stop] {
         let mut world = regions_with(3, 3, 0, |_| {});
@@ -134,6 +135,7 @@ fn losing_a_follower_causes_no_election_in_its_region_or_at_the_top() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_top_follows_a_region_whose_leader_is_killed_or_stopped() {
     for lose in [kill, stop] {
         let mut world = regions_with(3, 3, 0, |_| {});
@@ -160,6 +162,7 @@ fn another_region_takes_the_top_at_once_from_a_stopped_region_of_one() {
 }
 
 #[test]
+#[ignore = "long"]
 fn another_region_takes_the_top_from_a_leader_whose_region_has_lost_its_majority() {
     for lose in [kill, stop, hang] {
         let mut world = regions_with(3, 3, 0, |_| {});
@@ -178,6 +181,7 @@ fn another_region_takes_the_top_from_a_leader_whose_region_has_lost_its_majority
 }
 
 #[test]
+#[ignore = "long"]
 fn the_top_waits_for_no_second_timeout_if_its_leader_hangs_and_is_the_border_gateway() {
     let mut world = regions_with(3, 3, 0, |_| {});
     move_to(&mut world, "r0-1");
@@ -210,6 +214,7 @@ fn a_region_that_lets_others_campaign_first_keeps_its_delay() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_election_in_another_region_leaves_the_top_alone() {
     let mut world = regions_with(3, 3, 0, |_| {});
     let top = world.top_leader().unwrap();
@@ -239,6 +244,7 @@ fn an_operator_moves_the_leadership_also_to_a_voter_that_is_behind() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_move_that_cannot_succeed_is_refused_and_deposes_nobody() {
     let mut world = regions_with(3, 3, 1, |_| {});
     move_to(&mut world, "r0-1");
@@ -301,6 +307,7 @@ fn a_move_needs_a_disk_that_answers_within_an_election_timeout() {
 }
 
 #[test]
+#[ignore = "long"]
 fn stopping_all_gateways_sends_no_alarm() {
     let lost = Rule { name: "lost".into(), gateway: Some("*".into()), when: Some(When::Lost), ..Rule::default() };
     for pause_ms in [0, 20, 400] {

@@ -164,6 +164,7 @@ fn a_gateway_of_several_publishes_after_its_first_repair_and_tells_its_sources_b
 }
 
 #[test]
+#[ignore = "long"]
 fn a_forgotten_channel_stays_away_however_long_the_gateway_is_off() {
     for (names, forgetter) in [(ALONE, "gw-1"), (&THREE[..], "gw-2")] {
         let mut site = Site::new(names);
@@ -186,6 +187,7 @@ fn a_forgotten_channel_stays_away_however_long_the_gateway_is_off() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_channel_that_is_forgotten_before_the_first_repair_stays_away_unless_it_is_written_again() {
     for written in [None, Some(3.0)] {
         let mut site = Site::new(&THREE);

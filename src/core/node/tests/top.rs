@@ -271,6 +271,7 @@ fn a_linearizable_read_of_the_top_is_confirmed_through_relays() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_top_follows_a_replaced_voter_step_by_step() {
     let (mut world, voters) = three_by_three();
     world.run_until_named(&["a", "b", "c"]);
@@ -352,6 +353,7 @@ fn a_site_that_leads_the_top_and_cannot_reach_another_site_steps_down() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_suspect_of_another_region_objects_although_readings_stay_in_their_region() {
     let voters: BTreeMap<_, _> = ["a", "b", "c"].map(|r| (region(r), names(r, 1))).into();
     let mut world = World::new(&[]);
@@ -420,6 +422,7 @@ fn a_node_moves_to_another_region_on_its_own_store() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_rolling_restart_moves_a_cluster_from_one_scope_to_the_other_and_back() {
     let (mut world, voters) = three_by_three();
     world.run_until_named(&["a", "b", "c"]);

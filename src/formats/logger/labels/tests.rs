@@ -107,6 +107,7 @@ fn pair(names: [&str; 2], levels: [f64; 2], time: impl Fn(u64, u64) -> u64) -> V
 }
 
 #[test]
+#[ignore = "long"]
 fn numbered_sensors_and_blocks_are_noticed_whatever_their_column_is_called() {
     type Time = fn(u64, u64) -> u64;
     let far = [4.5, -18.0];

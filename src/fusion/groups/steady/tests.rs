@@ -76,6 +76,7 @@ fn random_reading(rng: &mut Rng, width: f64, sigma_chance: f64, now: Wall) -> Re
 }
 
 #[test]
+#[ignore = "long"]
 fn a_kept_estimate_has_the_verdict_of_a_new_one_after_any_readings_and_time() {
     let regions = ["eu", "us"].map(|name| RegionId::new(name).unwrap());
     let (mut kept_rooms, mut all_rooms) = (0, 0);

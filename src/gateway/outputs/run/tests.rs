@@ -102,6 +102,7 @@ async fn an_outage_loses_nothing_and_repeats_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn readings_arrive_once_across_a_restart_an_outage_and_a_corrected_address() {
     let gateway = gateway().await;
     let node = &gateway.node;

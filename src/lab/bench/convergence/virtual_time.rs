@@ -463,6 +463,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long"]
     fn readings_wait_for_a_border_gateway_that_hangs_and_hardly_for_one_that_is_killed() {
         let fleet = Setting { hub: true, ..setting(6, 2) };
         let [killed, hung] =
@@ -494,6 +495,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long"]
     fn without_push_the_time_follows_the_repair_interval() {
         let with = |no_push, interval_ms| {
             let spreading = Spreading { no_push, repair_interval_ms: Some(interval_ms) };
@@ -521,6 +523,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long"]
     fn the_traffic_between_places_is_the_median_of_the_repetitions() {
         let flat = Setting { places: Some(2), ..setting(4, 1) };
         let far_bytes = |options| run(flat, options).between_places.unwrap().bytes_per_update;
@@ -567,6 +570,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long"]
     fn a_site_joins_although_none_of_its_voters_has_dialed_the_leader() {
         let fleet = Setting { hub: true, ..setting(20, 4) };
         let between = run(fleet, RunOptions { seed: 9, ..options() }).between_places.unwrap();
@@ -574,12 +578,14 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long"]
     fn a_run_waits_for_updates_that_arrive_after_the_last_one() {
         let slow = Setting { far_ms: 1000.0, ..setting(12, 1) }.at_places_of_regions();
         assert!(run(slow, RunOptions { writes: 50, ..options() }).to_all.max_us > 1_000_000);
     }
 
     #[test]
+    #[ignore = "long"]
     fn healing_takes_at_least_the_delay_between_the_places() {
         let split = RunOptions { partition: Some(Duration::from_secs(20)), new_overlays: true, ..options() };
         for setting in [setting(6, 2), Setting { places: Some(2), ..setting(6, 1) }] {

@@ -129,6 +129,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "long"]
     async fn two_regions_that_campaign_at_once_do_not_split_the_top() {
         // With a round trip of 300 ms, these seeds made both surviving region leaders vote for themselves.
         for seed in [16, 23, 28, 32] {

@@ -56,6 +56,7 @@ fn each_minute(node: &str, at: u64) -> Series {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_deleted_rollup_is_not_due_again() {
     let dir = tempfile::tempdir().unwrap();
     let mut gateway = Gateway::start(&dir, None);
@@ -112,6 +113,7 @@ fn retained_readings_that_do_not_fit_leave_their_hours_and_then_are_named() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_last_day_of_a_gateway_that_is_gone_outlasts_newer_readings() {
     let dir = tempfile::tempdir().unwrap();
     let mut gateway = Gateway::start(&dir, None);

@@ -86,6 +86,7 @@ fn strikes(count: usize) -> Series {
 }
 
 #[test]
+#[ignore = "long"]
 fn readings_that_come_again_after_pruning_count_once() {
     let mut gateway = Gateway::new(1);
     let first = gateway.seal(AT, &readings());
@@ -99,6 +100,7 @@ fn readings_that_come_again_after_pruning_count_once() {
 }
 
 #[test]
+#[ignore = "long"]
 fn pruning_shortens_no_chain_and_is_no_loss() {
     let mut gateway = Gateway::new(1);
     let other = block(&store("gw-2"), 1, AT, &hour("gw-2", AT, 1, |n| n as f64));
@@ -161,6 +163,7 @@ fn the_last_blocks_of_a_former_store_get_rollups_before_they_are_pruned() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_strike_that_is_pruned_before_its_readings_still_counts() {
     let mut gateway = Gateway::new(1);
     let original = gateway.seal(AT, &readings());

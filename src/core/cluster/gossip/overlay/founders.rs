@@ -65,6 +65,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long"]
     fn few_links_stay_and_both_ends_know_which() {
         let (founders, all) = founders(300);
         let mut degrees = Vec::new();

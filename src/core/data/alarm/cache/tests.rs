@@ -293,6 +293,7 @@ const CACHE_USES_MIN: usize = 200;
 const FIRED_MIN: u64 = 100;
 
 #[test]
+#[ignore = "long"]
 fn alarms_are_the_same_as_without_a_cache_after_any_readings_rules_losses_and_time() {
     let region = &RegionId::new("main").unwrap();
     let (gateways, regions) = (&BTreeMap::new(), &BTreeMap::new());

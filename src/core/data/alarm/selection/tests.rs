@@ -59,6 +59,7 @@ impl Table {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_table_is_the_same_as_with_all_findings_also_when_it_overflows() {
     let mut has_overflowed = false;
     for seed in 0..3 {

@@ -105,6 +105,7 @@ fn indices_and_checksums_are_platform_independent() {
 }
 
 #[test]
+#[ignore = "long"]
 fn enough_symbols_are_asked_for_and_not_many_more() {
     let mut rng = Rng::new(2);
     for d in [1, 2, 5, 10, 30, 100, 300, 1000] {

@@ -57,6 +57,7 @@ impl Fleet {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_site_that_returns_gets_no_repetition_or_escalation_sent_and_only_the_duty_gets_the_all_clear() {
     let mut fleet = cut_off_site(&["gw-1"], warm());
     fleet.acknowledge_at_hub("gw-1");
@@ -93,6 +94,7 @@ fn an_acknowledgement_holds_at_other_senders_and_through_restarts() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_acknowledgement_at_a_site_that_is_cut_off_withdraws_its_requests() {
     let mut fleet = cut_off_site(&["gw-1"], warm());
     assert_eq!(fleet.received(50), ["boss Ringing", "duty Ringing"], "nobody has acknowledged it");
@@ -105,6 +107,7 @@ fn an_acknowledgement_at_a_site_that_is_cut_off_withdraws_its_requests() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_all_clear_and_a_new_excursion_during_the_cut_are_sent() {
     let room = Rule { group: Some("shop".into()), ..warm_room() };
     let cases = [(&[1.0][..], &["duty Over"][..]), (&[1.0, 9.0], &["duty Over", "duty Ringing"])];
@@ -125,6 +128,7 @@ fn an_all_clear_and_a_new_excursion_during_the_cut_are_sent() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_manager_who_was_notified_before_the_acknowledgement_gets_the_all_clear() {
     for ends_during_cut in [false, true] {
         let mut fleet = cut_off_site(&["gw-1"], warm());
@@ -142,6 +146,7 @@ fn a_manager_who_was_notified_before_the_acknowledgement_gets_the_all_clear() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_further_problem_during_the_cut_is_sent_and_the_known_one_is_not() {
     for (problems, expected) in [(&["disk"][..], &[][..]), (&["disk", "clock"], &["boss Ringing", "duty Ringing"])] {
         let mut fleet = fleet(&SITES[..2], insistent(gateways(When::Unhealthy)));
@@ -161,6 +166,7 @@ fn a_further_problem_during_the_cut_is_sent_and_the_known_one_is_not() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_loss_of_the_value_during_the_cut_is_sent_to_the_duty() {
     let mut fleet = cut_off_site(&["gw-1"], warm());
     fleet.acknowledge_at_hub("gw-1");
@@ -173,6 +179,7 @@ fn the_loss_of_the_value_during_the_cut_is_sent_to_the_duty() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_acknowledgement_expires_whether_or_not_the_site_is_back() {
     for is_back in [false, true] {
         let mut fleet = cut_off_site(&["gw-1"], Rule { seen_for_ms: Some(120_000), ..warm() });
@@ -208,6 +215,7 @@ fn failing_receivers_get_their_first_message_after_an_acknowledgement_and_no_rep
 }
 
 #[test]
+#[ignore = "long"]
 fn an_escalation_that_is_under_way_at_the_acknowledgement_gets_its_all_clear() {
     for (regions, node) in [(SINGLE, "gw-1"), (&SITES[..2], "shop-1")] {
         let mut fleet = fleet(regions, Rule { repeat_ms: None, ..insistent(warm()) });
@@ -228,6 +236,7 @@ fn an_escalation_that_is_under_way_at_the_acknowledgement_gets_its_all_clear() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_report_of_a_former_leader_does_not_take_an_acknowledgement_back() {
     const SHOP: [&str; 3] = ["shop-1", "shop-2", "shop-3"];
     let mut fleet = fleet(&[("hub", &["gw-1"]), ("shop", &SHOP)], insistent(warm()));

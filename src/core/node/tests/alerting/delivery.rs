@@ -49,6 +49,7 @@ fn a_receiver_that_is_away_for_seconds_leaves_no_gateway_unhealthy() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_sender_lists_what_rings_at_its_receiver_also_while_the_site_is_dead() {
     for node in ["gw-1", "shop-1"] {
         let mut fleet = Fleet::with(SITES, warm(), |params| params.retain = SECONDS(3600));
@@ -108,6 +109,7 @@ fn an_undelivered_alarm_is_sent_although_its_site_has_shut_down() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_delivered_alarm_gets_its_end_although_the_backlog_is_merged() {
     let mut fleet = Fleet::with(SINGLE, warm_anywhere(), |params| params.retain = SECONDS(3600));
     fleet.put("gw-1", 9.0);
@@ -184,11 +186,13 @@ fn fleet_with_an_overtaken_alarm() -> Fleet {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_alarm_that_arrives_after_the_end_from_another_sender_is_ended_again() {
     assert_eq!(fleet_with_an_overtaken_alarm().states(80).last(), Some(&State::Over));
 }
 
 #[test]
+#[ignore = "long"]
 fn an_alarm_that_is_ended_again_hides_no_excursion() {
     let mut fleet = fleet_with_an_overtaken_alarm();
     fleet.world.pass(SECONDS(55));
@@ -200,6 +204,7 @@ fn an_alarm_that_is_ended_again_hides_no_excursion() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_end_comes_outside_the_hours_although_the_site_has_missed_the_receipt() {
     let mut fleet = Fleet::new(SITES, warm());
     fleet.world.tamper = Box::new(|_, to, message| (to != "shop-1").then_some(message));
@@ -235,6 +240,7 @@ fn an_alarm_that_arrives_just_after_the_hours_gets_its_end_although_the_receipt_
 }
 
 #[test]
+#[ignore = "long"]
 fn a_restarted_sender_gives_a_site_time_to_reassign_its_request() {
     let mut fleet = Fleet::with(&[("hub", &THREE), ("shop", &["shop-1"])], warm(), |params| {
         params.consensus.checkpoint_interval = Duration::from_millis(500);

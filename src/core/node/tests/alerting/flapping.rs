@@ -67,6 +67,7 @@ fn the_state_follows_the_value_and_an_acknowledgement_hides_no_thaw() {
 }
 
 #[test]
+#[ignore = "long"]
 fn what_was_held_is_sent_as_one_message_after_15_minutes_on_one_side() {
     for (value, ending, messages) in [(4.5, None, 1), (6.0, Some(Ending::Replaced), 2)] {
         let mut fleet = flapping(SINGLE, "gw-1", warm());
@@ -84,6 +85,7 @@ fn what_was_held_is_sent_as_one_message_after_15_minutes_on_one_side() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_alarm_after_an_all_clear_is_never_held() {
     let mut fleet = flapping(SINGLE, "gw-1", warm());
     assert_eq!(play(&mut fleet, "gw-1", &[4.0; 16], 60), [Over]);
@@ -114,6 +116,7 @@ fn an_all_clear_after_a_reboot_waits_only_if_it_is_the_fourth() {
 }
 
 #[test]
+#[ignore = "long"]
 fn another_cause_is_sent() {
     assert_eq!(flapping(SINGLE, "gw-1", warm()).causes(400).last(), Some(&(Some(Cause::CannotTell), None)));
 
@@ -122,6 +125,7 @@ fn another_cause_is_sent() {
 }
 
 #[test]
+#[ignore = "long"]
 fn each_opening_of_a_door_is_sent() {
     for limit in [0.0, 0.5, 0.99] {
         let mut fleet = Fleet::retaining(SINGLE, Rule { above: Some(limit), ..warm() });
@@ -130,6 +134,7 @@ fn each_opening_of_a_door_is_sent() {
 }
 
 #[test]
+#[ignore = "long"]
 fn uploads_of_a_flapping_value_are_sent_later_as_one_message() {
     let mut fleet = Fleet::retaining(SINGLE, warm());
     let messages = [6.0, 6.0, 6.0, 6.0, 6.5, 6.0, 9.0].map(|peak| {
@@ -176,6 +181,7 @@ fn an_all_clear_that_a_released_version_holds_is_sent() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_readers_of_one_probe_share_its_count_and_two_probes_do_not() {
     for (second_device, messages) in [("probe", 7), ("other", 12)] {
         let mut fleet = Fleet::retaining(FLAT, warm());

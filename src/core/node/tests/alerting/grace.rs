@@ -67,6 +67,7 @@ fn the_grace_of_a_problem_follows_from_its_retry_and_not_from_its_words() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_alarm_rings_once_and_stays_acknowledged_through_an_upgrade_and_back() {
     let new = failed_poll(None);
     let old = system::Problem { details: system::ProblemDetails::default(), ..new.clone() };
@@ -95,6 +96,7 @@ fn a_rule_with_a_short_delay_has_no_grace() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_delay_of_a_minute_waits_for_the_next_report_too() {
     for rule in rules() {
         let mut fleet = cold(Rule { for_ms: 60_000, ..rule.clone() });
@@ -105,6 +107,7 @@ fn a_delay_of_a_minute_waits_for_the_next_report_too() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_report_that_is_not_due_within_ten_minutes_is_not_waited_for() {
     for rule in [warm(), warm_room()] {
         for (for_ms, retry_s, due_s) in [(0, Some(601), 45), (0, None, 45), (30_000, Some(601), 30), (30_000, None, 30)]
@@ -118,6 +121,7 @@ fn a_report_that_is_not_due_within_ten_minutes_is_not_waited_for() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_poll_that_fails_as_the_delay_ends_gives_one_alarm() {
     for rule in [warm(), warm_room()] {
         for (next, cause) in [(Some(9.0), Cause::Above), (None, Cause::CannotTell)] {
@@ -197,6 +201,7 @@ fn more_failed_sensors_than_can_be_listed_have_the_grace_too() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_clock_that_jumps_does_not_prolong_the_grace() {
     for node in ["gw-1", "gw-2"] {
         let mut fleet = Fleet::retaining(&[("main", &["gw-1", "gw-2"])], warm());

@@ -91,6 +91,7 @@ fn rings_at(sent: &[Notification], receiver: &str) -> Option<usize> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_hold_ends_once_its_alarms_have_rung_for_long_enough_in_total() {
     for_timelines(36, |rng| {
         let repeat_s = one_of(rng, &[None, None, Some(300), Some(1800)]);

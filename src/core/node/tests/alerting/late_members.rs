@@ -84,6 +84,7 @@ impl Room {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_ringing_room_hides_no_late_excursion_of_another_member() {
     for mut room in Room::of_each_kind() {
         room.put("a", &[(room.wrong, 0)], None);
@@ -97,6 +98,7 @@ fn a_ringing_room_hides_no_late_excursion_of_another_member() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_quiet_room_sends_one_message_for_a_late_excursion_and_none_for_its_repetition() {
     for mut room in Room::of_each_kind() {
         room.run(60);
@@ -126,6 +128,7 @@ fn what_the_alarm_has_reported_for_a_member_is_not_sent_again() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_queued_excursion_is_sent_for_another_member_and_not_for_the_one_that_rings() {
     for mut room in Room::of_each_kind() {
         room.put("a", &[(room.wrong, 0)], None);

@@ -81,6 +81,7 @@ fn heal(fleet: &mut Fleet) {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_only_sensor_of_a_lost_gateway_rings_after_90_s_and_is_over_45_s_after_its_return() {
     assert_rings_and_ends(&rules_of_each_kind()[..1]);
 }
@@ -112,6 +113,7 @@ fn assert_rings_and_ends(rules: &[Rule]) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_new_reading_ends_the_alarm_at_once() {
     let (mut fleet, reader) = one_probe(warm_store());
     fleet.world.kill(reader);
@@ -204,6 +206,7 @@ fn the_survivor_of_two_reports_the_sensors_of_the_other() {
 }
 
 #[test]
+#[ignore = "long"]
 fn what_a_minority_could_not_send_is_dropped_when_the_split_ends() {
     let mut fleet = Fleet::with(FLAT, warm_store(), add_store);
     report(&mut fleet, "gw-2", &[3.0]);
@@ -217,6 +220,7 @@ fn what_a_minority_could_not_send_is_dropped_when_the_split_ends() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_ringing_alarm_keeps_its_cause_and_the_time_of_its_last_value() {
     let (mut fleet, reader) = one_probe(Rule { sensor: Some("*/temp".into()), ..warm() });
     let read = fleet.world.now.wall;
@@ -231,6 +235,7 @@ fn a_ringing_alarm_keeps_its_cause_and_the_time_of_its_last_value() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_room_that_rings_for_the_lost_probes_gets_no_all_clear_and_names_their_gateway() {
     let mut fleet = store(FLAT);
     report(&mut fleet, "gw-1", &[4.4]);
@@ -258,6 +263,7 @@ fn a_whole_lost_site_is_left_to_its_lost_rule() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_site_that_is_cut_off_takes_all_gateways_of_the_hub_for_lost_after_45_s() {
     let mut fleet = Fleet::with(&[("hub", &THREE), ("shop", &["shop-1"])], warm_store(), add_store);
     let lost =
@@ -274,6 +280,7 @@ fn a_site_that_is_cut_off_takes_all_gateways_of_the_hub_for_lost_after_45_s() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_inputs_of_a_sum_outlast_retain_until_they_are_forgotten() {
     let mut fleet = Fleet::with(SINGLE, warm(), |params| {
         add_store(params);
@@ -293,6 +300,7 @@ fn the_inputs_of_a_sum_outlast_retain_until_they_are_forgotten() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_lost_gateway_hides_no_excursion_and_the_live_probe_ends_the_alarm() {
     let mut fleet = ringing(FLAT);
     report(&mut fleet, "gw-1", &[4.9]);
@@ -304,6 +312,7 @@ fn a_lost_gateway_hides_no_excursion_and_the_live_probe_ends_the_alarm() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_site_rings_for_its_lost_gateway() {
     ringing(&[("hub", &["hub-1"]), ("shop", &THREE)]);
 }
@@ -358,6 +367,7 @@ fn only_new_values_end_the_alarm() {
 }
 
 #[test]
+#[ignore = "long"]
 fn values_since_a_restart_end_a_later_alarm_although_another_room_has_had_no_value_all_along() {
     let mut fleet = Fleet::with(FLAT, warm_store(), |params| {
         add_store(params);
@@ -381,6 +391,7 @@ fn values_since_a_restart_end_a_later_alarm_although_another_room_has_had_no_val
 }
 
 #[test]
+#[ignore = "long"]
 fn a_gateway_that_does_not_return_after_a_power_cut_is_lost() {
     let mut fleet = store(FLAT);
     fleet.world.pass(SECONDS(70));

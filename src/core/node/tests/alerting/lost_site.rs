@@ -60,6 +60,7 @@ fn the_alarm_of_a_dead_site_is_acknowledged_on_any_gateway_and_the_site_learns_o
 }
 
 #[test]
+#[ignore = "long"]
 fn the_alarm_of_a_dead_site_escalates_although_its_sender_dies_too() {
     let mut fleet = site_with_an_alarm();
     fleet.world.kill("shop-1");

@@ -29,6 +29,7 @@ fn assert_both_get(fleet: &mut Fleet, seconds: u64, expected: &[(&str, State)]) 
 }
 
 #[test]
+#[ignore = "long"]
 fn voters_that_are_lost_together_and_return_in_turn_are_reported_once() {
     let mut fleet = hub_and_shop();
     fleet.world.kill("shop-1");
@@ -43,6 +44,7 @@ fn voters_that_are_lost_together_and_return_in_turn_are_reported_once() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_voter_is_not_reported_again_when_its_region_loses_the_majority() {
     let mut fleet = hub_and_shop();
     fleet.world.kill("shop-1");

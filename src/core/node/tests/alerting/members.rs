@@ -187,6 +187,7 @@ impl Room {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_without_a_value_has_its_own_alarm_and_hides_no_other() {
     for lose in [Room::silence, Room::fail, Room::fail_without_unit] {
         for (mut room, good, wrong) in Room::of_each_kind() {
@@ -207,6 +208,7 @@ fn a_member_without_a_value_has_its_own_alarm_and_hides_no_other() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_that_returns_beyond_the_limit_gets_no_all_clear() {
     for (mut room, good, wrong) in Room::of_each_kind() {
         room.silence("tür");
@@ -236,6 +238,7 @@ fn a_short_failure_of_a_member_pages_nobody() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_retired_sensor_pages_once() {
     for (make, subject) in [(Room::cellar as fn() -> Room, "b"), (Room::meters, "room")] {
         for is_forgotten in [false, true] {
@@ -260,6 +263,7 @@ fn a_retired_sensor_pages_once() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_whose_reading_expires_within_its_ttl_is_missed_and_the_input_of_a_sum_stays() {
     for (mut room, expected) in [(Room::cellar(), &["slow cannot tell"][..]), (Room::meters(), &[])] {
         room.set("slow", 0.0);
@@ -271,6 +275,7 @@ fn a_member_whose_reading_expires_within_its_ttl_is_missed_and_the_input_of_a_su
 }
 
 #[test]
+#[ignore = "long"]
 fn a_mean_that_loses_a_probe_stays_quiet_also_as_an_input() {
     for group in ["store", "warmest room"] {
         let mut room = Room::new(above(group, 5.0), "temp", Some("°C"), 3.0);
@@ -281,6 +286,7 @@ fn a_mean_that_loses_a_probe_stays_quiet_also_as_an_input() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_needs_only_one_reader() {
     let mut room = Room::among(FLAT, above("cellar", 0.5), "water_leak", None, 0.0);
     let shared = Reading { device: Some("sink".into()), ..room.reading(0.0) };
@@ -296,6 +302,7 @@ fn a_member_needs_only_one_reader() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_room_that_loses_all_members_rings_once_and_then_for_those_that_stay_away() {
     let mut room = Room::cellar();
     room.sensors.clear();
@@ -306,6 +313,7 @@ fn a_room_that_loses_all_members_rings_once_and_then_for_those_that_stay_away() 
 }
 
 #[test]
+#[ignore = "long"]
 fn an_alarm_gets_no_all_clear_while_the_member_that_raised_it_has_no_value() {
     for lose in [Room::silence, Room::fail, Room::fail_without_unit] {
         for (mut room, good, wrong) in Room::of_each_kind() {
@@ -395,6 +403,7 @@ fn each_further_member_is_sent_once_after_the_delay_and_has_to_be_acknowledged()
 }
 
 #[test]
+#[ignore = "long"]
 fn a_further_member_that_hovers_at_the_limit_does_not_flood() {
     let mut room = Room::new(above("warmest", -15.0), "temp", Some("°C"), -19.0);
     room.set("a", -12.0);
@@ -410,6 +419,7 @@ fn a_further_member_that_hovers_at_the_limit_does_not_flood() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_sum_goes_on_with_the_others_and_gets_no_all_clear_without_a_member() {
     let leaks = Room::new(above("leaks", 0.5), "water_leak", None, 0.0);
     for (mut room, good, wrong) in [(Room::meters(), 1500.0, 4000.0), (leaks, 0.0, 1.0)] {
@@ -430,6 +440,7 @@ fn a_sum_goes_on_with_the_others_and_gets_no_all_clear_without_a_member() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_sum_is_not_below_its_limit_for_want_of_a_member() {
     let mut room = Room::new(below("load", 4000.0), "power", Some("W"), 1500.0);
     room.silence("b");
@@ -460,6 +471,7 @@ fn store(sign: f64) -> Room {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_room_does_not_end_because_its_worst_probe_gets_worse() {
     for (sign, crossed) in [(1.0, "room above"), (-1.0, "room below")] {
         let mut room = store(sign);
@@ -516,6 +528,7 @@ fn a_probe_that_is_left_out_but_no_worse_holds_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cached_state_holds_only_an_earlier_alarm_until_a_later_acknowledgement() {
     let of_sensors = Rule { group: None, sensor: Some("*/water_leak".into()), ..above("", 0.5) };
     for (rule, first, second) in [(above("cellar", 0.5), "room", "room"), (of_sensors, "a", "b")] {

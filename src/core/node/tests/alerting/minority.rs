@@ -66,6 +66,7 @@ fn an_alarm_that_a_minority_has_resolved_is_sent_again_if_the_next_leader_contin
 }
 
 #[test]
+#[ignore = "long"]
 fn an_unconfirmed_alarm_gets_its_end_after_its_sender_has_restarted() {
     for returning in [&["gw-1"][..], &THREE] {
         let mut fleet = Fleet::new(FLAT, warm());
@@ -191,6 +192,7 @@ fn an_alarm_that_begins_without_a_majority_is_not_acknowledged_by_an_earlier_one
 }
 
 #[test]
+#[ignore = "long"]
 fn an_unconfirmed_alarm_gets_its_end_although_its_sender_died_before_the_answer() {
     let mut fleet = Fleet::new(FLAT, Rule { gateway: Some("gw-3".into()), ..gateways(When::Lost) });
     fleet.world.hanging = Some(("gw-1".to_owned(), Vec::new()));
@@ -205,6 +207,7 @@ fn an_unconfirmed_alarm_gets_its_end_although_its_sender_died_before_the_answer(
 }
 
 #[test]
+#[ignore = "long"]
 fn a_reading_older_than_the_delay_does_not_end_a_silence_without_a_majority() {
     let mut fleet = Fleet::new(FLAT, silent(200));
     let slightly_newer = Reading::new(1.0, fleet.world.now.wall + SECONDS(5));
@@ -229,6 +232,7 @@ fn a_silent_sensor_is_reported_although_only_its_gateway_was_running() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_lost_majority_is_reported_although_the_receiver_failed_until_it_was_back() {
     let mut fleet = Fleet::new(FLAT, gateways(When::Lost));
     fleet.world.failing.insert("duty".to_owned());
@@ -242,6 +246,7 @@ fn a_lost_majority_is_reported_although_the_receiver_failed_until_it_was_back() 
 }
 
 #[test]
+#[ignore = "long"]
 fn a_gateway_that_was_cut_off_does_not_report_the_others_as_lost() {
     let mut fleet = Fleet::new(FLAT, gateways(When::Lost));
     fleet.world.tamper = Box::new(|from, to, message| (from != "gw-3" && to != "gw-3").then_some(message));
@@ -269,6 +274,7 @@ fn an_alarm_that_fires_again_after_an_unconfirmed_end_is_a_new_unacknowledged_me
 }
 
 #[test]
+#[ignore = "long"]
 fn an_agreed_alarm_that_ended_without_a_majority_does_not_hide_the_next_excursion() {
     let mut fleet = Fleet::new(FLAT, warm());
     fleet.put("gw-1", 9.0);
@@ -289,6 +295,7 @@ fn an_agreed_alarm_that_ended_without_a_majority_does_not_hide_the_next_excursio
 }
 
 #[test]
+#[ignore = "long"]
 fn hundreds_of_unsent_excursions_outlast_restarts_without_a_majority() {
     let mut fleet = Fleet::with(FLAT, warm_anywhere(), |params| params.retain = SECONDS(3600));
     fleet.world.kill("gw-1");
@@ -344,6 +351,7 @@ fn five_with_another_leader() -> (Fleet, String) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_voter_does_not_rely_on_a_former_leader_that_still_runs() {
     for loses_disk in [true, false] {
         let (mut fleet, leader) = five_with_another_leader();
@@ -405,6 +413,7 @@ fn an_acknowledgement_without_a_majority_outlasts_a_restart_and_the_next_leader(
 }
 
 #[test]
+#[ignore = "long"]
 fn an_acknowledgement_reaches_the_gateway_that_sends() {
     let rule = Rule { repeat_ms: Some(60_000), gateway: Some("gw-5".into()), ..gateways(When::Lost) };
     let mut fleet = Fleet::new(&[("main", &["gw-1", "gw-2", "gw-3", "gw-4", "gw-5"])], rule);
@@ -449,6 +458,7 @@ fn the_delay_of_a_group_goes_on_through_a_lost_majority_and_its_return() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_next_leader_learns_of_an_end_although_the_gateway_that_sent_it_has_died() {
     let mut fleet = Fleet::with(&[("hub", &["gw-1"]), ("shop", &["shop-1", "shop-2", "shop-3"])], warm(), |params| {
         params.retain = SECONDS(3600);

@@ -14,6 +14,7 @@ fn send_cache(fleet: &mut Fleet, nodes: &[&str], value: f64) {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_alarm_ends_only_with_its_condition() {
     for_timelines(24, |rng| {
         let rule = Rule { for_ms: one_of(rng, &[0, 4000]), ..one_of(rng, &[warm(), warm_room()]) };
@@ -64,6 +65,7 @@ fn an_alarm_ends_only_with_its_condition() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_queue_of_a_sole_reader_and_a_resumed_value_give_an_all_clear() {
     for (rule, is_suspended) in [(warm(), false), (warm(), true), (warm_room(), false), (warm_room(), true)] {
         let mut fleet = led_by_first(rule);

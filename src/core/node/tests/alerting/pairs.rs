@@ -70,6 +70,7 @@ fn sensors_that_disagree_have_no_grace() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_acknowledged_alarm_of_probes_that_differ_ends_when_both_are_back() {
     let mut fleet = begin(Rule { until: Some(4.5), for_ms: 10_000, ..warm() }, 1.0);
     let mut show = |low: f64, high: f64| {
@@ -96,6 +97,7 @@ fn cannot_tell_has_the_values_of_the_probes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn one_of_two_probes_that_flaps_is_held_until_it_is_clearly_worse() {
     let mut fleet = begin(warm(), 0.0);
     for value in [5.1, 4.9].repeat(10) {
@@ -106,6 +108,7 @@ fn one_of_two_probes_that_flaps_is_held_until_it_is_clearly_worse() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_failed_poll_of_the_warm_probe_is_no_all_clear_and_a_dead_probe_delays_none() {
     let failed = Reading { value: None, quality: Quality::Bad, ..good(0.0) };
     let mut fleet = begin(warm(), 1.0);

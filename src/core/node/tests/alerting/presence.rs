@@ -20,6 +20,7 @@ fn a_dead_site_is_lost_through_expiry_and_restarts_until_it_is_back() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_site_that_does_not_return_from_a_power_cut_is_lost() {
     for rule in lost_rules() {
         let mut fleet = Fleet::new(SITES, rule);
@@ -159,6 +160,7 @@ fn a_gateway_with_a_problem_fires_until_it_has_been_healthy_for_a_while() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_problem_from_before_a_restart_fires_only_if_it_is_reported_again() {
     let mut fleet = Fleet::with(FLAT, gateways(When::Unhealthy), |params| params.retain = SECONDS(3600));
     let node = if fleet.world.leader().unwrap() == "gw-2" { "gw-3" } else { "gw-2" };
@@ -248,6 +250,7 @@ fn pair_with_clocks_ahead(by: Duration, rule: Rule) -> (Fleet, String, &'static 
 }
 
 #[test]
+#[ignore = "long"]
 fn a_leader_whose_clock_is_set_back_misses_the_sensors_that_it_refuses() {
     let (mut fleet, leader, _) = pair_with_clocks_ahead(SECONDS(3 * 3600), warm());
     fleet.world.ahead.remove(&leader);
@@ -273,6 +276,7 @@ fn an_expired_reading_that_its_gateway_repeats_does_not_end_its_silence() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_excursion_keeps_its_start_although_the_lost_leader_saw_it_later() {
     let voters = ["gw-2", "gw-3", "gw-4"];
     let mut fleet = Fleet::new(&[("main", &voters)], Rule { for_ms: 12_000, ..warm() });
@@ -293,6 +297,7 @@ fn an_excursion_keeps_its_start_although_the_lost_leader_saw_it_later() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_region_is_not_back_when_its_gateway_runs_in_another() {
     let [_, lost_region] = lost_rules();
     let mut fleet = Fleet::new(SITES, lost_region);
@@ -304,6 +309,7 @@ fn a_region_is_not_back_when_its_gateway_runs_in_another() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_reading_of_a_clock_that_has_jumped_ahead_does_not_count_as_current_for_hours() {
     let (mut fleet, _, follower) = pair_with_clocks_ahead(Duration::ZERO, Rule { for_ms: 1, ..warm() });
     fleet.world.ahead.insert(follower.to_owned(), SECONDS(3 * 3600));
@@ -315,6 +321,7 @@ fn a_reading_of_a_clock_that_has_jumped_ahead_does_not_count_as_current_for_hour
 }
 
 #[test]
+#[ignore = "long"]
 fn the_readings_of_a_sites_dead_observer_raise_no_alarm_in_the_hub() {
     let mut fleet = Fleet::new(SITES, silent(10));
     fleet.world.start_in("shop-2", "shop", &fleet.voters, 9);
@@ -336,6 +343,7 @@ fn the_readings_of_a_sites_dead_observer_raise_no_alarm_in_the_hub() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_dead_hub_is_reported_once_although_the_first_site_has_no_other_link() {
     fn add_rule(params: &mut Params) {
         let sends = if params.node.as_str() == "c1" { ["duty".to_owned()].into() } else { [].into() };

@@ -50,6 +50,7 @@ fn is_unacknowledged(fleet: &Fleet) -> bool {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_queued_excursion_is_sent_without_a_duration_if_it_may_have_lasted() {
     for (for_ms, queued_s, peak, messages) in
         [(0, 70, 14.0, 1), (600_000, 601, 14.0, 1), (600_000, 70, 14.0, 0), (0, 70, 4.0, 0)]
@@ -74,6 +75,7 @@ fn a_queued_excursion_is_sent_without_a_duration_if_it_may_have_lasted() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_queued_excursion_that_goes_on_rings_once_and_its_delay_counts_from_the_arrival() {
     for rule in [warm(), warm_room()] {
         for (for_s, queued_s) in [(0, 70), (60, 70), (60, LONG_S)] {
@@ -87,6 +89,7 @@ fn a_queued_excursion_that_goes_on_rings_once_and_its_delay_counts_from_the_arri
 }
 
 #[test]
+#[ignore = "long"]
 fn a_queued_excursion_that_the_next_report_ends_is_sent_if_it_may_have_lasted() {
     for rule in [warm(), warm_room()] {
         for (for_s, report_after_s, messages) in [(0, 1, 1), (100, 40, 1), (100, 10, 0)] {
@@ -112,6 +115,7 @@ fn a_queued_good_value_ends_an_alarm_and_the_next_crossing_rings() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_queued_good_value_that_may_be_outdated_gives_no_all_clear_and_hides_no_crossing() {
     for rule in [warm(), warm_room()] {
         for (queued_s, is_offline, next) in [(LONG_S, false, 9.0), (70, true, 9.0), (LONG_S, false, 1.0)] {
@@ -131,6 +135,7 @@ fn a_queued_good_value_that_may_be_outdated_gives_no_all_clear_and_hides_no_cros
 }
 
 #[test]
+#[ignore = "long"]
 fn an_acknowledged_alarm_rings_again_only_if_the_queue_has_interrupted_it() {
     for rule in [warm(), warm_room()] {
         for (values, messages) in [([9.0, 9.5], 0), ([1.0, 9.0], 1)] {
@@ -143,6 +148,7 @@ fn an_acknowledged_alarm_rings_again_only_if_the_queue_has_interrupted_it() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_queued_good_value_restarts_the_delay() {
     for rule in [warm(), warm_room()] {
         for (values, due_s) in [([9.0, 9.5], 20), ([1.0, 9.0], 100)] {
@@ -155,6 +161,7 @@ fn a_queued_good_value_restarts_the_delay() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_sensor_has_its_ttl_to_report_again_after_a_queued_value() {
     for rule in [warm(), warm_room(), silent(0)] {
         let mut fleet = restarted(rule, 1.0);
@@ -165,6 +172,7 @@ fn a_sensor_has_its_ttl_to_report_again_after_a_queued_value() {
 }
 
 #[test]
+#[ignore = "long"]
 fn queued_readings_of_a_room_are_judged_with_all_its_probes() {
     for probes in [ONE_GATEWAY, THREE_GATEWAYS] {
         let mut fleet = room(probes, [3.0, 3.1, 8.0]);

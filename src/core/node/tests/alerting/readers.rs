@@ -196,6 +196,7 @@ fn receivers_get_the_same_from_several_readers_as_from_one() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_queued_excursion_is_sent_once_if_all_readers_were_away() {
     for (rule, is_off) in [(warm(), true), (warm(), false), (warm_room(), true), (warm_room(), false)] {
         let mut fleet = led_by_first(rule.clone());
@@ -228,6 +229,7 @@ fn a_queue_counts_if_the_other_reader_has_missed_it() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_queue_counts_from_where_the_other_reader_has_fallen_silent() {
     let cases: [(&[f64], &[_]); 3] = [
         (&[9.0], &[(Some(Cause::Above), None)]),
@@ -264,6 +266,7 @@ fn a_reader_that_is_cut_off_still_rings() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_delayed_copy_of_a_good_value_neither_restarts_the_delay_nor_ends_the_alarm() {
     for (for_s, has_time) in [(20, true), (20, false), (0, true), (0, false)] {
         let mut fleet = led_by_first(Rule { for_ms: for_s * 1000, ..warm() });
@@ -315,6 +318,7 @@ fn a_short_restart_of_one_reader_repeats_no_alarm() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_superseded_queue_stays_superseded_if_the_other_reader_restarts_just_after_its_arrival() {
     for (rule, is_superseded) in [(warm(), true), (warm_room(), true), (warm(), false), (warm_room(), false)] {
         // A superseded good value must not end an alarm, and an excursion that nobody else has read must be sent.

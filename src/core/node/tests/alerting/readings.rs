@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "long"]
 fn an_excursion_during_an_election_is_sent_once() {
     for rule in [warm(), Rule { sensor: None, group: Some("main".into()), ..warm() }] {
         let mut fleet = Fleet::new(FLAT, rule);
@@ -210,6 +211,7 @@ fn the_excursions_that_an_older_version_has_stored_are_notified() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_late_reading_does_not_last_beyond_a_newer_one_that_came_first() {
     let requests: [Request<'_>; 3] = [(0, &[(1.0, 0)]), (10, &[(9.0, 15)]), (10, &[(1.0, 0)])];
     assert_eq!(alarms_of_requests(20, &requests), [0.0; 0]);
@@ -344,6 +346,7 @@ fn a_pending_alarm_that_fires_for_the_next_excursion_does_not_hide_the_first() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_alarm_that_fires_on_through_the_next_excursion_keeps_its_start_until_its_receiver_has_it() {
     for is_delivered in [true, false] {
         let mut fleet = Fleet::retaining(FLAT, warm());

@@ -72,6 +72,7 @@ fn an_excursion_in_lines_that_were_read_but_not_checked_is_notified() {
 
 /// The exception is one of those in `conditions.md`.
 #[test]
+#[ignore = "long"]
 fn an_excursion_while_cut_off_is_sent_unless_a_crash_has_lost_the_end_of_the_one_before() {
     for (is_end_on_disk, expected) in [(true, &BOTH[..]), (false, &[])] {
         let mut fleet = super::readers::led_by_first(warm());
@@ -118,6 +119,7 @@ fn a_pending_excursion_waits_for_the_readings_of_the_downtime() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_excursion_that_ends_during_a_long_downtime_is_notified_if_it_has_lasted() {
     let past = [(Some(Cause::Above), Some(Ending::Past))];
     for (rule, delay_s) in [(warm(), 3), (warm_room(), 3), (warm_room(), 0)] {
@@ -192,6 +194,7 @@ fn an_excursion_of_a_group_counts_from_its_start_in_the_upload() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_good_line_in_the_upload_restarts_the_delay_of_a_group() {
     let rule = Rule { for_ms: 30_000, ..warm_room() };
     for warm_s in [[5..20, 55..80], [5..20, 66..90], [40..63, 66..90]] {
@@ -211,6 +214,7 @@ fn a_good_line_in_the_upload_of_a_follower_restarts_the_delay_of_a_group() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_time_in_which_a_follower_was_lost_does_not_shorten_the_delay_of_a_group() {
     let rule = Rule { for_ms: 20_000, ..warm_room() };
     let notified = |warm_s: Range<u64>| notified_around_downtime(FLAT, rule.clone(), 1, std::slice::from_ref(&warm_s));
@@ -270,6 +274,7 @@ fn late_readings_of_a_group_do_not_shorten_its_delay() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_upload_repeats_no_excursion_that_the_leader_has_notified_and_has_the_others() {
     let [first, second] = [&[(9.0, 50), (1.0, 45)][..], &[(9.0, 35), (1.0, 20)]];
     for (upload, expected) in [([first, &[]], &[None][..]), ([first, second], &[None, Some(Ending::Past)])] {

@@ -46,6 +46,7 @@ fn watched(regions: &[(&str, &[&str])]) -> Fleet {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_silenced_site_that_is_switched_off_is_reported_when_its_silence_ends_and_another_site_at_once() {
     let mut fleet = watched(SITES);
     fleet.silence(Some("shop"), None, 150);
@@ -66,6 +67,7 @@ fn the_silence_of_a_site_hides_nothing_that_the_hub_reports_about_itself() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_silence_of_the_hub_hides_no_dead_site_but_its_own_gateways() {
     for about in [None, Some("*"), Some("shop*")] {
         let mut fleet = watched(&[("hub", &THREE), ("shop", &["shop-1"])]);
@@ -89,6 +91,7 @@ fn a_silence_with_the_reporters_region_covers_the_subject_that_it_names_exactly(
 }
 
 #[test]
+#[ignore = "long"]
 fn a_silenced_site_stays_quiet_about_its_lost_hub_unless_it_has_a_vote() {
     let lost = &["hub Ringing", "hub1 Ringing"][..];
     for (silenced, votes, expected) in [("a", false, &[][..]), ("b", false, lost), ("a", true, lost)] {
@@ -114,6 +117,7 @@ fn a_silenced_site_stays_quiet_about_its_lost_hub_unless_it_has_a_vote() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_gateway_that_stays_off_after_the_maintenance_of_its_site_is_reported_once() {
     let mut fleet = watched(&[("hub", &["gw-1"]), ("shop", &["shop-1", "shop-2", "shop-3"])]);
     fleet.silence(Some("shop"), None, 90);

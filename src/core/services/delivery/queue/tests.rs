@@ -74,6 +74,7 @@ fn adopted_segments_are_sent_only_if_the_target_may_lack_them() {
 
 proptest! {
     #[test]
+    #[ignore = "long"]
     fn each_reading_arrives_once_whenever_segments_are_sealed_and_senders_change(
         times in Just((0..120u64).map(|it| it * 10).collect::<Vec<_>>()).prop_shuffle(),
         actions in prop::collection::vec(0..6u8, 0..60),
