@@ -19,7 +19,7 @@ pub struct UpgradeArgs {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Switch all gateways to the newest storage layout, which the previous version cannot open
+    /// Switch all gateways to the newest storage layout, which a version without that layout cannot open
     Finish,
 }
 
