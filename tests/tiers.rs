@@ -18,6 +18,7 @@ fn rust_files(folder: &Path, files: &mut Vec<PathBuf>) {
 struct IgnoredTest {
     name: String,
     is_long: bool,
+    file: PathBuf,
 }
 
 fn ignored_tests() -> Vec<IgnoredTest> {
@@ -33,7 +34,7 @@ fn ignored_tests() -> Vec<IgnoredTest> {
         while let Some(attribute) = lines.find(|line| line.starts_with("#[ignore")) {
             let (_, signature) = lines.find_map(|line| line.split_once("fn ")).unwrap();
             let name = signature.split('(').next().unwrap().to_owned();
-            tests.push(IgnoredTest { name, is_long: attribute == r#"#[ignore = "long"]"# });
+            tests.push(IgnoredTest { name, is_long: attribute == r#"#[ignore = "long"]"#, file: file.clone() });
         }
     }
     tests
@@ -47,6 +48,17 @@ fn every_ignored_test_has_a_tier() {
         assert_ne!(test.is_long, test.name.starts_with("opt_in_"), "{}", test.name);
     }
     assert!(tests.iter().any(|test| test.is_long), "the search finds no long test");
+}
+
+#[test]
+fn long_tests_are_only_in_the_targets_whose_long_tier_ci_runs() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    for test in ignored_tests().iter().filter(|test| test.is_long) {
+        let file = test.file.strip_prefix(root).unwrap();
+        let is_listed = ["tests/real", "tests/chaos", "tests/sim.rs"].iter().any(|target| file.starts_with(target));
+        let is_unit_test = file.starts_with("src") && file.iter().nth(2).is_some_and(|folder| folder != "tests");
+        assert!(is_listed || is_unit_test, "add the target of {} to .ci/run", file.display());
+    }
 }
 
 #[test]
