@@ -8,7 +8,7 @@ use sensorctl_core::interface::effect::Effect;
 use sensorctl_core::interface::event::Event;
 use sensorctl_core::interface::keeping::Keep;
 use sensorctl_series::Kind;
-use sensorctl_values::id::NodeId;
+use sensorctl_values::id::{GroupId, NodeId};
 
 /// The rounds of a long scenario that a filling may take.
 const FILLING_ROUNDS: u64 = 10;
@@ -67,7 +67,7 @@ impl Cluster {
             && self.expelled.is_empty()
             && self.episodes.iter().all(Option::is_none)
             && self.net.blocked().is_empty();
-        if !is_whole {
+        if !is_whole || self.awaits_loss_of_vote(m) {
             return self.oracles.filling.on_obstacle(now);
         }
 
@@ -79,6 +79,18 @@ impl Cluster {
             let why = format!("{} is still filling, although all gateways run and are linked: {lag:?}", member.id);
             self.check("filling", Err(why));
         }
+    }
+
+    /// True for a metered gateway until the top has committed the loss of its region's vote. Only then does the
+    /// gateway get the uplink on which it asks the hub (M1). Convergence demands that commit.
+    fn awaits_loss_of_vote(&self, m: usize) -> bool {
+        let params = &self.members[m].params;
+        if !params.uplink.metered || self.layout.len() < 2 {
+            return false;
+        }
+
+        let global = self.oracles.ledger.newest(&GroupId::Top).and_then(|at| self.oracles.quorums.known(&at.hash));
+        !global.is_some_and(|global| global.header().metered.contains_key(&params.region))
     }
 
     /// Tells a gateway of the damage that its store has found.
