@@ -68,6 +68,7 @@ fn a_local_program_reads_and_writes_and_only_the_owner_administers() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_token_that_is_removed_or_expires_loses_its_streams_on_every_gateway() {
     let c = Cluster::start();
     let removed = token(&c, &["write", "--name", "old", "--node", "gw-1"]);

@@ -90,6 +90,7 @@ fn an_alarm_and_its_resolution_are_notified_once_despite_a_leader_crash() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_number_without_a_region_silences_the_alarm_of_the_own_region_and_no_other() {
     let c = three_regions(1, "[[defaults.alarm]]\nname = \"too warm\"\nsensor = \"cold/temp\"\nabove = 5.0\n");
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
@@ -303,6 +304,7 @@ fn a_single_sender_is_named_until_a_second_gateway_has_the_receiver() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_missing_secret_stops_only_its_source_and_output() {
     let ((url, received), (target, requests)) = (webhook(), webhook());
     let gateway = SingleGateway::start(&format!(

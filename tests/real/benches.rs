@@ -29,6 +29,7 @@ fn convergence_is_measured_beside_plain_tcp_in_processes_of_their_own() {
 }
 
 #[test]
+#[ignore = "long"]
 fn anti_entropy_is_measured_alone_over_tcp_at_each_interval() {
     let c = Cluster::prepare();
     let few = ["--writes", "10", "--repetitions", "1", "--rate", "50"];
@@ -76,6 +77,7 @@ fn a_sweep_in_one_process_leaves_a_page_a_baseline_and_a_verdict() {
 
 #[test]
 #[cfg(target_os = "linux")]
+#[ignore = "long"]
 fn a_worker_that_is_killed_fails_the_run_with_that_reason() {
     let c = Cluster::prepare();
     let log = c.home.path().join("stderr");

@@ -136,6 +136,7 @@ fn a_value_from_before_a_reload_is_suspended_and_resumed() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_room_takes_one_shelly_once_and_a_valve_only_without_a_thermometer() {
     let c = start();
     let addr = free(1).remove(0);

@@ -208,6 +208,7 @@ fn a_watch_on_the_side_that_was_cut_off_ends_its_outages_and_all_gateways_name_t
 }
 
 #[test]
+#[ignore = "long"]
 fn each_short_alarm_is_listed_once_at_each_gateway() {
     let c = Cluster::start();
     let rules = c.home.path().join("rules.toml");

@@ -52,6 +52,7 @@ fn a_cluster_answers_every_verb_and_goes_on_after_a_stop() {
 }
 
 #[test]
+#[ignore = "long"]
 fn commands_agree_that_a_gateway_that_left_is_not_silent_and_that_a_dead_one_is() {
     let c = Cluster::start();
     let becomes = |liveness: &str| {

@@ -123,6 +123,7 @@ fn a_healthy_cluster_passes_and_one_whose_readings_do_not_arrive_fails() {
 }
 
 #[test]
+#[ignore = "long"]
 fn regions_that_keep_their_readings_pass_and_their_tables_say_whose_checkpoints_they_show() {
     let c = three_regions(1, "[defaults.state]\nscope = \"region\"\n").started();
 

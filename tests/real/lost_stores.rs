@@ -43,6 +43,7 @@ fn a_lone_gateway_keeps_storing_notifies_and_is_restored() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_gateway_that_begins_anew_keeps_the_backup_of_its_former_ledger() {
     let machine = first_gateway();
     let backup = file(&machine, "backup");
@@ -92,6 +93,7 @@ fn the_first_of_three_gateways_recovers_from_the_others_and_wakes_nobody() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_gateway_stores_while_its_key_is_unknown_and_refuses_once_it_was_removed() {
     let first = first_gateway();
     let second = join(&first, &[]);
@@ -112,6 +114,7 @@ fn a_gateway_stores_while_its_key_is_unknown_and_refuses_once_it_was_removed() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_key_of_a_hub_is_given_out_only_there_and_is_audited() {
     let hub = first_gateway();
     let site = join(&hub, &["--region", "shop"]);

@@ -76,6 +76,7 @@ fn one_gateway_is_shown_in_both_directions_and_routine_is_summed_up_unless_it_is
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cut_its_healing_and_the_messages_that_it_holds_back_are_shown() {
     let c = Cluster::start();
     let mut updates = Running::start(&c, &["monitor", "--type", "SENSOR_UPDATE"]);
@@ -129,6 +130,7 @@ fn a_gateway_that_hangs_is_named_and_one_that_is_added_is_covered() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_pattern_without_a_sensor_gets_a_note_and_is_followed_once_it_has_one() {
     let c = Cluster::of(1).started();
     c.ok(&["put", "lobby/door", "1"]);

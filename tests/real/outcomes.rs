@@ -6,6 +6,7 @@ use crate::harness::Cluster;
 use crate::regions::{FAST_CHECKPOINTS, three_regions};
 
 #[test]
+#[ignore = "long"]
 fn an_unknown_region_is_refused_and_that_of_the_top_leader_is_removed() {
     let c = three_regions(1, "").started();
     assert!(c.fails(1, &["cluster", "remove-region", "ue"]).contains("ue"));

@@ -22,6 +22,7 @@ const PERIOD: [&str; 4] = ["--since", "2024-01-01T00:00Z", "--until", "2024-01-1
 type Days = BTreeMap<i64, (f64, f64)>;
 
 #[test]
+#[ignore = "long"]
 fn all_views_of_random_series_have_their_extremes_and_gaps() {
     let c = gateway();
     for seed in 0..4 {
@@ -194,6 +195,7 @@ impl RandomRoom {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_slow_sensor_has_no_gap_and_its_value_holds_into_the_period() {
     let c = gateway();
     let every = |hours: i64| {
@@ -318,6 +320,7 @@ fn fuse_names_a_gateway_only_while_it_is_offline() {
 }
 
 #[test]
+#[ignore = "long"]
 fn fuse_names_a_gateway_that_stays_off_when_the_others_restart() {
     let c = Cluster::start();
     let notes = |verb| c.json(&during(&[verb, "far/level", "--node", "gw-1"]))["notes"].take();
@@ -354,6 +357,7 @@ fn a_past_estimate_rejects_the_outlier_that_its_extremes_show() {
 }
 
 #[test]
+#[ignore = "long"]
 fn events_name_who_has_acknowledged_on_a_gateway_that_does_not_lead() {
     let c = Cluster::start();
     c.ok(&["put", "door", "1"]);

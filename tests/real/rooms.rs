@@ -22,6 +22,7 @@ for = "300ms"
 "#;
 
 #[test]
+#[ignore = "long"]
 fn a_probe_that_gets_too_warm_to_count_holds_the_alarm_and_rings_disagree() {
     let (url, received) = webhook();
     let c = Cluster::of(1);

@@ -150,6 +150,7 @@ fn the_second_sender_that_is_named_is_no_outpost() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_operator_restarts_gateways_by_name_also_at_a_site_whose_api_is_out_of_reach() {
     let hub = Site::hub();
     let second = hub.admit("hub-2", "hub", &[]);

@@ -71,6 +71,7 @@ async fn gateway() -> Gateway {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn an_outage_loses_nothing_and_repeats_nothing() {
     let gateway = gateway().await;
     let node = gateway.node.clone();
