@@ -83,6 +83,12 @@ fn assert_seeds_pass(name: &str, seeds: &[u64]) {
 
 #[test]
 #[ignore = "long"]
+fn a_voter_behind_a_slow_link_catches_up_although_a_reset_has_lost_its_request() {
+    assert_seeds_pass("narrow", &[26]);
+}
+
+#[test]
+#[ignore = "long"]
 fn a_new_leader_waits_for_an_observer_that_restarts_in_turn() {
     assert_seeds_pass("turns", &[339_511_652, 339_511_657]);
 }

@@ -48,6 +48,7 @@ impl Node {
         if let Some(history) = &mut self.history {
             history.on_peer_up(&node);
         }
+        self.archive.on_peer_up(cx.now.mono, &node);
         self.replication.on_peer_up(cx, peer, &self.clients.unconfirmed());
 
         if let Some(group) = self.region.group_mut() {

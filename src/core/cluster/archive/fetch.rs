@@ -39,8 +39,8 @@ pub(super) struct Fetch {
     asked: Mono,
     /// True once congestion has postponed `due`. The fetch then counts as slow until it ends or asks another peer.
     is_postponed: bool,
-    /// True if the peer has answered without the chunk.
-    is_refused: bool,
+    /// True if the peer has answered without the chunk, or the request is older than the link to the peer.
+    no_chunk_follows: bool,
     /// A timeout in place of [`FETCH_TIMEOUT`], which doubles with each failure.
     timeout: Option<Duration>,
     /// Number of failed attempts.
@@ -59,7 +59,7 @@ impl Fetch {
 
     fn wait_from(&mut self, now: Mono) {
         self.asked = now;
-        self.is_refused = false;
+        self.no_chunk_follows = false;
         self.due = now + self.timeout.unwrap_or(FETCH_TIMEOUT);
     }
 }
@@ -105,7 +105,7 @@ impl Archive {
             due,
             asked,
             is_postponed: false,
-            is_refused: false,
+            no_chunk_follows: false,
             timeout,
             attempts: 0,
             fallback: None,
@@ -167,9 +167,20 @@ impl Archive {
 
     /// The link to `peer` is congested: its chunks are late, but on their way.
     pub(crate) fn on_congested(&mut self, now: Mono, peer: &NodeId) {
-        for fetch in self.fetches.values_mut().filter(|fetch| fetch.is_from(peer) && !fetch.is_refused) {
+        for fetch in self.fetches.values_mut().filter(|fetch| fetch.is_from(peer) && !fetch.no_chunk_follows) {
             fetch.due = postponed(fetch.due, fetch.asked, now);
             fetch.is_postponed = true;
+        }
+    }
+
+    /// There is a new link to `peer`. Earlier requests and their answers were lost with the former link, so congestion
+    /// of the new one does not postpone their timeouts (L11).
+    pub(crate) fn on_peer_up(&mut self, now: Mono, peer: &NodeId) {
+        for fetch in self.fetches.values_mut().filter(|fetch| fetch.is_from(peer) && fetch.checking.is_none()) {
+            fetch.no_chunk_follows = true;
+            if std::mem::take(&mut fetch.is_postponed) {
+                fetch.due = now;
+            }
         }
     }
 
@@ -248,7 +259,7 @@ impl Archive {
             // The peer does not hold it, or the chunk is malformed: another peer is asked after a short pause.
             _ => {
                 fetch.due = cx.now.mono + FETCH_TIMEOUT / 5;
-                fetch.is_refused = true;
+                fetch.no_chunk_follows = true;
                 return;
             }
         };

@@ -143,6 +143,40 @@ fn a_body_of_many_chunks_arrives() {
 }
 
 #[test]
+fn congestion_postpones_a_fetch_only_on_the_link_on_which_it_was_requested() {
+    let now = Mono::from_micros(1);
+    for (was_congested, new_link, is_postponed) in [(false, "b", false), (true, "b", false), (true, "c", true)] {
+        let mut archive = archive(9);
+        with(|cx| archive.fetch(cx, Content::Body, Hash::of(b"body"), None, name("b")));
+        let usual = archive.deadline();
+
+        if was_congested {
+            archive.on_congested(now, &name("b"));
+        }
+        archive.on_peer_up(now, &name(new_link));
+        archive.on_congested(now, &name("b"));
+
+        assert_eq!(archive.deadline() > usual, is_postponed, "{was_congested}, {new_link}");
+        assert_eq!(archive.slow_bodies().count(), usize::from(is_postponed));
+    }
+}
+
+#[test]
+fn a_request_that_is_repeated_on_a_new_link_is_postponed_by_its_congestion() {
+    let now = Mono::from_micros(1);
+    let mut archive = archive(9);
+    with(|cx| archive.fetch(cx, Content::Body, Hash::of(b"body"), None, name("b")));
+    archive.on_congested(now, &name("b"));
+    archive.on_peer_up(now, &name("b"));
+    archive.take_facts();
+
+    with(|cx| archive.on_deadline(cx, &[name("b")]));
+    assert!(matches!(archive.take_facts()[..], [Fact::Send { .. }]));
+    archive.on_congested(now, &name("b"));
+    assert_eq!(archive.slow_bodies().count(), 1);
+}
+
+#[test]
 fn body_retention_is_persisted() {
     let mut archive = archive(1);
     let all: Vec<_> = (1..=3).map(|index| commit(&mut archive, "eu", index, index)).collect();
