@@ -7,7 +7,7 @@
 name: sensorctl
 
 x-gateway: &gateway
-  image: sensorctl:0.3.0
+  image: sensorctl:0.4.0
   read_only: true
   cap_drop: [ALL]
   restart: unless-stopped

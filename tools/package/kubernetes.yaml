@@ -76,7 +76,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: gateway
-          image: sensorctl:0.3.0
+          image: sensorctl:0.4.0
           env:
             - {name: SENSORCTL_NODE_ID, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: SENSORCTL_NODE_ADVERTISE, value: "$(SENSORCTL_NODE_ID).gateways:7401"}
