@@ -180,7 +180,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_last_old_gateway_that_runs_is_restarted() {
-        for (version, liveness) in [("0.2.0", "alive"), ("0.10.0", "alive"), ("0.1.5", "left"), ("0.1.5", "dead")] {
+        for (version, liveness) in [("0.3.0", "alive"), ("0.10.0", "alive"), ("0.1.5", "left"), ("0.1.5", "dead")] {
             check_beside(version, liveness).await.unwrap();
         }
     }

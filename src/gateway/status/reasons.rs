@@ -676,8 +676,8 @@ mod tests {
     async fn a_running_gateway_that_is_too_old_is_named() {
         let mut view = crate::testing::closed("").await.view_as_member().await;
         for (name, version, liveness) in [
-            ("gw-2", "0.1.5+4837962", Liveness::Alive),
-            ("gw-3", "0.2.0", Liveness::Alive),
+            ("gw-2", "0.2.0+287f2b1", Liveness::Alive),
+            ("gw-3", "0.3.0", Liveness::Alive),
             ("gw-4", "0.10.0", Liveness::Alive),
             ("gw-5", "0.1.5", Liveness::Left),
         ] {
@@ -687,7 +687,7 @@ mod tests {
 
         let problems: Vec<Problem> = of_old_versions(&view).collect();
         assert_eq!(problems.iter().map(|problem| problem.gateways.join(" ")).collect::<Vec<_>>(), ["gw-2"]);
-        assert!(problems[0].text.starts_with("gw-2 runs 0.1.5; upgrade it to 0.2.0 first"), "{problems:?}");
+        assert!(problems[0].text.starts_with("gw-2 runs 0.2.0; upgrade it to 0.3.0 first"), "{problems:?}");
     }
 
     #[tokio::test]

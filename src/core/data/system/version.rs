@@ -1,11 +1,11 @@
 //! Which versions of gateways work together.
 
 /// The protocol level of this version. A new feature between gateways raises it, and adds no field to `@node`. Version
-/// 0.2.0 has the same level, so no code compares levels.
+/// 0.3.0 has the same level, so no code compares levels.
 pub(crate) const LEVEL: u32 = 6;
 
 /// The oldest release that may run in a cluster with this version.
-const OLDEST_RELEASE: [u64; 3] = [0, 2, 0];
+const OLDEST_RELEASE: [u64; 3] = [0, 3, 0];
 
 /// What to do about a gateway whose `software` is too old for this version. `None` if it is not, or if the text is no
 /// version, as that of another implementation.
@@ -16,7 +16,7 @@ pub fn upgrade_advice(gateway: &str, software: &str) -> Option<String> {
 
     ([major, minor, patch] < OLDEST_RELEASE).then(|| {
         format!(
-            "{gateway} runs {major}.{minor}.{patch}; upgrade it to 0.2.0 first, or stop all gateways and upgrade them together"
+            "{gateway} runs {major}.{minor}.{patch}; upgrade it to 0.3.0 first, or stop all gateways and upgrade them together"
         )
     })
 }
@@ -27,10 +27,10 @@ mod tests {
 
     #[test]
     fn versions_are_compared_as_numbers_without_their_suffixes() {
-        for software in ["0.1.0", "0.1.10", "0.0.10", "0.1.7+996cd6b", "0.1.5;time=17", "0.1.4+a.b;restored=1,gw-1"] {
+        for software in ["0.1.0", "0.1.10", "0.0.10", "0.2.0+287f2b1", "0.1.5;time=17", "0.1.4+a.b;restored=1,gw-1"] {
             assert!(upgrade_advice("gw-3", software).is_some(), "{software}");
         }
-        for software in ["0.2.0", "0.2.0+287f2b1", "0.3.0", "0.2.0;time=17", "0.10.0", "1.0.0"] {
+        for software in ["0.3.0", "0.3.0+ce5fc00", "0.4.0", "0.3.0;time=17", "0.10.0", "1.0.0"] {
             assert_eq!(upgrade_advice("gw-3", software), None, "{software}");
         }
     }

@@ -36,9 +36,9 @@ fn joined_by(software: &str) -> World {
 }
 
 #[test]
-fn a_gateway_older_than_0_2_0_is_refused_with_the_way_out() {
-    let advice = "gw-2 runs 0.1.7; upgrade it to 0.2.0 first, or stop all gateways and upgrade them together";
-    let mut world = joined_by("0.1.7+996cd6b");
+fn a_gateway_older_than_0_3_0_is_refused_with_the_way_out() {
+    let advice = "gw-2 runs 0.2.0; upgrade it to 0.3.0 first, or stop all gateways and upgrade them together";
+    let mut world = joined_by("0.2.0+287f2b1");
     world.pass(SECONDS(20));
 
     let is_refusal = |message: &Message| matches!(message, Message::Session(SessionMessage::Error(error)) if error.code == ErrorCode::Version);
@@ -51,7 +51,7 @@ fn a_gateway_older_than_0_2_0_is_refused_with_the_way_out() {
 
 #[test]
 fn later_releases_and_other_implementations_are_admitted() {
-    for software in ["0.2.0", "0.10.0+abc", "peer.py"] {
+    for software in ["0.3.0", "0.10.0+abc", "peer.py"] {
         let mut world = joined_by(software);
         world.run_until(SECONDS(20), |w| w.committed("gw-2") >= Some(Index(1)));
         assert!(world.nodes["gw-1"].view(world.now).condition.refusals.is_empty(), "{software}");
@@ -60,7 +60,7 @@ fn later_releases_and_other_implementations_are_admitted() {
 
 /// This version reads few of these fields, so no other test would miss them.
 #[test]
-fn the_fields_that_0_1_7_reads_are_sent() {
+fn the_fields_that_released_versions_send_are_sent() {
     let world = regions_with(2, 1, 0, |params| params.scope = Scope::Region);
     let node = &world.nodes["r0-1"];
     let published = |channel| -> serde_json::Value {
@@ -79,12 +79,12 @@ fn the_fields_that_0_1_7_reads_are_sent() {
 
     let hello = json!({
         "versions": [1, 1], "cluster": Hash::of(b"lab"), "name": "lab", "node": "gw-1", "store": StoreId(1), "region": "main",
-        "start": [1, 0], "life": 1, "addr": "gw-1", "software": "0.2.0", "wall": 5,
+        "start": [1, 0], "life": 1, "addr": "gw-1", "software": "0.3.0", "wall": 5,
     });
     let hello: crate::interface::message::session::Hello = serde_json::from_value(hello).unwrap();
     let restore = Restore { at: Wall::from_millis(3), cluster: hello.cluster.unwrap(), by: name("gw-2") };
     let hello = hello.with_restore(Some(&restore)).with_used_time(Wall::from_millis(9));
-    assert_eq!(hello.software, "0.2.0;restored=3,gw-2;time=9");
+    assert_eq!(hello.software, "0.3.0;restored=3,gw-2;time=9");
     assert_eq!(node.params().versions, (1, 1));
 
     let dictionary = include_bytes!("../../interface/message/uplink_dictionary.txt");
