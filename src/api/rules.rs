@@ -30,7 +30,7 @@ pub struct AgreedRules {
     /// Always true: the gateway takes `mode` in `PUT /v1/rules`.
     #[serde(default)]
     pub has_modes: bool,
-    /// True if the gateway takes `file` in `PUT /v1/rules`, which 0.2.0 refuses.
+    /// Always true: the gateway takes `file` in `PUT /v1/rules`. Version 0.3.0 sends `file` only then.
     #[serde(default)]
     pub takes_file: bool,
     /// The units that alarms without `unit` have adopted in this gateway's region. With `units=true`, in all regions

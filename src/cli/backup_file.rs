@@ -5,7 +5,7 @@
 //! record of alarms, and a marker line before the history of each additional region. Rules that the checkpoint names by
 //! hash are such a line too.
 //!
-//! Version 0.2.0 refuses a new kind of line and ignores a new field, so the format grows only by fields.
+//! Version 0.3.0 refuses a new kind of line and ignores a new field, so the format grows only by fields.
 
 use std::collections::BTreeSet;
 use std::fs::File;

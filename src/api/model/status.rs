@@ -317,36 +317,9 @@ impl Status {
         self.reasons = problem::texts(&self.problems);
         self.healthy = self.problems.is_empty();
     }
-
-    /// Gives the code `unknown` to the sentences of a gateway that sends no codes.
-    pub fn add_unknown_codes(&mut self) {
-        self.nodes.iter_mut().for_each(NodeStatus::add_unknown_codes);
-
-        let of_nodes = self.nodes.iter().flat_map(|node| &node.own.problems);
-        let of_nodes: Vec<Problem> = of_nodes.cloned().map(Problem::with_gateway_named).collect();
-        let unknown = |text: &String| match of_nodes.iter().find(|problem| problem.text == *text) {
-            Some(problem) => problem.clone(),
-            None => Problem::new(Code::Unknown, &self.cluster.name, text),
-        };
-        if self.problems.is_empty() {
-            self.problems = self.reasons.iter().map(unknown).collect();
-        }
-        if self.warnings.is_empty() {
-            self.warnings = self.notes.iter().map(unknown).collect();
-            self.warnings.extend(self.nodes.iter().flat_map(NodeStatus::warnings));
-        }
-    }
 }
 
 impl NodeStatus {
-    /// Like [`Status::add_unknown_codes`].
-    pub fn add_unknown_codes(&mut self) {
-        if self.own.problems.is_empty() {
-            let unknown = |text: &String| Problem::new(Code::Unknown, "", text).reported_by(&self.id, &self.region);
-            self.own.problems = self.own.reasons.iter().map(unknown).collect();
-        }
-    }
-
     /// The warnings that only the gateway itself knows.
     pub fn warnings(&self) -> Vec<Problem> {
         let slow_disk = self.own.slow_flush_ms.map(|flush_ms| {
@@ -372,34 +345,5 @@ impl NodeStatus {
 
     pub fn has_left(&self) -> bool {
         self.liveness == GatewayState::Left
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn the_sentences_of_a_gateway_without_codes_become_unknown_problems() {
-        let node = json!({
-            "id": "gw-2", "region": "süd", "liveness": "alive", "voter": true, "addr": "", "version": "0.2.0",
-            "reasons": ["its disk is full"],
-        });
-        let old = json!({
-            "schema": "", "healthy": false, "reasons": ["voter gw-3 is dead", "gw-2: its disk is full"], "notes": ["open"],
-            "cluster": { "name": "shops" }, "mode": "flat", "term": 1, "nodes": [node], "regions": [], "answered_by": "gw-1",
-        });
-        let mut status: Status = serde_json::from_value(old).unwrap();
-        let reasons = status.reasons.clone();
-
-        status.add_unknown_codes();
-        status.edit_problems(|_| ());
-
-        assert_eq!((status.healthy, &status.reasons), (false, &reasons));
-        let all = status.problems.iter().chain(&status.warnings);
-        let found: Vec<_> = all.map(|it| (it.code.as_str(), it.subject.as_str(), it.self_reported)).collect();
-        assert_eq!(found, [("unknown", "shops", false), ("unknown", "gw-2", true), ("unknown", "shops", false)]);
     }
 }

@@ -197,7 +197,7 @@ codes! {
             "The file of deferred mail was damaged.",
             "Read what is left of it, then delete it.";
         Unknown = "unknown", "gateway or cluster",
-            "The problem comes from a gateway of version 0.2.0, which sends no codes.",
+            "The problem has no code, since an older version has stored it.",
             "Read the sentence.";
     }
     "Rules and receivers" {

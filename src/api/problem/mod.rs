@@ -1,6 +1,6 @@
 //! Problems and warnings: a code and a subject for programs, and a sentence for people.
 //!
-//! Invariant: no code looks for a meaning in a sentence. Version 0.2.0 does, so the tests that name it pin those words.
+//! Invariant: no code looks for a meaning in a sentence.
 
 mod code;
 

@@ -254,7 +254,7 @@ async fn apply(client: &Client, args: &FileArgs, request: &ReplaceRules) -> Resu
 
         // The check holds only for the rules that it has seen.
         let base = (!args.may_replace()).then_some(agreed.number);
-        let file = agreed.takes_file.then(|| args.name());
+        let file = Some(args.name());
         let call = endpoints::REPLACE_RULES.body(&ReplaceRules { base, file, ..request.clone() });
         match change(client, &call).await {
             Err(error) if error.has_cause(ErrorCause::RulesChanged) && Instant::now() < end => {
@@ -363,46 +363,5 @@ async fn wait_until_in_use(client: &Client, applied: &RulesApplied) -> Result<()
             );
         }
         sleep(POLL_INTERVAL).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use axum::http::StatusCode;
-    use axum::routing::get;
-    use axum::{Json, Router};
-    use serde_json::json;
-
-    use super::*;
-
-    /// A gateway of 0.2.0 with the alarms `thaw` and `leak`. It removes those that a text does not mention.
-    async fn released_gateway() -> Client {
-        let agreed = json!({
-            "schema": "", "answered_by": "gw-1", "number": 1, "text": "", "history": [], "behind": [], "offline": [],
-        });
-        let replace = async |Json(request): Json<Map<String, Value>>| {
-            if request.keys().any(|key| !["text", "base", "dry_run", "mode"].contains(&key.as_str())) {
-                return Err(StatusCode::BAD_REQUEST);
-            }
-            let removed = ["thaw", "leak"].into_iter().filter(|name| !request["text"].to_string().contains(name));
-            let removed =
-                removed.map(|name| json!({ "change": "removed", "table": "alarm", "name": name, "before": name }));
-            let removed = Vec::from_iter(removed);
-            Ok(Json(json!({ "schema": "", "number": 2, "changed": true, "differences": removed, "warnings": [] })))
-        };
-        Client::of_mock(Router::new().route("/v1/rules", get(async move || Json(agreed)).put(replace))).await
-    }
-
-    #[tokio::test]
-    async fn a_gateway_of_the_last_release_takes_an_edited_file_and_an_unrelated_one_only_with_replace() {
-        let client = released_gateway().await;
-        let cases =
-            [("thaw leak door", false, true), ("thaw", false, true), ("door", false, false), ("door", true, true)];
-
-        for (text, replace, is_applied) in cases {
-            let args = FileArgs { file: "rules.toml".into(), replace, prune: false };
-            let applied = apply(&client, &args, &ReplaceRules { text: text.into(), ..ReplaceRules::default() }).await;
-            assert_eq!(applied.is_ok(), is_applied, "{text}: {applied:?}");
-        }
     }
 }

@@ -84,10 +84,7 @@ impl RuleState {
     /// A document of the region or the top is committed.
     pub(super) fn note_rules(&mut self, archive: &Archive, document: &Document) {
         let named = document.header().rules.as_ref().filter(|set| set.number == self.newest.number);
-        debug_assert!(
-            named.is_none_or(|set| set.without_file_names() == self.newest.in_document().without_file_names()),
-            "a number means one set"
-        );
+        debug_assert!(named.is_none_or(|set| *set == self.newest.in_document()), "a number means one set");
         if let Some(set) = rules_after(self.newest.number, archive, document) {
             self.newest = set;
         }

@@ -53,13 +53,3 @@ pub(crate) fn reason(why: &str, progress: Progress) -> String {
     };
     format!("its store was corrupt and has been set aside ({why}). {advice}")
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_reason_begins_with_the_words_that_version_0_2_0_looks_for() {
-        assert!(reason("torn", Progress::Alone).starts_with("its store was corrupt and has been set aside"));
-    }
-}

@@ -474,15 +474,12 @@ fn lost_majority(me: &NodeId, view: &View, region: &RegionView) -> Option<Proble
 }
 
 /// Adds advice to give up other gateways. There is none while this one's links keep breaking: the others may be well.
-///
-/// The commands of version 0.2.0 find the advice by `; if ` or `. If `, and ` for good: `.
 fn with_last_resort(problem: Problem, view: &View, advice: String) -> Problem {
     if view.condition.breaking.is_empty() { problem.with_last_resort(advice) } else { problem }
 }
 
 /// Reports that changes can be agreed on, but not after the loss of one more gateway or region.
 fn fragile_top(view: &View, first: &BTreeMap<RegionId, Vec<NodeId>>) -> Option<String> {
-    // The commands of version 0.2.0 look for these words.
     let warning = "one failure would block rules, silences and changes of regions";
     if let ([_], [only], [one, other]) = (&view.regions[..], &view.group.voters[..], &view.members[..])
         && one.region == other.region
@@ -656,7 +653,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn sentences_keep_the_words_that_version_0_2_0_looks_for() {
+    async fn a_gateway_that_was_never_seen_is_lost_and_leaves_the_top_fragile() {
         let closed = crate::testing::closed("").await;
         let node = &closed.gateway.node;
         let mut view = closed.view_as_member().await;
@@ -668,8 +665,7 @@ mod tests {
         assert_eq!(unseen.text, "gw-2 has not been seen; if it is gone for good: `sensorctl remove gw-2`");
         assert_eq!(unseen.last_resort.unwrap(), "; if it is gone for good: `sensorctl remove gw-2`");
 
-        let fragile = notes(node, &view).into_iter().find(|note| note.code == Code::FragileTop).unwrap();
-        assert!(fragile.text.starts_with("one failure would block rules, silences and changes of regions"));
+        assert!(notes(node, &view).iter().any(|note| note.code == Code::FragileTop));
     }
 
     #[tokio::test]

@@ -16,7 +16,7 @@ pub struct ClusterIdentity {
     pub name: String,
     /// The keys of its present and former gateways. A cluster that was never closed has none.
     pub keys: BTreeSet<Hash>,
-    /// Those of the keys that were removed. 0.2.0 does not say.
+    /// Those of the keys that were removed. `None` in an identity that 0.2.0 has stored.
     #[serde(default)]
     removed: Option<BTreeSet<Hash>>,
 }

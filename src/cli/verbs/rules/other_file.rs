@@ -4,8 +4,7 @@
 
 use crate::client::Client;
 use crate::error::CliError;
-use crate::verbs::rules::{FileArgs, TIMEOUT, agreed_briefly, compare};
-use sensorctl_api::endpoints;
+use crate::verbs::rules::{FileArgs, compare};
 use sensorctl_api::rules::{AgreedRules, ReplaceRules, RuleDifference};
 use sensorctl_api::text::first_few;
 use sensorctl_values::vec_map::VecSet;
@@ -39,11 +38,6 @@ pub(super) async fn refusal(
         return Ok(None);
     }
 
-    // Where no name can be stored, every edit would be refused. A file that keeps some of the rules counts as theirs.
-    if agreed.file.is_none() && lost.len() < of_file.len() && drops_names(client, agreed).await {
-        return Ok(None);
-    }
-
     let rules = first_few(lost.iter().map(|rule| format!("{} {:?}", rule.table, rule.name)), NAMED_MAX);
     let other = agreed.file.as_deref().unwrap_or("a file whose name is not known");
     let error = CliError::failed(format!("{name} would remove rules that came from {other}: {rules}"));
@@ -51,16 +45,6 @@ pub(super) async fn refusal(
         "the agreed rules come from one file. To keep these, merge the files: `sensorctl rules show` prints the rules \
          to add to {name}. To remove them, run this again with --replace"
     ))))
-}
-
-/// Whether the gateway that has answered, or the one that decides on rules, runs 0.2.0.
-async fn drops_names(client: &Client, agreed: &AgreedRules) -> bool {
-    if !agreed.takes_file {
-        return true;
-    }
-    let Ok(status) = client.get(&endpoints::STATUS, TIMEOUT).await else { return false };
-    let Some(leader) = status.nodes.iter().find(|node| Some(&node.id) == status.leader.as_ref()) else { return false };
-    agreed_briefly(&client.of_gateway(leader)).await.is_ok_and(|theirs| !theirs.takes_file)
 }
 
 async fn removed_by(client: &Client, request: &ReplaceRules) -> Result<Vec<RuleDifference>, CliError> {

@@ -124,7 +124,6 @@ impl StillWrong {
 
 async fn ask_at(client: &Client, call: &Call<Status>) -> Result<Status, CliError> {
     let mut status = client.get(call, TIMEOUT).await?;
-    status.add_unknown_codes();
 
     let home = status.home();
     let is_asked = |node: &NodeStatus| {
@@ -134,8 +133,7 @@ async fn ask_at(client: &Client, call: &Call<Status>) -> Result<Status, CliError
 
     let mut parts: BTreeMap<String, NodeStatus> = survey.bodies().map(|part| (part.id.clone(), part)).collect();
     for node in status.nodes.iter_mut().filter(|node| node.id != status.answered_by) {
-        let Some(mut part) = parts.remove(&node.id) else { continue };
-        part.add_unknown_codes();
+        let Some(part) = parts.remove(&node.id) else { continue };
 
         // A node's own report replaces the queried gateway's view of it.
         status.problems.retain(|problem| !(problem.self_reported && problem.gateway() == Some(&node.id)));

@@ -202,12 +202,6 @@ impl RuleSet {
         Some(base.next(tables, at, by, what))
     }
 
-    /// The set without the names of files, which a leader of 0.2.0 leaves out of its documents.
-    pub(crate) fn without_file_names(&self) -> Self {
-        let history = self.history.iter().map(|change| Change { file_before: None, ..change.clone() }).collect();
-        Self { file: None, history, ..self.clone() }
-    }
-
     /// Whether it has a table of this kind and name.
     pub fn has(&self, kind: &str, name: &str, region: &RegionId) -> bool {
         let mut named = self.tables.iter().filter(|table| table.kind == kind && table.name() == name);

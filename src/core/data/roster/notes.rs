@@ -1,6 +1,6 @@
 //! Notes on the roster, and their encoding. No other module reads or writes the text of one.
 //!
-//! A note has the form of a client's token that expired in 1970, with its text as the name. So 0.2.0 stores a note that
+//! A note has the form of a client's token that expired in 1970, with its text as the name. So 0.3.0 stores a note that
 //! it does not know, passes it on and shows nothing of it, while it would drop a new field or refuse a new kind of
 //! line.
 

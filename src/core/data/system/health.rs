@@ -13,7 +13,7 @@ pub struct Health {
     /// The key of each reason, in the same order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<u32>,
-    /// The details of each reason, in the same order. Version 0.2.0 sends none.
+    /// The details of each reason, in the same order. An entry that 0.2.0 has stored has none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub details: Vec<ProblemDetails>,
 }
@@ -46,7 +46,7 @@ impl Health {
         let mut keys = self.keys.into_iter();
         let mut details = self.details.into_iter();
         let problems = self.reasons.into_iter().map(|text| Problem {
-            // Version 0.2.0 sends no key when its storage has failed.
+            // An entry that 0.2.0 has stored may have no key.
             key: keys.next().unwrap_or_else(|| text_hash(&text)),
             details: details.next().unwrap_or_default(),
             text,

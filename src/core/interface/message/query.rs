@@ -59,7 +59,7 @@ impl QueryAnswer {
     /// Says that a link broke after `by` had sent a query on it, so the query may have been carried out.
     ///
     /// A failure would tell the requester that nothing has happened. So this is a part with the status 502 from another
-    /// gateway than the recipient, which is also the form that 0.2.0 sends and expects.
+    /// gateway than the recipient, which is also the form that 0.3.0 sends and expects.
     pub(crate) fn interruption(id: u64, by: NodeId, route: Vec<NodeId>) -> Self {
         Self { id, by, route, outcome: Outcome::Part(Part { status: INTERRUPTED, ..Part::default() }) }
     }

@@ -21,12 +21,6 @@ export const gatewayNow = () => Date.now() + offsetMs;
  */
 export const ageOf = (time, overview) => span(Math.max(2000, Date.parse(overview.time) - Date.parse(time)));
 
-/**
- * In an overview of the past, a gateway of version 0.2.0 gives a sensor that had stopped by then the time zero.
- * @param {string} time
- */
-export const isKnown = time => Date.parse(time) > 0;
-
 /** @param {RoomRow} row */
 export const offlineCount = row => row.stale + (row.lost ?? 0);
 

@@ -1,6 +1,6 @@
 // The first screen: whether anything needs you, what to do then, and what is measured.
 
-import { ageOf, isKnown, offlineCount } from './age.js';
+import { ageOf, offlineCount } from './age.js';
 import { ringingIn, waitingIn, waits } from './alarms.js';
 import { fromEvents, isAboutRoom } from './annotations.js';
 import { boundsOf, chart, sketch } from './chart.js';
@@ -132,7 +132,7 @@ export function roomLine(row, overview, alarms, { before, withRegion }) {
 /** A room's value. If it has no current one, its last in grey, with the age. */
 export function value(row, overview) {
   const [kind, main, more] = parts({ ...row, ...row.old });
-  const age = row.old && isKnown(row.old.time) && ageOf(row.old.time, overview);
+  const age = row.old && ageOf(row.old.time, overview);
   const old = main === '–' ? ` no reading${age ? ` for ${age}` : ''}` : `${unit(row)}, old${age ? ` (${age})` : ''}`;
   return make('div', { class: `value ${kind}${row.old ? ' gone' : ''}` }, make('b', {}, main), make('span', {}, row.old ? old : more));
 }

@@ -1,6 +1,6 @@
 // One room: its value, what that proves, its past, and who says what.
 
-import { ageOf, isKnown, offlineCount, sensorsOf } from './age.js';
+import { ageOf, offlineCount, sensorsOf } from './age.js';
 import { ring, ringingIn, waitingIn } from './alarms.js';
 import { askEventsOf, fromEstimates, fromEvents, isAboutRoom } from './annotations.js';
 import { ask } from './ask.js';
@@ -104,7 +104,7 @@ export function room({ overview, alarms, answer, trouble, place, redraw, isSearc
 
 /** What can be said for certain, and what would make it more certain. */
 function proof(row) {
-  if (row.old) return make('span', { class: 'warn' }, 'There is no current value.', isKnown(row.old.time) && ` The last reading is from ${moment(row.old.time)}.`);
+  if (row.old) return make('span', { class: 'warn' }, 'There is no current value.', ` The last reading is from ${moment(row.old.time)}.`);
   const [spot, gone] = [spotOf(row), offlineCount(row)];
   const out = sensorsOf(row).rejected.map(sensor => `${spot(sensor)} is rejected${sensor.value == null ? '' : `: it reads ${number(sensor.value, row.sigma)}`}. `);
   const doubted = make('span', { class: 'warn' }, gone > 0 && `${gone} of ${row.n + row.stale} sensors ${gone === 1 ? 'is' : 'are'} offline. `,
@@ -130,7 +130,7 @@ function table(row, overview) {
   const [spot, sigma] = [spotOf(row), row.old?.sigma ?? row.sigma];
   const signed = off => `${off > 0 ? '+' : ''}${number(off, sigma)}`;
   const line = ({ node, channel, value: says, weight, off, reason, time }) => {
-    const fault = time ? `offline${isKnown(time) ? `, last reading ${ageOf(time, overview)} ago` : ''}` : reason && `rejected: ${rejection(reason)}`;
+    const fault = time ? `offline, last reading ${ageOf(time, overview)} ago` : reason && `rejected: ${rejection(reason)}`;
     const distance = time || row.old || !isCompared(row) ? null : off ?? (says == null || row.value == null ? null : says - row.value);
     return make('tr', { 'data-key': `${node}:${channel}`, title: channel },
       cell([make('a', { href: sensorLink({ node, channel }) }, breakable(spot({ node, channel }))), make('small', {}, node), fault && make('small', { class: 'warn' }, fault)], 'name'),

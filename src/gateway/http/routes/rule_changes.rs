@@ -164,14 +164,6 @@ impl<'a> Change<'a> {
         })
     }
 
-    /// Whether the deciding gateway would refuse a forwarded request with the name of a file. If it does not answer,
-    /// forwarding reports that.
-    pub(super) async fn leader_refuses_file(&self) -> bool {
-        let Ok(leader) = self.other_leader().await else { return false };
-        let theirs = remote::json(self.api, &leader, &endpoints::RULES.with("brief", true), TIMEOUT).await;
-        theirs.is_ok_and(|theirs| !theirs.takes_file)
-    }
-
     /// The deciding gateway. Fails if there is none, or if it is this one.
     async fn other_leader(&self) -> Result<NodeId, Failure> {
         let me = &self.api.node.params().node;

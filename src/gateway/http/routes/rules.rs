@@ -166,12 +166,9 @@ pub(super) async fn resolve_names(api: &Api, base: &[Table], tables: &mut [Table
 }
 
 /// Commits these tables as the agreed rules, or forwards `request` to the deciding gateway.
-async fn agree(change: &Change<'_>, tables: &[Table], mut request: ReplaceRules) -> Result<RulesApplied, Failure> {
+async fn agree(change: &Change<'_>, tables: &[Table], request: ReplaceRules) -> Result<RulesApplied, Failure> {
     if request.dry_run {
         return Ok(change.compare(tables));
-    }
-    if request.file.is_some() && change.leader_refuses_file().await {
-        request.file = None;
     }
     let forward = endpoints::REPLACE_RULES.body(&request);
 

@@ -185,7 +185,6 @@ fn single_senders(view: &View, configs: &[(NodeId, AlarmConfig)]) -> Option<Prob
     let single =
         first_few(senders.iter().map(|(receiver, nodes)| format!("only {} sends to {receiver:?}", nodes[0])), 5);
     (view.members.len() > 1 && !senders.is_empty()).then(|| {
-        // The commands of version 0.2.0 look for the first words.
         let text = format!(
             "one failure would keep alarms from being sent: {single}; add the receiver under the same name on a second \
              gateway"

@@ -1,6 +1,6 @@
 //! What a source knows of one sensor, and which of that it stores.
 //!
-//! Invariant: the stored JSON is one flat object whose keys 0.2.0 reads and writes too, however the fields are grouped
+//! Invariant: the stored JSON is one flat object whose keys 0.3.0 reads and writes too, however the fields are grouped
 //! here.
 
 use std::sync::Arc;

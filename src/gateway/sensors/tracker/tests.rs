@@ -1,4 +1,4 @@
-//! The JSON in which a source stores its sensors. Version 0.2.0 reads and writes the same file.
+//! The JSON in which a source stores its sensors. Version 0.3.0 reads and writes the same file.
 
 use super::*;
 
