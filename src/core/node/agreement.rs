@@ -288,11 +288,7 @@ impl Node {
 
 /// Hands a message to a group. A proposal waits until its document is complete.
 pub(super) fn deliver_to_group(cx: &mut Cx<'_>, group: &mut Group, archive: &mut Archive, message: AgreementMessage) {
-    let wants_whole = archive.wants_whole(&message).cloned();
     if let Some(message) = archive.completed(cx, message) {
         group.on_message(cx, archive, &message);
-    }
-    if let Some(wanting) = wants_whole {
-        group.remind(|voter| *voter == wanting);
     }
 }

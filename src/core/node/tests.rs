@@ -376,24 +376,6 @@ fn nodes_of_two_releases_work_together_while_they_have_a_version_in_common_and_e
     assert!(world.committed("gw-4") >= Some(Index(2)), "those that speak 2 as well take it in");
 }
 
-const MALFORMED: &str = "?";
-
-/// Makes these nodes refuse a proposal that is sent as a difference.
-fn refusing_differences(names: &'static [&str]) -> Box<Tamper> {
-    Box::new(|_, to, message| match message {
-        Message::Agreement(AgreementMessage::CheckpointPropose(propose))
-            if names.contains(&to) && propose.document.is_empty() =>
-        {
-            Some(Message::Agreement(AgreementMessage::CheckpointPropose(CheckpointPropose {
-                document: MALFORMED.into(),
-                difference: Vec::new(),
-                ..propose
-            })))
-        }
-        other => Some(other),
-    })
-}
-
 /// Messages sent from the first proposal of this checkpoint until the leader commits it.
 fn messages_of_one_checkpoint(world: &mut World) -> Vec<Message> {
     let leader = world.leader().unwrap();
@@ -406,24 +388,15 @@ fn messages_of_one_checkpoint(world: &mut World) -> Vec<Message> {
 }
 
 #[test]
-fn voters_get_a_difference_and_the_full_document_if_they_refuse_it() {
+fn voters_get_a_difference() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| THREE.iter().all(|node| w.committed(node) >= Some(Index(2))));
-    let proposals = |messages: Vec<Message>| {
-        let whole = messages.iter().filter_map(|message| match message {
-            Message::Agreement(AgreementMessage::CheckpointPropose(propose)) => {
-                Some(propose.difference.is_empty() && propose.document.len() > MALFORMED.len())
-            }
-            _ => None,
-        });
-        whole.collect::<Vec<bool>>()
-    };
-    assert_eq!(proposals(messages_of_one_checkpoint(&mut world)), [false, false]);
-    world.tamper = refusing_differences(&THREE);
-    let are_whole = proposals(messages_of_one_checkpoint(&mut world));
-    assert_eq!(are_whole.iter().filter(|whole| **whole).count(), 2, "{are_whole:?}");
-    world.tamper = Box::new(|_, _, message| Some(message));
-    assert_eq!(proposals(messages_of_one_checkpoint(&mut world)), [false, false]);
+
+    let are_whole = messages_of_one_checkpoint(&mut world).into_iter().filter_map(|message| match message {
+        Message::Agreement(AgreementMessage::CheckpointPropose(propose)) => Some(propose.difference.is_empty()),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(are_whole), [false, false]);
 }
 
 #[test]

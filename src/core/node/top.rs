@@ -181,13 +181,10 @@ impl Node {
         system_value: &SystemValue,
     ) {
         if self.hierarchy.is_none()
-            && let SystemValue::Top(TopClaim { committed: Some((index, hash)), .. }) = system_value
+            && let SystemValue::Top(TopClaim { committed: Some((_, hash)), .. }) = system_value
         {
-            // The cluster has a top level that this node has not joined yet. Its first document may be a region's, and
-            // version 0.1.0 does not start on a store that has such a document without its body.
-            if *index > Index(0) {
-                self.joining.join_top(cx, topology!(self), &mut self.archive, *hash, from);
-            }
+            // The cluster has a top level that this node has not joined yet.
+            self.joining.join_top(cx, topology!(self), &mut self.archive, *hash, from);
             return;
         }
 

@@ -15,11 +15,8 @@ use sensorctl_values::id::{Channel, NodeId};
 settings! {
     pub struct RawFusion {
         pub ttl: Span = Span::millis(FusionParams::default().ttl_ms); within Span::millis(10)..=Span::days(365),
-        /// For programs that fill in this type. The setting of a file is in `set_walk`.
-        #[serde(skip)]
-        pub walk: f64 = FusionParams::default().walk,
-        #[serde(rename = "walk", skip_serializing_if = "Option::is_none")]
-        pub set_walk: Option<f64> = None,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub walk: Option<f64> = None,
         pub coverage: f64 = FusionParams::default().coverage,
         pub method: Method = FusionParams::default().method,
         pub exclude: Vec<String> = FusionParams::default().exclude,
@@ -46,7 +43,7 @@ pub(super) fn check(
     f: &mut Findings<'_>,
 ) -> (Rules, FusionConfig) {
     r.check_ranges("fusion", f);
-    let walk = r.set_walk.unwrap_or(r.walk);
+    let walk = r.walk.unwrap_or(FusionParams::default().walk);
     if let Some((key, why)) = outside("walk", &walk, 0.0..=1000.0) {
         f.add(&["fusion", key], why);
     }
@@ -61,7 +58,7 @@ pub(super) fn check(
         edition: Edition::NEWEST,
         ttl_ms: r.ttl.0.as_millis() as u64,
         walk,
-        is_default_walk_set: r.set_walk == Some(FusionParams::default().walk),
+        is_default_walk_set: r.walk == Some(FusionParams::default().walk),
         coverage: r.coverage,
         method: r.method,
         groups: r.group.clone(),

@@ -148,8 +148,8 @@ fn setting_names() -> Vec<(String, Vec<String>)> {
     let mut all = RawNode::default();
     all.node.public_url.push('/');
     all.node.direct_links = Some(true);
-    all.hierarchy.set_checkpoint_interval = Some(all.hierarchy.checkpoint_interval);
-    all.fusion.set_walk = Some(all.fusion.walk);
+    all.hierarchy.checkpoint_interval = Some(all.hierarchy.interval());
+    all.fusion.walk = Some(0.0);
 
     let table: Table = all.to_toml().parse().expect("serialized settings parse again");
     let sections = table.into_iter().filter_map(|(section, value)| match value {

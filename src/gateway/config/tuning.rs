@@ -97,11 +97,8 @@ settings! {
         pub election_timeout: Span = Span(ConsensusParams::top().election_timeout);
             within Span::millis(50)..=Span::secs(600),
         pub election_timeout_max: Span = Span(TOP_ELECTION_TIMEOUT_MAX),
-        /// For programs that fill in this type. The setting of a file is in `set_checkpoint_interval`.
-        #[serde(skip)]
-        pub checkpoint_interval: Span = Span(ConsensusParams::top().checkpoint_interval),
-        #[serde(rename = "checkpoint_interval", skip_serializing_if = "Option::is_none")]
-        pub set_checkpoint_interval: Option<Span> = None,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub checkpoint_interval: Option<Span> = None,
         // The transport ends a link that is silent for 30 s.
         pub keepalive_interval: Span = Span(UplinkParams::default().keepalive_interval);
             within Span::millis(10)..=Span::secs(25),
@@ -139,9 +136,13 @@ impl RawConsensus {
 }
 
 impl RawHierarchy {
+    pub(super) fn interval(&self) -> Span {
+        self.checkpoint_interval.unwrap_or(Span(ConsensusParams::top().checkpoint_interval))
+    }
+
     pub(super) fn check(&self, f: &mut Findings<'_>) {
         self.check_ranges("hierarchy", f);
-        let interval = self.set_checkpoint_interval.unwrap_or(self.checkpoint_interval);
+        let interval = self.interval();
         if let Some((key, why)) = outside("checkpoint_interval", &interval, Span::millis(50)..=Span::days(1)) {
             f.add(&["hierarchy", key], why);
         }
@@ -160,8 +161,8 @@ impl RawHierarchy {
         params.top.heartbeat_interval = self.heartbeat_interval.0;
         params.top.election_timeout = self.election_timeout.0;
         params.top.election_spread = election_spread(self.election_timeout.0, self.election_timeout_max.0);
-        params.top.checkpoint_interval = self.set_checkpoint_interval.unwrap_or(self.checkpoint_interval).0;
-        params.uplink.follows_readings = self.set_checkpoint_interval.is_some();
+        params.top.checkpoint_interval = self.interval().0;
+        params.uplink.follows_readings = self.checkpoint_interval.is_some();
         params.uplink.keepalive_interval = self.keepalive_interval.0;
         params.uplink.silence_max = self.silence_max.0;
     }

@@ -167,12 +167,6 @@ async fn greet_by_tls<S: Sink>(stream: TcpStream, addr: Addr, keyring: Arc<Keyri
         },
         Err(_) => DialError::Unreachable(format!("no TLS handshake within {} s", HELLO_TIMEOUT.as_secs())),
     };
-    // An open cluster may have gateways without TLS, such as those of the first build of 0.1.0.
-    if !keyring.is_closed()
-        && let Ok(Ok(stream)) = tokio::time::timeout(DIAL_TIMEOUT, reach::connect(&addr)).await
-    {
-        return link::run_tcp(stream, Some(addr), sink).await;
-    }
     sink.dialed(&addr, Err(why));
     sink.event(Event::DialFailed { addr, refused: false }).await;
 }

@@ -7,27 +7,20 @@
 use crate::cluster::archive::Archive;
 use crate::data::ledger::document::Document;
 use crate::interface::cx::Cx;
-use crate::interface::message::agreement::{CheckpointPropose, Refusal};
+use crate::interface::message::agreement::CheckpointPropose;
 use crate::interface::message::content::Content;
 use crate::interface::message::relay::Carried;
 use crate::interface::message::{AgreementMessage, Message, RelayMessage};
-use sensorctl_values::id::{GroupId, Hash, NodeId, Voter};
-use sensorctl_values::vec_map::VecMap;
+use sensorctl_values::id::{GroupId, Hash, NodeId};
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 /// Each group's newest outgoing and incoming proposal.
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
-    /// What we propose, and in which form each voter was sent it.
-    sent: VecMap<GroupId, (Hash, VecMap<NodeId, Form>)>,
+    /// What we propose, and the voters that were sent it.
+    sent: VecMap<GroupId, (Hash, VecSet<NodeId>)>,
     /// Received proposals whose document we could not make from the difference, and fetch.
     incomplete: VecMap<GroupId, CheckpointPropose>,
-}
-
-/// How a proposal was sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
-    Difference,
-    Whole,
 }
 
 impl Archive {
@@ -50,14 +43,13 @@ impl Archive {
     /// Replaces the document by the difference, if none of the voters `to` was sent this proposal before and the parent
     /// is in memory.
     fn shorten(&mut self, propose: &CheckpointPropose, to: &[NodeId]) -> CheckpointPropose {
-        let sent = self.proposals.sent.entry(propose.group.clone()).or_insert((propose.hash, VecMap::new()));
+        let sent = self.proposals.sent.entry(propose.group.clone()).or_insert((propose.hash, VecSet::new()));
         if sent.0 != propose.hash {
-            *sent = (propose.hash, VecMap::new());
+            *sent = (propose.hash, VecSet::new());
         }
 
-        let again = to.iter().any(|voter| sent.1.contains_key(voter));
-        let form = if again { Form::Whole } else { Form::Difference };
-        sent.1.extend(to.iter().map(|voter| (voter.clone(), form)));
+        let again = to.iter().any(|voter| sent.1.contains(voter));
+        sent.1.extend(to.iter().cloned());
         if again {
             return propose.clone();
         }
@@ -71,15 +63,6 @@ impl Archive {
             return propose.clone();
         }
         CheckpointPropose { document: "".into(), difference, ..propose.clone() }
-    }
-
-    /// The voter that sent `answer`, if it must be sent the whole document: it has rejected a shortened proposal as
-    /// malformed.
-    pub(crate) fn wants_whole<'a>(&self, answer: &'a AgreementMessage) -> Option<&'a Voter> {
-        let AgreementMessage::CheckpointAck(ack) = answer else { return None };
-        let sent = self.proposals.sent.get(&ack.group).filter(|(hash, _)| *hash == ack.hash);
-        let form = sent.and_then(|(_, forms)| forms.get(&ack.voter.node));
-        (ack.reason == Some(Refusal::Malformed) && form == Some(&Form::Difference)).then_some(&ack.voter)
     }
 
     /// The message as its group expects it: a proposal has its whole document. `None` if that has to be fetched first;

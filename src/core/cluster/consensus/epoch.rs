@@ -55,18 +55,15 @@ impl Group {
     }
 
     /// True if a message belongs to an earlier or later epoch.
-    ///
-    /// The term alone does not tell: version 0.1.0, which has no epochs, adopts any term that it receives, and then
-    /// sends it with the indexes of its old ledger.
     pub(super) fn is_of_another_epoch(&self, message: &AgreementMessage) -> bool {
-        let (term, index) = match message {
-            AgreementMessage::Heartbeat(m) => (m.term, m.committed.map(|at| at.index)),
-            AgreementMessage::HeartbeatAck(m) => (m.term, None),
-            AgreementMessage::ElectionRequest(m) => (m.term, Some(m.accepted.index)),
-            AgreementMessage::ElectionVote(m) => (m.term, Some(m.accepted.index)),
-            AgreementMessage::CheckpointPropose(m) => (m.term, Some(m.index)),
-            AgreementMessage::CheckpointAck(m) => (m.term, Some(m.index)),
+        let term = match message {
+            AgreementMessage::Heartbeat(m) => m.term,
+            AgreementMessage::HeartbeatAck(m) => m.term,
+            AgreementMessage::ElectionRequest(m) => m.term,
+            AgreementMessage::ElectionVote(m) => m.term,
+            AgreementMessage::CheckpointPropose(m) => m.term,
+            AgreementMessage::CheckpointAck(m) => m.term,
         };
-        term.epoch() != self.epoch() || index.is_some_and(|index| index.epoch() != self.epoch())
+        term.epoch() != self.epoch()
     }
 }

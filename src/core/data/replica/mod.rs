@@ -90,8 +90,8 @@ impl Hidden {
             return true;
         }
 
-        // The first build of 0.1.0 republishes a forgotten reading after two fifths of `retain`. If the same reading is
-        // repeated sooner, it was written deliberately.
+        // A gateway that is cut off has not heard of the forget, and renews the reading after two fifths of `retain`
+        // (S8). If the same reading is repeated sooner, it was written deliberately.
         entry.stamp.wall() >= self.up_to.wall() + retain / 3
             && self.time.is_some()
             && entry.value.reading().map(|reading| reading.time) == self.time

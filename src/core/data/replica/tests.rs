@@ -224,8 +224,8 @@ fn a_forgotten_reading_stays_hidden_however_its_node_repeats_it_and_a_new_one_sh
     let forget = ForgetChannel { origin: key.origin.clone(), channel: key.channel.clone(), up_to, time };
     let channel = system::forget_key_channel(&key);
     let forget = KeyedEntry { channel, value: Value::of(&forget), ..entry(2, b'x', 19 * HOUR, 0, Scope::Global) };
-    // Each later entry, and whether it is visible: a duplicate that arrives by another path, the reading as the first
-    // build of 0.1.0 republishes it after two fifths of `retain`, the same reading written again within the hour, and a
+    // Each later entry, and whether it is visible: a duplicate that arrives by another path, the reading as a
+    // cut-off gateway renews it after two fifths of `retain`, the same reading written again within the hour, and a
     // new reading.
     let cases =
         [(first.clone(), false), (entry_of(1, 20, 10), false), (entry_of(1, 20, 19), true), (entry_of(2, 5, 5), true)];

@@ -266,8 +266,8 @@ pub struct ForgetChannel {
     pub channel: Channel,
     /// The last stamp that is forgotten.
     pub up_to: Hlc,
-    /// When the forgotten reading was measured. The first build of 0.1.0 publishes its old readings again and again,
-    /// and this tells such a reading from a new one.
+    /// When the forgotten reading was measured. It tells a new reading from one that its gateway renews (S8), or finds in
+    /// its tail after a crash (S9).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<Wall>,
 }

@@ -417,7 +417,7 @@ impl Replication {
                     progress.start == self.start()
                         && matches!(progress.state, SenderState::Starting | SenderState::Running)
                 }
-                // The first build of 0.1.0 may republish the hidden entry.
+                // The hidden entry may have been renewed by a gateway that was cut off.
                 Ok(SystemValue::ForgetChannel(forget)) => self.replica.is_hiding(&forget),
                 _ => false,
             };

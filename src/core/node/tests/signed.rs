@@ -5,12 +5,10 @@ use crate::data::signature::is_batch;
 use crate::interface::message::gossip::SensorUpdate;
 
 /// The gateways `hub` and `far`, which reach each other only through the outpost `post`.
-fn through_an_outpost(unsigning: &[&str]) -> World {
+fn through_an_outpost() -> World {
     let mut world = World::empty();
-    world.unsigning = unsigning.iter().map(|node| (*node).to_owned()).collect();
     let apart = [("hub", "far"), ("far", "hub")].map(|(from, to)| (from.to_owned(), to.to_owned()));
-    // A gateway that does not sign must first become known over another path.
-    world.undialable.extend(apart.iter().filter(|_| unsigning.is_empty()).cloned());
+    world.undialable.extend(apart);
     let line = |node: &str| {
         let assignment = Assignment { node: name(node), region: None };
         let grant = if node == "post" { Grant::Outpost(assignment) } else { Grant::Gateway(assignment) };
@@ -23,8 +21,6 @@ fn through_an_outpost(unsigning: &[&str]) -> World {
         world.run_until(SECONDS(30), |w| w.committed(node).is_some());
     }
     world.run_until(SECONDS(30), |w| w.nodes["hub"].liveness_of(&name("far")).is_some());
-    world.undialable.extend(apart);
-    world.nodes["hub"].sessions.link_of(&name("far")).into_iter().for_each(|link| world.cut(link));
     world
 }
 
@@ -56,7 +52,7 @@ fn forged(world: &World, origin: &str) -> KeyedEntry {
 
 #[test]
 fn signed_readings_pass_an_outpost_in_few_batches_however_fast_they_change() {
-    let mut world = through_an_outpost(&[]);
+    let mut world = through_an_outpost();
     put(&mut world, "far", "door", 1.0);
     for value in 0..500 {
         put(&mut world, "far", "temp", f64::from(value));
@@ -73,7 +69,7 @@ fn signed_readings_pass_an_outpost_in_few_batches_however_fast_they_change() {
 
 #[test]
 fn an_outpost_writes_neither_in_the_name_of_another_nor_of_the_receiver_nor_of_nobody() {
-    let mut world = through_an_outpost(&[]);
+    let mut world = through_an_outpost();
     for origin in ["far", "hub", "nobody", "post"] {
         let entry = forged(&world, origin);
         send(&mut world, entry);
@@ -86,7 +82,7 @@ fn an_outpost_writes_neither_in_the_name_of_another_nor_of_the_receiver_nor_of_n
 
 #[test]
 fn a_true_batch_is_not_taken_under_a_later_stamp() {
-    let mut world = through_an_outpost(&[]);
+    let mut world = through_an_outpost();
     let replica = world.nodes["post"].replica();
     let (key, entry) = replica.of_origin(&name("far")).find(|(key, _)| is_batch(key.channel)).unwrap();
     let (key, stamp) = (key.to_key(), Hlc::new(world.now.wall + SECONDS(5), 0));
@@ -97,7 +93,7 @@ fn a_true_batch_is_not_taken_under_a_later_stamp() {
 
 #[test]
 fn a_restarted_gateway_gets_old_readings_through_an_outpost() {
-    let mut world = through_an_outpost(&[]);
+    let mut world = through_an_outpost();
     put(&mut world, "far", "temp", 4.0);
     world.pass(SECONDS(1));
     world.kill("far");
@@ -107,15 +103,8 @@ fn a_restarted_gateway_gets_old_readings_through_an_outpost() {
 }
 
 #[test]
-fn readings_of_an_older_version_pass_an_outpost() {
-    let mut world = through_an_outpost(&["far"]);
-    put(&mut world, "far", "temp", 4.0);
-    world.run_until(SECONDS(30), |w| held(w, "hub", "far", "temp") == Some(4.0));
-}
-
-#[test]
 fn an_outpost_keeps_nothing_of_a_removed_key_that_the_others_refuse() {
-    let mut world = through_an_outpost(&[]);
+    let mut world = through_an_outpost();
     put(&mut world, "far", "temp", 4.0);
     world.run_until(SECONDS(5), |w| held(w, "hub", "far", "temp") == Some(4.0));
     world.tamper = Box::new(|from, _, message| (from != "post").then_some(message));
@@ -130,7 +119,7 @@ fn an_outpost_keeps_nothing_of_a_removed_key_that_the_others_refuse() {
 
 #[test]
 fn an_entry_that_was_retracted_unsigned_is_replaced_at_an_outpost() {
-    let mut world = through_an_outpost(&[]);
+    let mut world = through_an_outpost();
     world.pass(SECONDS(5));
     let skew = world.nodes["far"].params().clock_skew_max;
     let set_clocks = |world: &mut World, post: Duration, far: Duration| {

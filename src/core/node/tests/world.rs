@@ -29,8 +29,6 @@ pub(super) struct World {
     pub roster: Roster,
     /// The key with which a node authenticates, if it is not the default derived from its name.
     pub keys: BTreeMap<String, Hash>,
-    /// Nodes that sign nothing, like the early builds of 0.1.0.
-    pub unsigning: BTreeSet<String>,
     /// Nodes whose settings say that their uplink is metered.
     pub metered: BTreeSet<String>,
     pub links: BTreeMap<LinkId, (String, String, LinkId)>,
@@ -140,7 +138,6 @@ impl World {
             tail_writes: 0,
             roster: Roster::default(),
             keys: BTreeMap::new(),
-            unsigning: BTreeSet::new(),
             metered: BTreeSet::new(),
             links: BTreeMap::new(),
             next_link: 0,
@@ -175,7 +172,7 @@ impl World {
 
     fn with_signer(&self, mut node: Node) -> Node {
         let name = node.params().node.to_string();
-        if self.roster.is_closed() && !self.unsigning.contains(&name) {
+        if self.roster.is_closed() {
             node.set_signer(std::sync::Arc::new(crate::data::signature::SimulatedSigner(self.key(&name))));
         }
         node
