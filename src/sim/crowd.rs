@@ -630,7 +630,6 @@ fn keep(member: &mut Gateway, record: Record) {
         | Record::KeepBody(_)
         | Record::DropOwn(_)
         | Record::LastSeen(_)
-        | Record::UpgradeFinished
         | Record::Roster(..) => {}
     }
 }

@@ -88,7 +88,6 @@ impl Store {
             }
             Record::Roster(about, line) => drop(self.roster.merge([(*about, line.clone())])),
             Record::LastSeen(addrs) => self.last_seen = addrs.clone(),
-            Record::UpgradeFinished => {}
         }
     }
 

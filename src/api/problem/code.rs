@@ -245,9 +245,6 @@ codes! {
         OldProgram = "old_program", "gateway",
             "A newer program is installed than the one that runs.",
             "Run `sensorctl restart --in-turn NAME`.";
-        UpgradeUnfinished = "upgrade_unfinished", "gateway",
-            "The gateway can still be rolled back, which costs disk writes.",
-            "Run `sensorctl upgrade finish`.";
         HistoryBehind = "history_behind", "cluster",
             "The copies of the history on some gateways lack blocks.",
             "Wait. If it lasts, check their links and disks.";

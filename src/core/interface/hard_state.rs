@@ -14,7 +14,7 @@ use crate::interface::keeping::RecoveredHistory;
 use sensorctl_values::id::{Channel, ClusterId, GroupId, Hash, Index, NodeId, StoreId, Term, Voter};
 use sensorctl_values::time::Wall;
 
-/// The newest on-disk layout. A store with a lower layout migrates to it once an upgrade is finished.
+/// The newest on-disk layout. A store with a lower layout migrates to it when it is opened.
 pub const LAYOUT: u32 = 3;
 
 /// A document's index in a ledger, and its hash.
@@ -115,8 +115,6 @@ pub enum Record {
     LastSeen(BTreeMap<NodeId, Addr>),
     /// A line of the roster, replacing the one about the same key or token.
     Roster(Hash, Line),
-    /// There will be no rollback: the store may migrate to the newest layout.
-    UpgradeFinished,
 }
 
 /// A body on disk and the newest committed checkpoint that names it.

@@ -15,7 +15,6 @@ use crate::interface::hard_state::Record;
 use crate::interface::view::Liveness;
 use crate::node::replication::ClockReport;
 use crate::node::topology::topology;
-use crate::node::upgrade::finish_upgrade;
 use crate::node::{Node, hub_time, quiet, test_entries};
 use sensorctl_values::id::{ChainId, NodeId, RegionId};
 use sensorctl_values::time::{Now, Wall};
@@ -238,7 +237,6 @@ impl Node {
                 entry.stamp,
                 test_entry,
             ),
-            SystemValue::Upgrade(upgrade) => finish_upgrade(cx, upgrade),
             SystemValue::Forget(node, forget) => self.replication.forget(cx, node, forget.up_to, self.region.part()),
             SystemValue::ForgetChannel(forget) => self.replication.on_channel_forgotten(cx, forget),
             SystemValue::Suspect(node, suspicion) => {
@@ -261,6 +259,8 @@ impl Node {
             SystemValue::Serving(_) => {}
             // Read on demand by nodes that request or grant a restart lease.
             SystemValue::Turn(_) => {}
+            // Only passed on (U5).
+            SystemValue::Upgrade(_) => {}
         }
     }
 

@@ -48,7 +48,7 @@ use crate::data::system;
 use crate::interface::event::{Ack, Command, RefusedCommand, Reply};
 use crate::interface::hard_state::{HardState, Position, Record};
 use crate::interface::keeping::MemoryHistory;
-use crate::interface::message::agreement::{CheckpointPropose, Heartbeat};
+use crate::interface::message::agreement::Heartbeat;
 use crate::interface::message::content::Content;
 use crate::interface::message::gossip::SensorUpdate;
 use crate::interface::message::session::Hello;

@@ -1,11 +1,10 @@
-//! Finishing an upgrade. Until an operator finishes it, stores keep their layout, so that the version that created them
-//! can still open them.
+//! Finishing an upgrade. This version migrates a store when it opens it, but 0.3.0 waits for this announcement.
 
 use crate::data::state::entry::Value;
 use crate::data::system;
 use crate::data::system::Upgrade;
 use crate::interface::cx::Cx;
-use crate::interface::hard_state::{LAYOUT, Record};
+use crate::interface::hard_state::LAYOUT;
 use crate::node::replication::Replication;
 use sensorctl_values::id::PersistSeq;
 
@@ -15,13 +14,5 @@ use sensorctl_values::id::PersistSeq;
 pub(super) fn announce_finish(cx: &mut Cx<'_>, replication: &mut Replication) -> PersistSeq {
     let upgrade = Upgrade { finished: LAYOUT };
     replication.publish(cx, system::channel(system::UPGRADE), Value::of(&upgrade));
-    finish_upgrade(cx, &upgrade);
     replication.write_own(cx)
-}
-
-/// An upgrade was finished. A store with the newest layout is unchanged.
-pub(super) fn finish_upgrade(cx: &mut Cx<'_>, upgrade: &Upgrade) {
-    if upgrade.finished >= LAYOUT {
-        cx.write(vec![Record::UpgradeFinished]);
-    }
 }

@@ -76,7 +76,7 @@ impl<'a> Change<'a> {
                 let key = ledger_key(&group.to_string(), position.index.get());
                 Self::put(TableId::Ledger, key, seal(&position.hash))
             }
-            Record::ClockMark(_) | Record::UpgradeFinished => return,
+            Record::ClockMark(_) => return,
             Record::Own(entry) => Self::put(TableId::Own, entry.channel.as_str().as_bytes(), seal(entry)),
             Record::KeepBody(stored) => Self::put(TableId::Held, stored.hash.as_bytes().to_vec(), seal(stored)),
             Record::DropBody(hash) => {

@@ -1,4 +1,4 @@
-//! Compression of long values, from layout 3 on.
+//! Compression of long values.
 //!
 //! A compressed value is [`MAGIC`] and a zlib stream (RFC 1950). No document, body or JSON list begins so.
 

@@ -1,8 +1,8 @@
-//! The layout of a store, and when it changes.
+//! The layout of a store, and its migration.
 //!
 //! Layout 2 has a journal, prunes old checkpoints and writes clock watermarks rarely. Layout 3 compresses checkpoints
-//! and own entries. A store keeps its layout until the operator finishes the upgrade, so that the version that created
-//! it can still open it.
+//! and own entries. Opening a store gives it the newest layout, in one commit. Its values stay as they are, since that
+//! layout reads those of all others.
 
 use std::fs;
 use std::io;
@@ -15,15 +15,13 @@ use crate::storage::change::{Change, TableId, decode};
 use crate::storage::error::{OpenError, OpenFailure, io_error, open_failure};
 use crate::storage::journal::{Journal, JournalError};
 use crate::storage::tables::{seal, unseal};
-use crate::storage::{Depth, STORE_FILE, Storage, Writing, tables};
+use crate::storage::{Depth, STORE_FILE, Storage, tables};
 use crate::{entropy, file};
 
 /// File with the store's layout, readable while another process uses the store.
 pub(super) const LAYOUT_FILE: &str = "layout";
 /// The newest layout without a journal.
 const PLAIN: u32 = 1;
-/// The first layout with compressed values.
-pub(super) const COMPRESSED: u32 = 3;
 
 impl Storage {
     /// Whether this version can open the store in `dir`, also while another process uses it.
@@ -37,29 +35,33 @@ impl Storage {
         }
     }
 
-    /// Whether the version that made this store can open it.
-    pub fn can_go_back(&self) -> bool {
-        self.dir.is_some() && self.writing.lock().layout < tables::FORMAT_VERSION
-    }
-
-    /// Replays the journal, or creates one in a new store.
+    /// Replays the journal, or creates one, and migrates the store to the newest layout.
     pub(super) fn load_layout(&self, dir: &Path, depth: Depth) -> Result<(), OpenFailure> {
-        let layout = self.meta(dir, tables::FORMAT)?.unwrap_or(PLAIN);
-        let writing = &mut *self.writing.lock();
-        writing.depth = depth;
-        writing.layout = layout;
-
-        match self.meta(dir, tables::JOURNAL)? {
-            Some(round) => writing.journal = Some(self.replay_journal(dir, round, depth)?),
+        let (mut journal, batches) = match self.meta(dir, tables::JOURNAL)? {
+            Some(round) => {
+                // Versions up to 0.1.2 leave this value as it is when they begin a round.
+                let recorded: Option<(u64, u64)> = self.meta(dir, tables::JOURNAL_LEN)?;
+                let expected_len = recorded.filter(|(of_round, _)| *of_round == round).map(|(_, len)| len);
+                open_journal(dir, round, expected_len, depth)?
+            }
             // The layout file is written only after the commit that begins the journal, so redb has lost that commit.
             None if read_layout(dir).is_some_and(|recorded| recorded > PLAIN) => {
                 return Err(OpenFailure::Corrupt(JournalError::StoreIsOlder.to_string()));
             }
-            None if layout <= PLAIN => writing.marks.write_each(),
-            None => self.begin_journal(dir, writing).map_err(|error| open_failure(dir, error))?,
-        }
+            None => (open_journal(dir, entropy::seed(), Some(0), depth)?.0, Vec::new()),
+        };
 
-        write_layout(dir, writing.layout).map_err(|error| OpenFailure::Fatal(io_error(dir, error)))
+        let mut changes = Vec::new();
+        for batch in &batches {
+            changes.extend(decode(batch).ok_or_else(|| OpenFailure::Corrupt("its journal cannot be read".into()))?);
+        }
+        changes.push(Change::put(TableId::Meta, tables::FORMAT.as_bytes(), seal(&tables::FORMAT_VERSION)));
+        self.apply_and_restart(&mut journal, changes).map_err(|error| open_failure(dir, error))?;
+
+        let writing = &mut *self.writing.lock();
+        writing.depth = depth;
+        writing.journal = Some(journal);
+        write_layout(dir, tables::FORMAT_VERSION).map_err(|error| OpenFailure::Fatal(io_error(dir, error)))
     }
 
     /// Reads a value of the metadata table.
@@ -68,54 +70,6 @@ impl Storage {
         let stored = read().map_err(|error| open_failure(dir, error))?;
         Ok(stored.map(|stored| unseal(name, stored.value())).transpose()?)
     }
-
-    /// Applies the changes in the journal to the database, and returns the restarted journal.
-    fn replay_journal(&self, dir: &Path, round: u64, depth: Depth) -> Result<Journal, OpenFailure> {
-        // Versions up to 0.1.2 leave this value as it is when they begin a round.
-        let recorded: Option<(u64, u64)> = self.meta(dir, tables::JOURNAL_LEN)?;
-        let expected_len = recorded.filter(|(of_round, _)| *of_round == round).map(|(_, len)| len);
-        let (mut journal, batches) = open_journal(dir, round, expected_len, depth).map_err(|error| match error {
-            JournalError::Io(error) => OpenFailure::Fatal(io_error(dir, error)),
-            damage => OpenFailure::Corrupt(damage.to_string()),
-        })?;
-
-        let mut changes = Vec::new();
-        for batch in &batches {
-            changes.extend(decode(batch).ok_or_else(|| OpenFailure::Corrupt("its journal cannot be read".into()))?);
-        }
-        self.apply_and_restart(&mut journal, changes).map_err(|error| open_failure(dir, error))?;
-        Ok(journal)
-    }
-
-    /// Gives a store without a journal the newest layout.
-    fn begin_journal(&self, dir: &Path, writing: &mut Writing) -> Result<(), redb::Error> {
-        let (mut journal, _) =
-            open_journal(dir, entropy::seed(), Some(0), writing.depth).map_err(|error| match error {
-                JournalError::Io(error) => error,
-                other => io::Error::other(other),
-            })?;
-        self.apply_and_restart(&mut journal, vec![newest_layout()])?;
-        writing.journal = Some(journal);
-        writing.layout = tables::FORMAT_VERSION;
-        Ok(())
-    }
-
-    /// Irreversibly upgrades the store to the newest layout.
-    pub(super) fn finish_upgrade(&self, writing: &mut Writing) -> Result<(), redb::Error> {
-        let Some(dir) = self.dir.as_deref() else { return Ok(()) };
-        if writing.layout == tables::FORMAT_VERSION {
-            return Ok(());
-        }
-
-        if let Some(journal) = &mut writing.journal {
-            self.apply_and_restart(journal, vec![newest_layout()])?;
-            writing.layout = tables::FORMAT_VERSION;
-        } else {
-            self.begin_journal(dir, writing)?;
-            writing.marks.write_rarely();
-        }
-        Ok(write_layout(dir, tables::FORMAT_VERSION)?)
-    }
 }
 
 fn open_journal(
@@ -123,17 +77,19 @@ fn open_journal(
     round: u64,
     expected_len: Option<u64>,
     depth: Depth,
-) -> Result<(Journal, Vec<Vec<u8>>), JournalError> {
+) -> Result<(Journal, Vec<Vec<u8>>), OpenFailure> {
     let syncs = depth == Depth::Disk;
-    let opened = Journal::open(&Journal::path_of(&dir.join(STORE_FILE)), round, expected_len, syncs)?;
-    if syncs {
-        file::sync_dir(dir)?;
-    }
-    Ok(opened)
-}
-
-fn newest_layout() -> Change<'static> {
-    Change::put(TableId::Meta, tables::FORMAT.as_bytes(), seal(&tables::FORMAT_VERSION))
+    let open = || {
+        let opened = Journal::open(&Journal::path_of(&dir.join(STORE_FILE)), round, expected_len, syncs)?;
+        if syncs {
+            file::sync_dir(dir)?;
+        }
+        Ok(opened)
+    };
+    open().map_err(|error| match error {
+        JournalError::Io(error) => OpenFailure::Fatal(io_error(dir, error)),
+        damage => OpenFailure::Corrupt(damage.to_string()),
+    })
 }
 
 /// `None` for a store that predates the layout file, or whose creation was interrupted.

@@ -6,8 +6,6 @@
 //! far watermark. The first watermark after a start is persisted as it is, so that quick restarts do not add up the slack
 //! of these bounds.
 //!
-//! In layout 1 the far watermark is the exact one and each is persisted, as the version with that layout requires.
-//!
 //! Invariant: a gateway never starts below a watermark that was acknowledged as durable.
 
 use std::time::Duration;
@@ -84,21 +82,9 @@ pub(super) struct Watermarks {
     newest: Hlc,
     far: Hlc,
     near: Option<Near>,
-    /// Whether every exact watermark is persisted.
-    is_each_written: bool,
 }
 
 impl Watermarks {
-    /// Persists every watermark from now on.
-    pub(crate) fn write_each(&mut self) {
-        self.is_each_written = true;
-    }
-
-    /// Persists the next two watermarks, and rarely after that.
-    pub(crate) fn write_rarely(&mut self) {
-        *self = Self { newest: self.newest, ..Self::default() };
-    }
-
     /// Accepts a watermark, and adds the changes that must be durable first: usually none.
     pub(super) fn take(&mut self, mark: Hlc, changes: &mut Vec<Change<'_>>) {
         self.take_at(Moment::now(), mark, changes);
@@ -107,10 +93,6 @@ impl Watermarks {
     /// Like `take`, at the moment `now`. Returns true if something has to be written.
     fn take_at(&mut self, now: Option<Moment>, mark: Hlc, changes: &mut Vec<Change<'_>>) -> bool {
         self.newest = mark;
-        if self.is_each_written {
-            changes.push(Change::put(TableId::Meta, tables::CLOCK_MARK.as_bytes(), seal(&mark)));
-            return true;
-        }
         if self.far == Hlc::ZERO {
             self.persist(mark, None, changes);
             return true;
@@ -130,7 +112,7 @@ impl Watermarks {
 
     /// Piggybacks fresh watermarks on another write if half of the lead is used up.
     pub(crate) fn piggyback(&mut self, changes: &mut Vec<Change<'_>>) {
-        if !self.is_each_written && self.far > self.newest && self.far.wall() < self.newest.wall() + LEAD / 2 {
+        if self.far > self.newest && self.far.wall() < self.newest.wall() + LEAD / 2 {
             self.renew(Moment::now(), changes);
         }
     }

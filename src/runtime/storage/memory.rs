@@ -32,7 +32,6 @@ impl Memory {
             | Record::NoCluster
             | Record::Hard(..)
             | Record::ClockMark(_)
-            | Record::UpgradeFinished
             | Record::Own(_)
             | Record::DropOwn(_)
             | Record::KeepBody(_)

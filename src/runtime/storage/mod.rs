@@ -78,9 +78,8 @@ enum Medium {
 
 /// What a write needs besides the database.
 struct Writing {
-    /// `None` in memory, and in layout 1.
+    /// `None` in memory.
     journal: Option<Journal>,
-    layout: u32,
     depth: Depth,
     marks: Watermarks,
     /// For how long all documents are kept; `None` is for ever.
@@ -89,13 +88,7 @@ struct Writing {
 
 impl Storage {
     fn new(medium: Medium, lock: Option<Arc<std::fs::File>>, dir: Option<PathBuf>) -> Self {
-        let writing = Writing {
-            journal: None,
-            layout: tables::FORMAT_VERSION,
-            depth: Depth::Disk,
-            marks: Watermarks::default(),
-            documents_kept: None,
-        };
+        let writing = Writing { journal: None, depth: Depth::Disk, marks: Watermarks::default(), documents_kept: None };
         Self { medium: Arc::new(medium), writing: Arc::new(Mutex::new(writing)), lock, dir }
     }
 

@@ -1,4 +1,4 @@
-//! The gateway's own entries: a row for each, and from layout 3 on a compressed snapshot below the rows.
+//! The gateway's own entries: a row for each, and a compressed snapshot below the rows.
 //!
 //! Rows of a thousand entries take ten times the pages of their snapshot. So a write of many entries replaces the snapshot and
 //! deletes all rows. A row is newer than the snapshot, and an empty row is a tombstone.
@@ -42,7 +42,7 @@ impl Storage {
         Ok(entries)
     }
 
-    /// Adds the changes for records of own entries, in a store of layout 3.
+    /// Adds the changes for records of own entries.
     pub(super) fn change_own<'a>(
         &self,
         records: &[&'a Record],

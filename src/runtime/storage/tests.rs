@@ -282,7 +282,7 @@ fn at(second: u64) -> Hlc {
 }
 
 #[test]
-fn a_store_of_layout_1_stays_one_until_the_upgrade_is_finished() {
+fn a_store_of_layout_1_is_migrated_when_it_is_opened() {
     let dir = tempfile::tempdir().unwrap();
     let first = Storage::open(dir.path()).unwrap();
     let mark = Hlc::new(Wall::from_millis(1_700_000_000_000), 0);
@@ -300,41 +300,22 @@ fn a_store_of_layout_1_stays_one_until_the_upgrade_is_finished() {
         std::fs::remove_file(dir.path().join(newer)).unwrap();
     }
 
-    let layout = |storage: &Storage| {
-        let read = storage.db().begin_read().unwrap();
-        let meta = read.open_table(tables::META).unwrap();
-        let found = tables::unseal::<u32>("layout", meta.get(tables::FORMAT).unwrap().unwrap().value()).unwrap();
-        let text = std::fs::read_to_string(dir.path().join("layout")).unwrap();
-        assert_eq!(text.trim(), found.to_string(), "and others are told");
-        assert_eq!(storage.can_go_back(), found == 1);
-        (found, meta.get(tables::CLOCK_NEAR).unwrap().is_some())
-    };
+    let migrated = Storage::open(dir.path()).unwrap();
+    assert!(migrated.set_aside.is_none() && !migrated.identity.fresh);
+    assert_eq!(migrated.recovered.clock_mark, mark);
+    assert_eq!(layouts(&migrated.storage), (3, "3\n".to_owned()));
+    write(&migrated.storage, vec![Record::ClockMark(at(9))]);
 
-    for second in 1..4 {
-        let again = Storage::open(dir.path()).unwrap();
-        assert!(again.set_aside.is_none() && !again.identity.fresh);
-        assert_eq!(again.recovered.clock_mark, mark.max(at(second - 1)), "its version knows no other mark");
-        assert_eq!(again.recovered.hard[0].1.term, Term(4));
-        write(&again.storage, vec![Record::ClockMark(at(second))]);
-        assert_eq!(layout(&again.storage), (1, false));
-        assert!(!dir.path().join("store.redb.journal").exists());
-    }
+    let killed = Storage::open(as_killed(dir.path()).path()).unwrap();
+    assert!(killed.recovered.clock_mark >= at(9));
+    assert_eq!(killed.recovered.hard[0].1.term, Term(4));
+}
 
-    let last = Storage::open(dir.path()).unwrap();
-    for _ in 0..2 {
-        write(&last.storage, vec![Record::UpgradeFinished]);
-        assert_eq!(layout(&last.storage).0, 3);
-    }
-    // The first watermark is stored as it is in every layout.
-    for second in [8, 9] {
-        write(&last.storage, vec![Record::ClockMark(at(second))]);
-    }
-    drop(last);
-
-    let after = Storage::open(dir.path()).unwrap();
-    assert_eq!(layout(&after.storage), (3, true));
-    assert!(after.recovered.clock_mark >= at(9));
-    assert_eq!(after.recovered.hard[0].1.term, Term(4));
+/// The layout as the store has it, and as the file beside it tells others.
+fn layouts(storage: &Storage) -> (u32, String) {
+    let meta = storage.db().begin_read().unwrap().open_table(tables::META).unwrap();
+    let stored = tables::unseal("layout", meta.get(tables::FORMAT).unwrap().unwrap().value()).unwrap();
+    (stored, std::fs::read_to_string(storage.dir().unwrap().join("layout")).unwrap())
 }
 
 #[test]
@@ -382,36 +363,36 @@ fn own_entries_survive_kills_between_snapshots_rows_and_tombstones() {
 }
 
 #[test]
-fn a_store_of_layout_2_is_compressed_only_after_the_upgrade_is_finished() {
-    let dir = tempfile::tempdir().unwrap();
-    let first = Storage::open(dir.path()).unwrap().storage;
-    write(&first, founding());
-    let edit = first.db().begin_write().unwrap();
-    edit.open_table(tables::META).unwrap().insert(tables::FORMAT, &tables::seal(&2)[..]).unwrap();
-    edit.commit().unwrap();
-    drop(first);
-
-    let storage = Storage::open(dir.path()).unwrap().storage;
+fn a_store_of_layout_2_is_migrated_and_keeps_its_uncompressed_values() {
     let region = |n| {
         (
             RegionId::new(&format!("r{n}")).unwrap(),
             vec![Voter { node: NodeId::new(&format!("gw-{n}")).unwrap(), store: StoreId(n) }],
         )
     };
-    let documents = ["old", "new"].map(|name| Document::genesis(name, (1..30).map(region).collect()).unwrap());
-    for (document, channels, is_finished) in [(&documents[0], 0..100, false), (&documents[1], 100..200, true)] {
-        assert_eq!(storage.can_go_back(), !is_finished);
-        write(&storage, vec![Record::Document(document.clone())]);
-        write(&storage, channels.map(|channel| Record::Own(numbered_entry(channel, 1))).collect());
-        assert_eq!(storage.document_bytes(&document.hash()).unwrap() < document.bytes().len() as u64, is_finished);
-        let rows = storage.db().begin_read().unwrap().open_table(tables::OWN).unwrap();
-        assert_eq!(rows.get(tables::OWN_SNAPSHOT).unwrap().is_some(), is_finished);
-        write(&storage, vec![Record::UpgradeFinished]);
-    }
+    let [old, new] = ["old", "new"].map(|name| Document::genesis(name, (1..30).map(region).collect()).unwrap());
+
+    let dir = tempfile::tempdir().unwrap();
+    let first = Storage::open(dir.path()).unwrap().storage;
+    write(&first, founding());
+    let mut records = Vec::from_iter((0..100).map(|channel| Record::Own(numbered_entry(channel, 1))));
+    records.push(Record::Document(old.clone()));
+    let mut changes = vec![change::Change::put(change::TableId::Meta, tables::FORMAT.as_bytes(), tables::seal(&2))];
+    records.iter().for_each(|record| change::Change::of(record, &mut changes));
+    first.apply_and_restart(first.writing.lock().journal.as_mut().unwrap(), changes).unwrap();
+    drop(first);
+    std::fs::write(dir.path().join("layout"), "2\n").unwrap();
+
+    let storage = Storage::open(dir.path()).unwrap().storage;
+    assert_eq!(layouts(&storage), (3, "3\n".to_owned()));
+    write(&storage, vec![Record::Document(new.clone())]);
+    write(&storage, (100..200).map(|channel| Record::Own(numbered_entry(channel, 1))).collect());
+
     let killed = Storage::open(as_killed(dir.path()).path()).unwrap();
-    assert!(!killed.storage.can_go_back());
     assert_eq!(killed.recovered.own.len(), 200);
-    for document in documents {
+    for (document, is_compressed) in [(old, false), (new, true)] {
+        let stored_len = killed.storage.document_bytes(&document.hash()).unwrap();
+        assert_eq!(stored_len < document.bytes().len() as u64, is_compressed);
         assert_eq!(killed.storage.document(&document.hash()).unwrap(), Some(document));
     }
 }

@@ -11,7 +11,6 @@ use crate::clock::Clock;
 use crate::storage::change::{Change, TableId, apply, encode};
 use crate::storage::error::io_hint;
 use crate::storage::journal::Journal;
-use crate::storage::layout::COMPRESSED;
 use crate::storage::tables::seal;
 use crate::storage::{Depth, Storage, Writing, tables};
 use crate::task;
@@ -113,50 +112,37 @@ impl Storage {
     }
 
     fn persist(&self, batches: &[(PersistSeq, Vec<Record>)]) -> Result<(), redb::Error> {
-        let writing = &mut *self.writing.lock();
-        if batches.iter().flat_map(|(_, records)| records).any(|record| *record == Record::UpgradeFinished) {
-            self.finish_upgrade(writing)?;
-        }
-
-        let is_compressed = writing.layout >= COMPRESSED;
-        let Writing { journal, marks, documents_kept, .. } = writing;
+        let Writing { journal, marks, documents_kept, .. } = &mut *self.writing.lock();
         let mut own = Vec::new();
         let mut changes = Vec::new();
         for record in batches.iter().flat_map(|(_, records)| records) {
             match record {
                 Record::ClockMark(mark) => marks.take(*mark, &mut changes),
-                Record::Own(_) | Record::DropOwn(_) if is_compressed => own.push(record),
+                Record::Own(_) | Record::DropOwn(_) => own.push(record),
                 _ => Change::of(record, &mut changes),
             }
         }
 
-        if is_compressed {
-            for change in &mut changes {
-                change.compress();
-            }
-            self.change_own(&own, &mut changes)?;
-        }
+        changes.iter_mut().for_each(Change::compress);
+        self.change_own(&own, &mut changes)?;
         if changes.is_empty() {
             return Ok(());
         }
 
         marks.piggyback(&mut changes);
-        match journal {
-            Some(journal) if journal.takes(changes.iter().map(Change::encoded_len).sum()) => {
-                journal.append(&encode(&changes))?;
-                self.apply(&changes, Durability::None)
-            }
-            Some(journal) => {
-                // Prune now, since the store's main file has to be written anyway.
-                let pruning = documents_kept.map_or(Ok(Vec::new()), |retention| self.pruning_changes(retention));
-                changes.extend(pruning.unwrap_or_else(|error| {
-                    warn!(err = %error, "cannot prune old checkpoints");
-                    Vec::new()
-                }));
-                self.apply_and_restart(journal, changes)
-            }
-            None => self.apply(&changes, Durability::Immediate),
+        let journal = journal.as_mut().expect("a store on disk has a journal");
+        if journal.takes(changes.iter().map(Change::encoded_len).sum()) {
+            journal.append(&encode(&changes))?;
+            return self.apply(&changes, Durability::None);
         }
+
+        // Prune now, since the store's main file has to be written anyway.
+        let pruning = documents_kept.map_or(Ok(Vec::new()), |retention| self.pruning_changes(retention));
+        changes.extend(pruning.unwrap_or_else(|error| {
+            warn!(err = %error, "cannot prune old checkpoints");
+            Vec::new()
+        }));
+        self.apply_and_restart(journal, changes)
     }
 
     /// Makes these changes and all journaled ones durable in the store's main file, then restarts the journal.

@@ -136,7 +136,6 @@ impl Oracles {
             | Record::DropBody(_)
             | Record::DropOwn(_)
             | Record::LastSeen(_)
-            | Record::UpgradeFinished
             | Record::Roster(..) => {}
         }
         Ok(())

@@ -49,7 +49,9 @@ impl Archive {
         }
 
         let again = to.iter().any(|voter| sent.1.contains(voter));
-        sent.1.extend(to.iter().cloned());
+        for voter in to {
+            sent.1.insert(voter.clone());
+        }
         if again {
             return propose.clone();
         }

@@ -8,9 +8,9 @@ use crate::data::roster::Restore;
 use crate::interface::message::session::ErrorCode;
 use crate::interface::params::Params;
 
-/// Whether the store of `node` may take the newest layout.
+/// Whether `node` holds the announcement of gw-1.
 fn is_finished(world: &World, node: &str) -> bool {
-    world.disks.get(node).is_some_and(|disk| disk.contains(&Record::UpgradeFinished))
+    world.nodes[node].replica().get(&Key::new(name("gw-1"), system::channel(system::UPGRADE))).is_some()
 }
 
 #[test]

@@ -15,7 +15,6 @@ use crate::http::routes::rule_trial;
 use crate::http::state::Api;
 use crate::status::members;
 use crate::status::regions::is_answering;
-use sensorctl_api::endpoints;
 use sensorctl_api::request::Call;
 use sensorctl_api::rules::{RuleDifference, RulesApplied};
 use sensorctl_api::text::first_few;

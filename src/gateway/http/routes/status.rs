@@ -162,13 +162,6 @@ fn notes(api: &Api, view: &View) -> Vec<Problem> {
         );
         notes.push(Problem::of_gateway(Code::OldProgram, me, text));
     }
-    if api.node.storage().can_go_back() {
-        let text = format!(
-            "{me} can still be rolled back to the previous version, which costs extra disk writes. To end that: \
-             `sensorctl upgrade finish`"
-        );
-        notes.push(Problem::of_gateway(Code::UpgradeUnfinished, me, text));
-    }
     notes
 }
 
