@@ -448,7 +448,7 @@ impl World {
                 Record::Own(keyed) => drop(own.insert(keyed.channel.clone(), keyed.clone())),
                 Record::DropOwn(channel) => drop(own.remove(channel)),
                 Record::Roster(about, line) => drop(recovered.roster.merge([(*about, line.clone())])),
-                Record::DropBody(_) | Record::LastSeen(_) | Record::UpgradeFinished => {}
+                Record::DropBody(_) | Record::LastSeen(_) => {}
             }
         }
         recovered.own = own.into_values().collect();
