@@ -57,7 +57,7 @@ const ADDRESS: &str = "has an address that";
 const BACKLOG: &str = "an address with deferred mail";
 /// Time between repetitions of the ringing alarms to Alertmanager.
 const ALERT_REFRESH: Duration = Duration::from_secs(60);
-/// Time between attempts to send deferred mail.
+/// Time between attempts to send deferred mail, unless it was refused with 5xx.
 const MAIL_RETRY: Duration = Duration::from_secs(60);
 
 /// Why a receiver did not take a message.
@@ -251,7 +251,8 @@ impl Notifier {
         }
         let mut due = Instant::now();
         while node.inspect(|_, _| ()).await.is_ok() {
-            if due <= Instant::now() {
+            let now = Instant::now();
+            if due <= now || self.mail_receivers().any(|receiver| receiver.mailer.is_retry_due(now)) {
                 self.send_deferred_mail().await;
                 due = Instant::now() + MAIL_RETRY;
             }
@@ -259,7 +260,7 @@ impl Notifier {
         }
     }
 
-    /// Makes one attempt for each address that has a backlog, and reports what is left.
+    /// Makes one attempt for each address that has a backlog and need not wait, and reports what is left.
     async fn send_deferred_mail(&self) {
         let sends: Vec<&SendConfig> = self.mail_receivers().map(|receiver| &receiver.send).collect();
         mail::adopt_backlog(&self.0.backlog, &sends).await;
@@ -272,7 +273,7 @@ impl Notifier {
         }
 
         for receiver in self.mail_receivers() {
-            if receiver.mailer.send_deferred(&receiver.send).await {
+            if receiver.mailer.send_deferred(&receiver.send, Instant::now()).await {
                 self.report_reached(receiver).await;
             } else {
                 self.report_addresses(receiver).await;

@@ -1,5 +1,7 @@
 //! Each kind of receiver against a local mock, which takes what the documentation of its service allows.
 
+mod refused_mail;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -390,8 +392,8 @@ async fn an_address_that_is_refused_for_long_gets_its_mails_later_and_holds_up_n
     }
     assert!(receiver.mailer.check_addresses(&receiver.send).await.is_err());
 
-    assert!(!receiver.mailer.send_deferred(&receiver.send).await);
-    assert!(receiver.mailer.send_deferred(&receiver.send).await);
+    assert!(!receiver.mailer.send_deferred(&receiver.send, Instant::now()).await);
+    assert!(receiver.mailer.send_deferred(&receiver.send, Instant::now()).await);
     assert_eq!(receiver.mailer.check_addresses(&receiver.send).await, Ok(()));
     let lines = received.lock();
     let subjects = lines.iter().filter(|line| line.starts_with("Subject:"));
@@ -452,17 +454,19 @@ async fn mail_server_replying_once(step: &'static str, reply: &'static str) -> (
 }
 
 #[tokio::test]
-async fn a_mail_stays_due_unless_its_address_or_content_is_refused_and_delays_no_other_address() {
-    for (step, reply, stays_due) in [
+async fn a_refused_mail_is_kept_whatever_the_reply_and_only_5xx_makes_it_wait() {
+    for (step, reply, waits) in [
         ("RCPT", "554 5.7.1 <a@example.org>: Sender address rejected", true),
         ("RCPT", "550-5.4.5 Daily limit\r\n550 5.4.5 exceeded", true),
         ("DATA", "550 5.4.5 Daily limit exceeded", true),
         ("DATA", "554 no", true),
-        ("DATA", "250 ok", true),
-        (".", "354 go on", true),
-        ("RCPT", "550 5.1.1 no such user, see 5.7.1", false),
-        ("RCPT", "550 5.4.50 other", false),
-        (".", "550 5.7.1 spam", false),
+        ("DATA", "250 ok", false),
+        (".", "354 go on", false),
+        ("RCPT", "550 5.1.1 no such user", true),
+        ("RCPT", "550 limit", true),
+        (".", "554 5.2.0 quota", true),
+        ("RCPT", "450 later", false),
+        (".", "451 later", false),
     ] {
         let (port, taken) = mail_server_replying_once(step, reply).await;
         let send = mail_receiver("duty", port, &["first@example.org", "second@example.org"]);
@@ -474,8 +478,12 @@ async fn a_mail_stays_due_unless_its_address_or_content_is_refused_and_delays_no
         assert!(receiver.mailer.check_addresses(&receiver.send).await.is_err(), "{step}: {reply}");
 
         notifier.send_deferred_mail().await;
-        let expected: &[&str] = if stays_due { &["second", "first"] } else { &["second"] };
+        let expected: &[&str] = if waits { &["second"] } else { &["second", "first"] };
         assert_eq!(*taken.lock(), expected, "{step}: {reply}");
+
+        receiver.mailer.send_deferred(&receiver.send, Instant::now() + Duration::from_mins(5)).await;
+        assert_eq!(*taken.lock(), ["second", "first"], "{step}: {reply}");
+        assert_eq!(receiver.mailer.check_addresses(&receiver.send).await, Ok(()));
     }
 }
 

@@ -1,5 +1,5 @@
-//! The mail that waits for temporarily refused addresses, the refusals, and the progress of partly delivered messages, in one
-//! file of the data directory for all receivers.
+//! The mail that waits for refused addresses, the refusals, and the progress of partly delivered messages, in one file
+//! of the data directory for all receivers.
 //!
 //! Sends nothing, and does not decide when a mail is deferred (see `mail`).
 //!
@@ -45,7 +45,7 @@ struct State {
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Queues {
     receivers: BTreeMap<String, BTreeMap<String, Queue>>,
-    /// Why an address has refused its last mail permanently, by receiver and address.
+    /// Why the last mail of an address was dropped, by receiver and address.
     #[serde(default)]
     rejections: BTreeMap<String, BTreeMap<String, String>>,
     /// By receiver.
@@ -138,7 +138,7 @@ impl Backlog {
         *is_dirty |= queues.progress.len() != before;
     }
 
-    /// Records or clears the permanent refusal of an address. [`Backlog::flush`] makes that durable.
+    /// Records or clears why the mail of an address was dropped. [`Backlog::flush`] makes that durable.
     pub(crate) async fn set_rejection(&self, receiver: &str, to: &str, why: Option<String>) {
         let State { queues, is_dirty, .. } = &mut *self.state.lock().await;
         let rejections = queues.rejections.entry(receiver.to_owned()).or_default();
@@ -149,7 +149,7 @@ impl Backlog {
         queues.remove_empty();
     }
 
-    /// The permanently refused addresses of a receiver, each with the reason.
+    /// The addresses of a receiver whose last mail was dropped, each with the reason.
     pub(super) async fn rejections(&self, receiver: &str) -> BTreeMap<String, String> {
         self.state.lock().await.queues.rejections.get(receiver).cloned().unwrap_or_default()
     }
@@ -181,6 +181,30 @@ impl Backlog {
     /// The oldest mail that waits for an address.
     pub(super) async fn front(&self, receiver: &str, to: &str) -> Option<Mail> {
         self.state.lock().await.queues.get_mut(receiver, to)?.mails.front().cloned()
+    }
+
+    /// The mails that wait for an address, oldest first.
+    pub(super) async fn mails(&self, receiver: &str, to: &str) -> Vec<Mail> {
+        let mut state = self.state.lock().await;
+        state.queues.get_mut(receiver, to).map(|queue| queue.mails.clone().into()).unwrap_or_default()
+    }
+
+    /// Drops the oldest mails of an address while they are `selected`. Returns true if there were any.
+    /// [`Backlog::flush`] makes that durable.
+    pub(super) async fn drop_oldest(
+        &self,
+        receiver: &str,
+        to: &str,
+        selected: impl Fn(&Mail) -> bool,
+        why: &str,
+    ) -> bool {
+        let State { queues, is_dirty, .. } = &mut *self.state.lock().await;
+        let Some(queue) = queues.get_mut(receiver, to) else { return false };
+        let count = queue.mails.iter().take_while(|mail| selected(mail)).count();
+        queue.drop_oldest(count, receiver, to, why);
+        queues.remove_empty();
+        *is_dirty |= count > 0;
+        count > 0
     }
 
     /// Removes a mail, if it still waits. [`Backlog::flush`] makes that durable.
@@ -261,27 +285,29 @@ impl State {
     }
 }
 
+impl Queue {
+    /// Drops and logs this many mails. The oldest remaining one records their number.
+    fn drop_oldest(&mut self, count: usize, receiver: &str, to: &str, why: &str) {
+        let dropped = Vec::from_iter(self.mails.drain(..count));
+        for Mail { subject, .. } in &dropped {
+            warn!(to = receiver, address = to, subject, err = self.refusal, "deferred mail is dropped: {why}");
+        }
+        if let Some(next) = self.mails.front_mut() {
+            next.count_as_dropped(&dropped);
+        }
+    }
+}
+
 impl Queues {
     fn get_mut(&mut self, receiver: &str, to: &str) -> Option<&mut Queue> {
         self.receivers.get_mut(receiver)?.get_mut(to)
     }
 
-    /// On overflow, the oldest remaining mail records how many were dropped.
     fn append(&mut self, receiver: &str, to: &str, more: Queue) {
         let queue = self.receivers.entry(receiver.to_owned()).or_default().entry(to.to_owned()).or_default();
         queue.refusal = more.refusal;
         queue.mails.extend(more.mails);
-        while queue.mails.len() > MAILS_MAX {
-            let oldest = queue.mails.pop_front().expect("the queue is too long");
-            let next = &mut queue.mails[0];
-            next.dropped_before = next.dropped_before.saturating_add(oldest.dropped_before).saturating_add(1);
-            warn!(
-                to = receiver,
-                address = to,
-                subject = oldest.subject,
-                "deferred mail is dropped: the backlog is full"
-            );
-        }
+        queue.drop_oldest(queue.mails.len().saturating_sub(MAILS_MAX), receiver, to, "the backlog is full");
     }
 
     fn remove_empty(&mut self) {

@@ -1,10 +1,9 @@
 //! One mail, and its submission to one address over SMTP.
 
-use std::error::Error as _;
 use std::time::{Duration, UNIX_EPOCH};
 
 use jiff::Timestamp;
-use lettre::address::Envelope;
+use lettre::address::{Address, Envelope};
 use lettre::message::{Mailbox, SinglePart};
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
 use lettre::transport::smtp::client::{Certificate, CertificateStore, SmtpConnection, TlsParameters};
@@ -30,42 +29,45 @@ pub(super) struct Mail {
     /// The local part of the `Message-ID`.
     pub id: String,
     /// When it was written, in seconds since 1970.
-    date_s: u32,
+    pub date_s: u32,
     pub subject: String,
     text: String,
-    /// The number of older mails to the same address that a full backlog has dropped.
+    /// The number of older mails to the same address that were dropped.
     pub dropped_before: u64,
 }
 
+#[derive(Clone)]
 pub(super) enum Failure {
     /// A server failure that affects all addresses.
     Server(Refusal),
-    Address {
-        why: String,
-        is_permanent: bool,
-    },
+    Address(Refusal),
+    /// The server has taken the address, and has refused the mail after its content.
+    Content(Refusal),
 }
 
 impl Failure {
     /// An error from before any recipient was named, such as a refusal of the sender.
     fn of_server(send: &SendConfig, error: &SmtpError) -> Self {
-        Self::Server(Refusal { is_permanent: error.is_permanent(), ..describe(send, error).into() })
+        Self::of_step(Self::Server, send, error)
     }
 
-    /// An error from the recipient on. Unless it `may_be_permanent`, the mail stays due whatever the reply is.
-    fn of_address(send: &SendConfig, error: &SmtpError, may_be_permanent: bool) -> Self {
-        if error.status().is_none_or(|code| SERVER_REPLIES.contains(&code.to_string().as_str())) {
-            return Self::of_server(send, error);
-        }
-        Self::Address { why: describe(send, error), is_permanent: may_be_permanent && error.is_permanent() }
+    /// An error from the recipient on. It is of this `kind`, unless its code is about the server.
+    fn of_step(kind: fn(Refusal) -> Self, send: &SendConfig, error: &SmtpError) -> Self {
+        let refusal = Refusal { is_permanent: error.is_permanent(), ..describe(send, error).into() };
+        let is_of_server = error.status().is_none_or(|code| SERVER_REPLIES.contains(&code.to_string().as_str()));
+        if is_of_server { Self::Server(refusal) } else { kind(refusal) }
     }
-}
 
-/// Whether a refusal has the enhanced status of a policy, 5.7.x, or the 5.4.5 of Gmail's daily limit (RFC 3463). Postfix
-/// refuses a sender only at `RCPT`, so such a reply says nothing about the address.
-fn is_of_policy(error: &SmtpError) -> bool {
-    let reply = error.source().map(ToString::to_string).unwrap_or_default();
-    reply.split_whitespace().next().is_some_and(|status| status.starts_with("5.7.") || status == "5.4.5")
+    /// The refusal, which `is_permanent` if the reply is 5xx.
+    pub(super) fn refusal(&self) -> &Refusal {
+        let (Self::Server(refusal) | Self::Address(refusal) | Self::Content(refusal)) = self;
+        refusal
+    }
+
+    /// Whether the server has refused the login or the sender with 5xx, as it would for any address.
+    pub(super) fn refuses_all(&self) -> bool {
+        matches!(self, Self::Server(refusal) if refusal.is_permanent)
+    }
 }
 
 /// Fails if a positive reply to `step` is of another class, as when the server's replies are one command late.
@@ -74,7 +76,7 @@ fn check_class(send: &SendConfig, step: &str, reply: &Response, expected: Severi
         return Ok(());
     }
     let why = format!("the mail server {} answers {step} with the unexpected code {}", send.server, reply.code());
-    Err(Failure::Address { why, is_permanent: false })
+    Err(Failure::Address(why.into()))
 }
 
 fn describe(send: &SendConfig, error: &SmtpError) -> String {
@@ -91,6 +93,12 @@ impl Mail {
     pub(super) fn new(subject: String, text: String) -> Self {
         let date_s = u32::try_from(Timestamp::now().as_second()).unwrap_or_default();
         Self { id: format!("{:032x}", entropy::bits()), date_s, subject, text, dropped_before: 0 }
+    }
+
+    /// Adds these older mails, and those that were dropped before them, to the number that this one reports.
+    pub(super) fn count_as_dropped<'a>(&mut self, older: impl IntoIterator<Item = &'a Self>) {
+        let counts = older.into_iter().map(|mail| mail.dropped_before.saturating_add(1));
+        self.dropped_before = counts.fold(self.dropped_before, u64::saturating_add);
     }
 
     pub(super) fn body(&self) -> String {
@@ -120,7 +128,8 @@ fn transact(connection: &mut SmtpConnection, send: &SendConfig, message: &lettre
     let content = message.formatted();
 
     // RFC 6531 and RFC 6152.
-    let has_utf8_address = envelope.from().into_iter().chain(envelope.to()).any(|it| !it.to_string().is_ascii());
+    let is_ascii = |address: &Address| address.to_string().is_ascii();
+    let has_utf8_address = !envelope.from().into_iter().chain(envelope.to()).all(is_ascii);
     let extensions = [
         (has_utf8_address, Extension::SmtpUtfEight, MailParameter::SmtpUtfEight),
         (!content.is_ascii(), Extension::EightBitMime, MailParameter::Body(MailBodyParameter::EightBitMime)),
@@ -128,7 +137,13 @@ fn transact(connection: &mut SmtpConnection, send: &SendConfig, message: &lettre
     let mut parameters = Vec::new();
     for (_, extension, parameter) in extensions.into_iter().filter(|(is_needed, ..)| *is_needed) {
         if !connection.server_info().supports_feature(extension) {
-            return Err(SetupError::MissingExtension(extension).into());
+            let refusal = SetupError::MissingExtension(extension).to_string().into();
+            let is_of_recipient = extension == Extension::SmtpUtfEight && envelope.from().is_none_or(is_ascii);
+            return Err(if is_of_recipient {
+                Failure::Address(Refusal { is_permanent: true, ..refusal })
+            } else {
+                Failure::Server(refusal)
+            });
         }
         parameters.push(parameter);
     }
@@ -138,14 +153,13 @@ fn transact(connection: &mut SmtpConnection, send: &SendConfig, message: &lettre
 
     for to in envelope.to() {
         let reply = connection.command(commands::Rcpt::new(to.clone(), Vec::new()));
-        reply.map_err(|error| Failure::of_address(send, &error, !is_of_policy(&error)))?;
+        reply.map_err(|error| Failure::of_step(Failure::Address, send, &error))?;
     }
 
-    // The server has accepted the address and has not seen the content, so neither is the cause of a refusal.
-    let reply = connection.command(commands::Data).map_err(|error| Failure::of_address(send, &error, false))?;
+    let reply = connection.command(commands::Data).map_err(|error| Failure::of_step(Failure::Address, send, &error))?;
     check_class(send, "DATA", &reply, Severity::PositiveIntermediate)?;
 
-    let reply = connection.message(&content).map_err(|error| Failure::of_address(send, &error, true))?;
+    let reply = connection.message(&content).map_err(|error| Failure::of_step(Failure::Content, send, &error))?;
     check_class(send, "the content", &reply, Severity::PositiveCompletion)
 }
 
