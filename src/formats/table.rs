@@ -44,6 +44,9 @@ const FORMATS: [(&[u8], &str); 6] = [
 
 const ZIP: &[u8] = b"PK\x03\x04";
 
+/// The no-break space, the figure space and the narrow no-break space.
+const NO_BREAK_SPACES: [char; 3] = ['\u{A0}', '\u{2007}', '\u{202F}'];
+
 /// A file, and its encoding unless it has a byte order mark. A bare path is of a file in UTF-8.
 #[derive(Clone, Copy)]
 pub struct Input<'a> {
@@ -76,6 +79,16 @@ impl Cells<'_> {
     /// The text of a cell, empty if the row is shorter.
     pub fn text(&self, column: usize) -> Cow<'_, str> {
         text(self.record.get(column).unwrap_or_default())
+    }
+
+    /// The text of a cell that may name a sensor. A no-break space is read as a space, since they look alike.
+    pub(crate) fn label(&self, column: usize) -> Cow<'_, str> {
+        let text = self.text(column);
+        if text.is_ascii() || !text.contains(NO_BREAK_SPACES) {
+            text
+        } else {
+            text.replace(NO_BREAK_SPACES, " ").into()
+        }
     }
 
     /// A cell as the file has it.
@@ -422,7 +435,9 @@ impl Table {
             let first: String = text(first.unwrap_or_default()).chars().take(80).collect();
             return Err(TableError::NoHeader { missing: missing.to_owned(), first });
         };
-        decoding.check_header(first_rows(&head, delimiter, rows), end)?;
+        let header_bytes = first_rows(&head, delimiter, rows);
+        let decoding = decoding.with_header(header_bytes);
+        decoding.check_header(header_bytes, end)?;
 
         let layout = Layout { delimiter, rows, width, trailing_separators: 0, end, decoding };
         Ok((Self { path: path.to_owned(), sheet: None, is_legacy, layout }, header))

@@ -148,3 +148,23 @@ fn undo_takes_back_what_0_1_7_stored_of_tables_that_it_misread() {
     undoes("time,b (K),c (K)\n1700000000,4,5\n", b"time,b (K),c (K)\n1700000000,4,5,\n");
     undoes("time,d,e\n2024-06-03T16:00Z,1,2\n", b"time,d,e\n2024-06-03 08:00 PST,1,2\n");
 }
+
+#[test]
+fn undo_finds_the_import_that_has_split_a_label_at_its_no_break_space() {
+    let c = Cluster::of(1).started();
+    let import = |odd: &str, flags: &[&str]| {
+        let file = table(&c, "sensor,value", &[(0, &format!("{odd},1")), (10, "Kühl raum,2"), (20, "Kühl raum,3")]);
+        c.fails(0, &[&["import", &file], flags].concat())
+    };
+
+    // These readings and channels are those that 0.3.0 has made of the label with a no-break space.
+    import("Kühl_raum", &[]);
+    assert_eq!(values(&c, "Kühl_raum.2"), [2.0, 3.0]);
+    assert!(!import("Kühl\u{A0}raum", &["--undo"]).contains("not on record"));
+    assert!(values(&c, "Kühl*").is_empty());
+
+    import("Kühl\u{A0}raum", &["--prefix", "new/"]);
+    assert_eq!(values(&c, "new/Kühl_raum"), [1.0, 2.0, 3.0]);
+    import("Kühl\u{A0}raum", &["--prefix", "new/", "--undo"]);
+    assert!(values(&c, "new/*").is_empty());
+}

@@ -192,7 +192,7 @@ impl LabelColumn {
     /// Returns false once the column has too many labels to name sensors.
     fn add(&mut self, device: usize, time_ms: i64, cells: &Cells<'_>, numbers: &[Option<f64>]) -> bool {
         let sequence = self.by_device.entry(device).or_default();
-        let text = cells.text(self.column);
+        let text = cells.label(self.column);
         if text.is_empty() {
             sequence.add_unlabelled_row();
             return true;

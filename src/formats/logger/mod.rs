@@ -102,6 +102,8 @@ pub struct Options {
     pub has_trailing_commas: bool,
     /// Reads the table as versions up to 0.1.7 did, to undo their imports.
     pub is_legacy: bool,
+    /// Tells labels apart by their no-break spaces, to undo the imports of versions up to 0.3.0.
+    pub keeps_no_break_spaces: bool,
     /// This machine's zone, if it is not that of the system.
     pub machine_zone: Option<TimeZone>,
 }
@@ -179,6 +181,8 @@ pub struct Logger {
     has_unknown_zones: bool,
     /// See [`Logger::invalid_text`].
     invalid_text: Option<(u64, InvalidText)>,
+    keeps_no_break_spaces: bool,
+    has_no_break_spaces: bool,
     /// Whether a time named no zone.
     is_local: bool,
     /// The decimal separators of each column.
@@ -275,6 +279,11 @@ impl Logger {
     /// The first row that is not valid in the table's encoding.
     pub fn invalid_text(&self) -> Option<UnreadableRow> {
         self.invalid_text.map(|(line, why)| UnreadableRow { line, cause: UnreadableCause::InvalidText(why) })
+    }
+
+    /// Whether the name of a sensor has a no-break space.
+    pub fn has_no_break_spaces(&self) -> bool {
+        self.has_no_break_spaces
     }
 
     /// The column or sensor whose values a channel has.
@@ -399,6 +408,8 @@ impl Logger {
             has_day_numbers: false,
             has_unknown_zones: false,
             invalid_text: None,
+            keeps_no_break_spaces: options.keeps_no_break_spaces,
+            has_no_break_spaces: false,
             is_local: false,
             marks: Vec::new(),
             unnamed: BTreeSet::new(),

@@ -31,7 +31,7 @@ impl Device {
     #[inline]
     fn check_identifiers(&mut self, header: &Header, cells: &Cells<'_>) -> Result<(), RowError> {
         for (column, first) in header.identifiers.iter().zip(&mut self.identifiers) {
-            let here = cells.text(*column);
+            let here = cells.label(*column);
             // Some loggers write their serial number in one row only.
             if first.is_empty() {
                 *first = here.into_owned();
@@ -225,7 +225,7 @@ impl Logger {
         let spelling = match self.known_spelling(cells, cursor) {
             Some(spelling) => spelling,
             None => {
-                let names: Vec<Cow<'_, str>> = cursor.name_columns.iter().map(|column| cells.text(*column)).collect();
+                let names = self.names_in(cells, &cursor.name_columns);
                 if let Err(why) = self.check_names(&names) {
                     return Ok(each(broken(UnreadableCause::SensorName(why))));
                 }
@@ -311,6 +311,14 @@ impl Logger {
         self.labels.add_row(device_index, time_ms, cells);
 
         Ok(goes_on)
+    }
+
+    /// The identifying names of a row.
+    fn names_in<'a>(&mut self, cells: &'a Cells<'_>, columns: &[usize]) -> Vec<Cow<'a, str>> {
+        let as_written: Vec<_> = columns.iter().map(|column| cells.text(*column)).collect();
+        let labels: Vec<_> = columns.iter().map(|column| cells.label(*column)).collect();
+        self.has_no_break_spaces |= labels != as_written;
+        if self.keeps_no_break_spaces { as_written } else { labels }
     }
 
     /// The position of a row's names among the spellings. If they are new, they are left in the cursor.
@@ -453,7 +461,7 @@ impl Logger {
             series.push(Series::new(channel, header));
         }
 
-        let identifiers = identifiers.iter().map(|column| cells.text(*column).into_owned()).collect();
+        let identifiers = identifiers.iter().map(|column| cells.label(*column).into_owned()).collect();
         Ok(Device { passes: Passes::default(), identifiers, series })
     }
 

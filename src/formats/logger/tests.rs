@@ -573,6 +573,38 @@ fn a_row_with_a_stray_byte_is_unreadable_and_makes_no_channel() {
 }
 
 #[test]
+fn no_encoding_is_advised_that_would_garble_the_header() {
+    let rows = b"2024-03-04T12:00Z,1,\n2024-03-04T12:01Z,2,T\xFCr\n";
+    for header in ["time,Kühlraum,remark\n", "Склад\ntime,t,remark\n"] {
+        let parsed = parse_with(&[header.as_bytes(), rows].concat(), Options::default()).unwrap();
+        assert_eq!(parsed.readings.len(), 1);
+        assert!(matches!(&parsed.refused[..], [why] if why.contains("UTF-8") && !why.contains("encoding")));
+    }
+
+    let damaged_title = [b"T\xFCr\n", "time,Kühlraum,remark\n".as_bytes(), rows].concat();
+    let why = parse_with(&damaged_title, Options::default()).err().unwrap();
+    assert!(why.starts_with("line 1: ") && !why.contains("encoding"), "{why}");
+}
+
+#[test]
+fn a_no_break_space_in_a_label_is_a_space() {
+    let read = |header: &str, labels: [&str; 2], keeps_no_break_spaces| {
+        let table = format!("{header}\n2024-03-04T12:00Z,{},1\n2024-03-04T12:01Z,{},2\n", labels[0], labels[1]);
+        let parsed = parse_with(table.as_bytes(), Options { keeps_no_break_spaces, ..Options::default() }).unwrap();
+        Vec::from_iter(parsed.readings.iter().map(|reading| reading.0.clone()))
+    };
+
+    for odd in ["Kühl\u{A0}raum", "Kühl\u{202F}raum", "Kühl\u{2007}raum"] {
+        for labels in [[odd, "Kühl raum"], ["Kühl raum", odd], [odd, odd]] {
+            assert_eq!(read("time,sensor,value", labels, false), ["Kühl_raum"; 2], "{labels:?}");
+        }
+        assert_eq!(read("time,sensor,value", [odd, odd], true), ["Kühl_raum"; 2]);
+        assert_eq!(read("time,sensor,value", [odd, "Kühl raum"], true), ["Kühl_raum", "Kühl_raum.2"]);
+        assert_eq!(read("time,sensor,value", [odd, "Kühl_raum"], false), ["Kühl_raum", "Kühl_raum.2"]);
+    }
+}
+
+#[test]
 fn a_word_behind_one_time_spoils_only_its_row() {
     let table = "time,t\n2024-03-04 12:00 START,\n2024-03-04 12:00,4\n2024-03-04 12:01,5\n";
     let parsed = parse_table(table, Settings::default()).unwrap();

@@ -2,7 +2,7 @@
 
 use csv::ByteRecord;
 
-use super::{InvalidText, LineEnd, TableError, text};
+use super::{InvalidText, LineEnd, TableError, is_line_end, text};
 use crate::text::Encoding;
 
 /// How a file is decoded.
@@ -10,13 +10,21 @@ use crate::text::Encoding;
 pub(super) struct Decoding {
     pub encoding: Encoding,
     has_mark: bool,
+    /// Whether a line up to the end of the header is valid, and not only ASCII.
+    is_confirmed: bool,
 }
 
 impl Decoding {
     /// The byte order mark with which a file begins goes before the encoding that the user has `named`.
     pub(super) fn of(head: &[u8], named: Encoding) -> Self {
         let marked = Encoding::of_mark(head);
-        Self { encoding: marked.unwrap_or(named), has_mark: marked.is_some() }
+        Self { encoding: marked.unwrap_or(named), has_mark: marked.is_some(), is_confirmed: false }
+    }
+
+    /// The decoding of a table that begins with this transcoded header.
+    pub(super) fn with_header(self, header: &[u8]) -> Self {
+        let is_confirmed = header.split(is_line_end).any(|line| !line.is_ascii() && self.encoding.was_valid(line));
+        Self { is_confirmed, ..self }
     }
 
     /// Checks a transcoded row.
@@ -46,7 +54,7 @@ impl Decoding {
         } else if self.has_mark {
             Err(InvalidText::NotAsMarked(self.encoding))
         } else if self.encoding.is_utf8() {
-            Err(InvalidText::NotUtf8)
+            Err(if self.is_confirmed { InvalidText::UnlikeHeader } else { InvalidText::NotUtf8 })
         } else {
             Err(InvalidText::NotAsNamed(self.encoding))
         }

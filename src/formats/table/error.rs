@@ -46,6 +46,8 @@ pub enum TableError {
 pub enum InvalidText {
     /// It is not UTF-8, and nothing has named another encoding.
     NotUtf8,
+    /// It is not UTF-8, although the header has UTF-8 outside ASCII. Any other encoding would garble that.
+    UnlikeHeader,
     /// It has zero bytes between its letters, as UTF-16 has.
     ZeroBytes,
     /// It is not valid in the encoding that the user has named.
@@ -67,6 +69,9 @@ impl InvalidText {
                 "it is not UTF-8: save the table as UTF-8, or {} for what Excel and many loggers write",
                 choose("windows-1252")
             ),
+            Self::UnlikeHeader => {
+                "it is not valid UTF-8, in which the table's header is written: correct it".to_owned()
+            }
             Self::ZeroBytes => format!("it has zero bytes: save the table as UTF-8, or {}", choose("utf-16le")),
             Self::NotAsNamed(encoding) => format!("it is not valid {encoding}: correct it, or name another encoding"),
             Self::NotAsMarked(encoding) => {

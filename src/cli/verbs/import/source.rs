@@ -102,6 +102,11 @@ impl Source {
         self.logger.invalid_text()
     }
 
+    /// Whether the name of a sensor has a no-break space.
+    pub(super) fn has_no_break_spaces(&self) -> bool {
+        self.logger.has_no_break_spaces()
+    }
+
     /// The input that maps to no channel.
     pub(super) fn left_out(&self) -> Vec<LeftOut> {
         self.logger.left_out()

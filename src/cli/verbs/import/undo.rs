@@ -1,7 +1,7 @@
 //! `sensorctl import --undo`: strikes out the readings that a table has added, and puts back those that it has replaced.
 //!
-//! Versions up to 0.1.7 read some tables differently, so the table is read in both ways. The records of imports show
-//! which of them was used.
+//! Earlier versions read some tables differently, so the table is read in each way. The records of imports show which
+//! of them was used.
 
 use std::path::Path;
 
@@ -27,16 +27,14 @@ struct Table {
     imported: Imported,
     plan: Plan,
     invalid_text: Option<UnreadableRow>,
+    has_no_break_spaces: bool,
 }
 
 /// Takes the import back on the gateway that an import would write to.
 pub(super) async fn run(cx: &Context, file: &Path, options: Options, dry_run: bool) -> Result<(), CliError> {
     let path = file.to_owned();
-    let read_both = move || [false, true].map(|is_legacy| read(&path, Options { is_legacy, ..options.clone() }));
-    let tables: Vec<Table> = match read_in_background(read_both).await? {
-        [Err(error), Err(_)] => return Err(unusable(file, error)),
-        both => both.into_iter().flatten().collect(),
-    };
+    let tables = read_in_background(move || read_as_all_versions(&path, &options)).await?;
+    let tables = tables.map_err(|error| unusable(file, error))?;
     let spans = tables.iter().filter_map(|table| table.imported.span());
     let Some((since, until)) = spans.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1))) else {
         return Err(unusable(file, "no column has readings; nothing was changed"));
@@ -61,7 +59,8 @@ pub(super) async fn run(cx: &Context, file: &Path, options: Options, dry_run: bo
     if imports.is_empty() {
         // The import may have read these rows, in another encoding.
         if let Some(row) = &tables[0].invalid_text {
-            return Err(unusable(file, format!("{row}; nothing was changed")));
+            let error = unusable(file, format!("{row}; nothing was changed"));
+            return Err(error.hint("pass the same options as to its import"));
         }
         print_note(
             "this import is not on record here: all readings that match the file are affected, whoever wrote them, \
@@ -103,13 +102,30 @@ fn refuse_later_imports(record: &Record) -> Result<(), CliError> {
         .hint("undo that import first, or use `sensorctl history strike CHANNEL --since TIME --until TIME`"))
 }
 
+/// Reads a table as this version does, and as those up to 0.3.0 and up to 0.1.7 did. Fails if none can read it.
+fn read_as_all_versions(path: &Path, options: &Options) -> Result<Vec<Table>, CheckError> {
+    let current = read(path, options.clone());
+    let read_as_earlier = |is_legacy| read(path, Options { is_legacy, keeps_no_break_spaces: true, ..options.clone() });
+
+    let mut earlier = Vec::new();
+    if current.as_ref().is_ok_and(|table| table.has_no_break_spaces) || current.is_err() {
+        earlier.extend(read_as_earlier(false));
+    }
+    earlier.extend(read_as_earlier(true));
+
+    match current {
+        Err(error) if earlier.is_empty() => Err(error),
+        current => Ok(current.into_iter().chain(earlier).collect()),
+    }
+}
+
 /// Reads a table as leniently as any import may have: with mixed labels, and without the rows that cannot be read.
 fn read(path: &Path, options: Options) -> Result<Table, CheckError> {
     let mut source = Source::open(path, options)?;
     skip_conflicts(&mut source)?;
     let plan = Plan::of(&mut source, drop)?;
     let imported = Imported::of(&mut source, |_| Some(Declared::default()))?;
-    Ok(Table { imported, plan, invalid_text: source.invalid_text() })
+    Ok(Table { imported, plan, invalid_text: source.invalid_text(), has_no_break_spaces: source.has_no_break_spaces() })
 }
 
 fn is_added(imported: &Imported, overlap: &Overlap, row: &HistoryRow) -> bool {
