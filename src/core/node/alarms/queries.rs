@@ -104,6 +104,11 @@ impl Node {
     pub fn are_alarms_unconfirmed(&self) -> bool {
         leadership(self.topology()) == Leadership::None
     }
+
+    /// The alarms that this node evaluates by itself, once nobody has led its region for a while.
+    pub fn alarms_without_leader(&self) -> Option<&Alarms> {
+        self.alerting.evaluated().filter(|_| self.are_alarms_unconfirmed())
+    }
 }
 
 /// Whether a firing alarm of any region reaches none of its receivers.
