@@ -32,7 +32,7 @@ use crate::reload::{Receivers, Tasks, Wiring};
 use crate::sensors::Positions;
 use crate::status::health::{Health, SourcesStatus};
 use crate::status::problems::Problems;
-use crate::status::reasons;
+use crate::status::{reasons, warnings};
 use crate::{events, store_loss};
 use sensorctl_api::text::chain;
 use sensorctl_core::data::hlc::Hlc;
@@ -302,6 +302,9 @@ impl Gateway {
         }
 
         task::spawn(health.publish());
+        let weak = Arc::downgrade(&tasks);
+        let has_unloaded_config = move || weak.upgrade().is_some_and(|tasks| tasks.note().is_some());
+        task::spawn(warnings::publish(node.clone(), shutdown.program.clone(), has_unloaded_config));
         if process.is_none() {
             task::spawn(new_regions::run(node.clone()));
         }

@@ -320,17 +320,17 @@ impl Status {
 }
 
 impl NodeStatus {
-    /// The warnings that only the gateway itself knows.
+    /// The codes of [`NodeStatus::warnings`].
+    pub const WARNING_CODES: [Code; 3] = [Code::DiskSlow, Code::ConfigNotLoaded, Code::InternalError];
+
+    /// The warnings whose details only the gateway itself knows.
     pub fn warnings(&self) -> Vec<Problem> {
         let slow_disk = self.own.slow_flush_ms.map(|flush_ms| {
             format!("slow disk: a flush takes {} on {}", duration(Duration::from_millis(flush_ms)), self.id)
         });
-        let all = [
-            (Code::DiskSlow, slow_disk),
-            (Code::ConfigNotLoaded, self.own.config_note.clone()),
-            (Code::InternalError, self.own.internal_error_note.clone()),
-        ];
-        let present = all.into_iter().filter_map(|(code, text)| Some(Problem::new(code, "", text?)));
+        let texts = [slow_disk, self.own.config_note.clone(), self.own.internal_error_note.clone()];
+        let all = Self::WARNING_CODES.into_iter().zip(texts);
+        let present = all.filter_map(|(code, text)| Some(Problem::new(code, "", text?)));
         present.map(|warning| warning.reported_by(&self.id, &self.region)).collect()
     }
 

@@ -245,6 +245,9 @@ codes! {
         OldProgram = "old_program", "gateway",
             "A newer program is installed than the one that runs.",
             "Run `sensorctl restart --in-turn NAME`.";
+        VersionsDiffer = "versions_differ", "cluster",
+            "The gateways run different versions.",
+            "Upgrade the others. `sensorctl doctor` lists them.";
         HistoryBehind = "history_behind", "cluster",
             "The copies of the history on some gateways lack blocks.",
             "Wait. If it lasts, check their links and disks.";

@@ -60,6 +60,8 @@ pub enum Event {
     Sensed { readings: Vec<(Channel, Reading)> },
     /// This node's problems as the driver sees them, such as sources and disk. Empty if healthy.
     Problems { problems: Vec<Problem> },
+    /// The codes of this node's warnings, which leave it healthy.
+    Warnings { codes: Vec<String> },
     /// This node's progress for an output target; `channel` is the target's.
     Serving { channel: Channel, serving: OutputProgress },
     /// A command of a local client.

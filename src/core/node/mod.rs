@@ -379,6 +379,7 @@ impl Node {
                 self.replication.on_sensed(cx, readings);
             }
             Event::Problems { problems } => self.replication.publish_health(cx, problems),
+            Event::Warnings { codes } => self.replication.publish_warnings(cx, codes),
             Event::Serving { channel, serving } => {
                 self.deliveries.on_progress(cx, &mut self.replication, channel, serving)
             }

@@ -12,7 +12,7 @@ pub struct Shutdown {
     closed: CancellationToken,
     restart: CancellationToken,
     /// The program of this gateway's process; `None` if the process is shared.
-    pub(super) program: Option<Arc<Program>>,
+    pub(crate) program: Option<Arc<Program>>,
 }
 
 impl Shutdown {

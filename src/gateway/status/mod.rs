@@ -14,3 +14,4 @@ pub(crate) mod ringing;
 pub mod rooms;
 pub(crate) mod rules;
 pub(crate) mod problems;
+pub(crate) mod warnings;

@@ -114,6 +114,11 @@ impl NodeHandle {
         let _ = self.inputs.send(Input::Event(Event::Problems { problems })).await;
     }
 
+    /// Publishes the codes of this gateway's warnings.
+    pub async fn report_warnings(&self, codes: Vec<String>) {
+        let _ = self.inputs.send(Input::Event(Event::Warnings { codes })).await;
+    }
+
     /// Publishes this gateway's progress on an output.
     pub async fn serving(&self, channel: Channel, output_progress: OutputProgress) -> Result<(), AskError> {
         let event = Input::Event(Event::Serving { channel, serving: output_progress });

@@ -136,7 +136,9 @@ async fn ask_at(client: &Client, call: &Call<Status>) -> Result<Status, CliError
         let Some(part) = parts.remove(&node.id) else { continue };
 
         // A node's own report replaces the queried gateway's view of it.
-        status.problems.retain(|problem| !(problem.self_reported && problem.gateway() == Some(&node.id)));
+        let is_its_own = |problem: &Problem| problem.self_reported && problem.gateway() == Some(&node.id);
+        status.problems.retain(|problem| !is_its_own(problem));
+        status.warnings.retain(|warning| !(is_its_own(warning) && NodeStatus::WARNING_CODES.contains(&warning.code)));
         if !status.regions.iter().any(|region| region.id == node.region && region.closed) {
             status.problems.extend(part.own.problems.iter().cloned().map(Problem::with_gateway_named));
             status.warnings.extend(part.warnings());

@@ -13,6 +13,7 @@ use crate::print::{fields, output, time, wrap};
 use crate::verbs::status::fleet;
 use sensorctl_api::kinds::ClusterMode;
 use sensorctl_api::model::{NodeStatus, RegionStatus, Status};
+use sensorctl_api::problem::Problem;
 use sensorctl_api::text::{and_more, counted};
 
 /// Maximum names in a note about faulty sensors, rejected sensors or alarms.
@@ -103,7 +104,24 @@ pub(crate) fn notes(status: &Status) -> Vec<String> {
         .chain(status.notes.clone())
         .chain(super::slow_disks::note(&status.nodes))
         .chain(own_notes.flatten().cloned())
+        .chain(published_warnings(status))
         .collect()
+}
+
+/// The warnings of which only the code has arrived, in one note for each code.
+fn published_warnings(status: &Status) -> Vec<String> {
+    let detailed: Vec<Problem> = status.nodes.iter().flat_map(NodeStatus::warnings).collect();
+    let mut by_code = BTreeMap::<&str, Vec<&Problem>>::new();
+    for warning in status.warnings.iter().filter(|warning| warning.self_reported && !detailed.contains(warning)) {
+        by_code.entry(warning.code.as_str()).or_default().push(warning);
+    }
+
+    let notes = by_code.into_values().map(|warnings| {
+        let others: Vec<String> = warnings[1..].iter().map(|warning| warning.subject.clone()).collect();
+        let first = &warnings[0].text;
+        if others.is_empty() { first.clone() } else { format!("{first}. The same goes for {}", first_of(&others)) }
+    });
+    notes.collect()
 }
 
 /// Which alarms ring, and which are silenced.

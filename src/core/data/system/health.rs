@@ -2,10 +2,12 @@
 //!
 //! Invariant: the key of a problem never changes between versions, since alarms remember by it what was acknowledged.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// `@health`: a node's self-reported problems. Absent if it has always been healthy.
+/// `@health`: a node's self-reported problems and warnings. Absent if it has never had any.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
     /// One sentence for each thing that is wrong.
@@ -16,6 +18,9 @@ pub struct Health {
     /// The details of each reason, in the same order. An entry that 0.2.0 has stored has none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub details: Vec<ProblemDetails>,
+    /// The codes of its warnings, which ring no alarm. They have no text, since its figures would cost traffic.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub warnings: BTreeSet<String>,
 }
 
 /// What programs need to know of a problem.

@@ -1,4 +1,4 @@
-//! Each node's self-reported problems (`@health`), so that `status` can show them on any node.
+//! Each node's self-reported problems and warnings (`@health`), so that `status` can show them on any node.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::interface::cx::Cx;
 use crate::node::replication::Replication;
 use sensorctl_values::id::NodeId;
 
-/// Maximum number of published reasons, and of characters in each.
+/// Maximum number of published reasons or warnings, and of characters in each reason.
 const REASONS_MAX: usize = 16;
 const REASON_LENGTH_MAX: usize = 400;
 /// If only numbers have changed, such as how long a disk has been silent, they are published again after this time.
@@ -24,13 +24,27 @@ impl Replica {
         let current = entry.filter(|entry| start.is_none_or(|start| entry.stamp >= start));
         current.and_then(|entry| entry.value.read().ok()).unwrap_or_default()
     }
+
+    /// The codes of the warnings that a node has reported since its last start.
+    pub fn warnings_of(&self, node: &NodeId) -> Vec<String> {
+        self.health_of(node).warnings.into_iter().take(REASONS_MAX).collect()
+    }
 }
 
 impl Replication {
+    /// Publishes the codes of this node's warnings, if they have changed.
+    pub(crate) fn publish_warnings(&mut self, cx: &mut Cx<'_>, codes: Vec<String>) {
+        let published = self.replica.health_of(&self.me.node);
+        let warnings = codes.into_iter().collect();
+        if published.warnings != warnings {
+            self.publish(cx, system::channel(system::HEALTH), Value::of(&Health { warnings, ..published }));
+        }
+    }
+
     /// Publishes this node's problems, if they have changed.
     pub(crate) fn publish_health(&mut self, cx: &mut Cx<'_>, problems: Vec<Problem>) {
         let shortened = |text: &str| text.chars().take(REASON_LENGTH_MAX).collect::<String>();
-        let mut health = Health::default();
+        let mut health = Health { warnings: self.replica.health_of(&self.me.node).warnings, ..Health::default() };
         for Problem { key, text, details } in problems.into_iter().take(REASONS_MAX) {
             health.reasons.push(shortened(&text));
             health.keys.push(key);

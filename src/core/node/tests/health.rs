@@ -60,3 +60,55 @@ fn a_restart_clears_health_problems() {
     report(&mut world, &[]);
     world.run_until(SECONDS(5), |w| !has_entry(w, "gw-3"));
 }
+
+fn warn(world: &mut World, codes: &[&str]) {
+    let codes = codes.iter().map(|code| (*code).to_owned()).collect();
+    world.queue.push_back(("gw-1".into(), Event::Warnings { codes }));
+    world.drain();
+}
+
+fn warnings_at_gw_3(world: &World) -> Vec<String> {
+    world.nodes["gw-3"].replica().warnings_of(&name("gw-1"))
+}
+
+#[test]
+fn a_warning_is_sent_once_and_is_no_problem_and_neither_replaces_the_other() {
+    let mut world = World::new(&THREE);
+    world.run_until(SECONDS(20), |w| w.committed("gw-3").is_some());
+    warn(&mut world, &[]);
+    assert_eq!(health_updates_sent(&world), 0);
+
+    warn(&mut world, &["disk_slow"]);
+    world.run_until(SECONDS(5), |w| warnings_at_gw_3(w) == ["disk_slow"]);
+    assert_eq!(ails(&world, "gw-3", "gw-1"), [""; 0]);
+    let health = world.nodes["gw-3"].replica().health_of(&name("gw-1"));
+    assert_eq!(serde_json::to_string(&health).unwrap(), r#"{"reasons":[],"warnings":["disk_slow"]}"#);
+
+    let before = health_updates_sent(&world);
+    warn(&mut world, &["disk_slow"]);
+    report(&mut world, &[]);
+    assert_eq!(health_updates_sent(&world), before);
+
+    report(&mut world, &["its disk is full"]);
+    world.run_until(SECONDS(5), |w| ails(w, "gw-3", "gw-1") == ["its disk is full"]);
+    assert_eq!(warnings_at_gw_3(&world), ["disk_slow"]);
+    warn(&mut world, &[]);
+    world.run_until(SECONDS(5), |w| warnings_at_gw_3(w).is_empty());
+    assert_eq!(ails(&world, "gw-3", "gw-1"), ["its disk is full"]);
+}
+
+#[test]
+fn a_restart_clears_warnings() {
+    let mut world = World::new(&THREE);
+    world.run_until(SECONDS(20), |w| w.committed("gw-3").is_some());
+    warn(&mut world, &["old_program"]);
+    world.run_until(SECONDS(5), |w| !warnings_at_gw_3(w).is_empty());
+
+    world.kill("gw-1");
+    let voters = BTreeMap::from([(RegionId::new("main").unwrap(), THREE.map(name).to_vec())]);
+    world.restart_in("gw-1", "main", &voters);
+    world.run_until(SECONDS(20), |w| warnings_at_gw_3(w).is_empty());
+    report(&mut world, &["its disk is full"]);
+    world.run_until(SECONDS(5), |w| !ails(w, "gw-3", "gw-1").is_empty());
+    assert_eq!(warnings_at_gw_3(&world), [""; 0]);
+}

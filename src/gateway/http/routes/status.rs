@@ -18,7 +18,7 @@ use crate::http::routes::fuse::labelled;
 use crate::http::routes::{calibrations, disk};
 use crate::http::state::Api;
 use crate::status::ringing::Firing;
-use crate::status::{history_lag, members, reasons};
+use crate::status::{history_lag, members, reasons, warnings};
 use sensorctl_api::kinds::{ClusterMode, ErrorKind};
 use sensorctl_api::model::{
     CheckpointAge, ClusterRef, ComparisonRow, FaultRow, NodeStatus, OwnStatus, RegionStatus, Sources, Status,
@@ -75,9 +75,10 @@ pub(super) async fn local_status(api: &Api) -> Result<LocalStatus, Failure> {
         let lags: Vec<_> = view.members.iter().map(|member| node.history_lag_of(&member.node)).collect();
         let configs = alarm_configs(node);
         let firing = Firing::of(node, &view, &configs);
-        (view, lags, now, configs, firing)
+        let published = warnings::of_others(node, &view);
+        (view, lags, now, configs, firing, published)
     };
-    let (view, lags, now, configs, firing) = api.node.inspect(inspect).await?;
+    let (view, lags, now, configs, firing, published) = api.node.inspect(inspect).await?;
     let roster = api.keyring.roster();
     let problems = reasons::all(&api.node, &roster, &api.health, &view, now);
 
@@ -98,11 +99,12 @@ pub(super) async fn local_status(api: &Api) -> Result<LocalStatus, Failure> {
 
     let mut warnings = notes(api, &view);
     warnings.extend(single_senders(&view, &configs));
+    warnings.extend(warnings::mixed_versions(&view, &roster));
     warnings.extend(history_lag::note(&nodes));
     warnings
         .extend(incomplete.map(|node| Problem::of_gateway(Code::HistoryIncomplete, node, shortfalls::advice(node))));
     let notes = problem::texts(&warnings);
-    warnings.extend(nodes.iter().flat_map(NodeStatus::warnings));
+    warnings.extend(nodes.iter().flat_map(NodeStatus::warnings).chain(published));
 
     let status = Status {
         schema: Status::SCHEMA.into(),
@@ -155,12 +157,7 @@ fn notes(api: &Api, view: &View) -> Vec<Problem> {
         notes.push(Problem::of_gateway(Code::OpenCluster, me, text));
     }
     if api.shutdown.program.as_ref().is_some_and(|program| program.is_replaced()) {
-        let text = format!(
-            "{me} still runs the old program (sensorctl {}); to start the installed one: \
-             `sensorctl restart --in-turn --node {me}`",
-            params.software
-        );
-        notes.push(Problem::of_gateway(Code::OldProgram, me, text));
+        notes.push(warnings::old_program(me.as_str(), &params.software));
     }
     notes
 }
