@@ -122,6 +122,12 @@ pub struct EventList {
     /// With `cluster=true`: the gateways, and the regions without a known gateway, whose lists are missing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<String>,
+    /// With `cluster=true`: the open regions of which no gateway has answered.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silent_regions: Vec<String>,
+    /// True if older events of the period are missing, because of `limit` or since a gateway keeps only 5,000.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub truncated: bool,
     /// With `cluster=true`: the regions that were not asked, since a metered uplink leads there.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub metered: Vec<String>,

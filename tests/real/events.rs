@@ -85,7 +85,37 @@ fn the_alarm_of_another_region_is_listed_and_watched_but_not_replicated() {
     assert_eq!(watched.filter(|event| event["kind"] == "alarm_rings").count(), 1);
 
     c.ok(&["cluster", "kill", "gw-2"]);
-    assert!(c.fails(0, &["events"]).contains("us; alarms and other events there may be missing"));
+    assert!(c.fails(4, &["events"]).contains("us; alarms and other events there may be missing"));
+
+    watch_freezer(&c, "gw-1");
+    c.ok(&["put", "freezer", "2", "--node", "gw-1"]);
+    assert!(std::iter::repeat_with(|| watch.next()).any(|event| event["kind"] == "alarm_rings"), "the watch goes on");
+}
+
+#[test]
+fn a_list_that_the_limit_cuts_ends_with_4_only_for_a_period_that_was_asked_for() {
+    let c = Cluster::of(1).started();
+    c.ok(&["events", "--since", "30d"]);
+    c.ok(&["cluster", "stop"]);
+
+    let file = c.dir("gw-1").join("data/events.jsonl");
+    let mut event: Value =
+        serde_json::from_str(std::fs::read_to_string(&file).unwrap().lines().last().unwrap()).unwrap();
+    let two_hours_ago = jiff::Timestamp::now() - std::time::Duration::from_hours(2);
+    let lines = (0..5100).map(|id| {
+        event["id"] = id.into();
+        event["kind"] = "admin".into();
+        event["text"] = format!("change {id}").into();
+        event["time"] = format!("{:.3}", two_hours_ago + std::time::Duration::from_millis(id)).into();
+        format!("{event}\n")
+    });
+    std::fs::write(&file, String::from_iter(lines)).unwrap();
+    let c = c.started();
+
+    let printed = c.fails(4, &["events", "--since", "30d"]);
+    assert!(printed.contains("change 5099") && printed.contains("older events of the period are missing"));
+    c.ok(&["events"]);
+    c.ok(&["events", "--since", "1h"]);
 }
 
 #[test]
@@ -132,7 +162,7 @@ fn every_gateway_names_the_region_that_was_cut_off_and_later_its_removal() {
         let (_, own) = ask(&c.apis[2], "GET", "/v1/events", &[("Host", &c.apis[2])], "")?;
         own.contains("eu cannot be reached").then_some(())
     });
-    assert!(c.fails(0, &["events", "--node", "gw-1"]).contains("no answer from ap, us"));
+    assert!(c.fails(4, &["events", "--node", "gw-1"]).contains("no answer from ap, us"));
     c.ok(&["cluster", "heal"]);
 
     let outages = c.until("all list the same", || {

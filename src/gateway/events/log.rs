@@ -55,6 +55,11 @@ impl Log {
         self.events.iter()
     }
 
+    /// The oldest event that is kept, if older ones were dropped.
+    pub(super) fn oldest_after_dropped(&self) -> Option<&Event> {
+        self.events.front().filter(|_| self.events.len() == EVENTS_MAX && self.next > EVENTS_MAX as u64)
+    }
+
     pub(super) fn add(&mut self, event: Event) -> u64 {
         let id = self.next;
         self.next += 1;

@@ -69,6 +69,11 @@ impl Events {
         log.events().filter(|event| wanted(event)).cloned().collect()
     }
 
+    /// Whether events from this time on may have been dropped, to make room for newer ones.
+    pub(crate) fn has_dropped_since(&self, from: Wall) -> bool {
+        self.0.lock().oldest_after_dropped().and_then(|oldest| oldest.time.wall()).is_some_and(|time| from <= time)
+    }
+
     /// All events, oldest first. One that was noted late takes its place by time.
     pub fn by_time(&self) -> Vec<Event> {
         let mut events = self.list(|_| true);

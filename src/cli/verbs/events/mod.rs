@@ -11,7 +11,7 @@ use jiff::Timestamp;
 
 use crate::client::Client;
 use crate::context::Context;
-use crate::error::CliError;
+use crate::error::{CliError, Kind};
 use crate::print::order::natural;
 use crate::print::output::{Column, Format, json_line, or_dash, print_notes, printable, text, wide};
 use crate::print::{fields, flat, output, time, wrap};
@@ -29,14 +29,16 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const OVERLAP: Duration = Duration::from_secs(120);
 /// Maximum events per response.
 const LIMIT: usize = 5000;
+/// The period without `--since`.
+const DEFAULT_PERIOD: Duration = Duration::from_hours(7 * 24);
 /// Maximum gateways named as founders.
 const FOUNDERS_LISTED: usize = 5;
 
 #[derive(Args)]
 pub struct EventsArgs {
-    /// Show events since this time: 1h, 7d, yesterday, noon, 14:30, or a date
-    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = time::moment)]
-    since: Timestamp,
+    /// Show events since this time: 1h, 7d, yesterday, noon, 14:30, or a date [default: 7d]
+    #[arg(long, value_name = "TIME", value_parser = time::moment)]
+    since: Option<Timestamp>,
     /// Keep printing new events
     #[arg(short, long, visible_alias = "follow")]
     watch: bool,
@@ -44,16 +46,19 @@ pub struct EventsArgs {
 
 pub(crate) async fn run(cx: &Context, args: EventsArgs) -> Result<(), CliError> {
     let client = cx.client()?.quickest_first().await;
-    let list = ask(&client, args.since).await?;
+    let since = args.since.unwrap_or_else(|| Timestamp::now() - DEFAULT_PERIOD);
+    let list = ask(&client, since).await?;
     if args.watch {
-        return watch(cx.format, &client, list, args.since).await;
+        return watch(cx.format, &client, list, since).await;
     }
 
     output::print_all_fields(cx.format, &list, (fields::EVENT, &list.events), |wide| {
         output::table(COLUMNS, &rows(cx.format, list.events.clone()), wide)
     })?;
     print_notes(&list.notes);
-    Ok(())
+
+    let is_incomplete = !list.silent_regions.is_empty() || (list.truncated && args.since.is_some());
+    if is_incomplete { Err(CliError::silent(Kind::Unreachable)) } else { Ok(()) }
 }
 
 /// Prints the events of `list`, and then each new one.
@@ -98,8 +103,9 @@ async fn ask(client: &Client, from: Timestamp) -> Result<EventList, CliError> {
     let call = endpoints::EVENTS.with("from", from).with("limit", LIMIT).with("cluster", true);
     let mut list = client.get(&call, TIMEOUT).await?;
 
-    if list.events.len() >= LIMIT {
-        list.notes.push(format!("only the newest {LIMIT} events are listed"));
+    list.truncated |= list.events.len() >= LIMIT;
+    if list.truncated {
+        list.notes.push(format!("older events of the period are missing: only the newest {LIMIT} are kept and listed"));
     }
     list.events.reverse();
     Ok(list)

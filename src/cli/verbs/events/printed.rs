@@ -144,6 +144,8 @@ mod tests {
             answered_by: gateway.into(),
             events: events.collect(),
             silent: Vec::new(),
+            silent_regions: Vec::new(),
+            truncated: false,
             metered: Vec::new(),
             notes: Vec::new(),
         }

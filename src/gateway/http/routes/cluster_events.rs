@@ -137,7 +137,7 @@ struct Plan {
     is_home_metered: bool,
     metered: Vec<String>,
     /// Regions of which no gateway is known here.
-    unknown: Vec<String>,
+    unknown: Vec<RegionId>,
     /// Regions with observers that only they know.
     partly_known: Vec<String>,
 }
@@ -150,18 +150,24 @@ pub(super) async fn add_others(api: &Api, own: EventList, filter: &Filter) -> Re
     let roster = api.keyring.roster();
     let outposts: Vec<NodeId> = roster.outposts().cloned().collect();
     let mut plan = Plan::new(&view, &params.node, &params.region, &outposts);
-    plan.unknown.extend(absent.keys().map(RegionId::to_string));
+    plan.unknown.extend(absent.into_keys());
 
     let sites = &sites;
     let requests = stream::iter(plan.sources.clone()).map(|source: Source| async move {
-        let events = ask(api, &source, filter, sites).await?;
-        Some((source, events))
+        let list = ask(api, &source, filter, sites).await?;
+        Some((source, list))
     });
     let answers = requests.buffer_unordered(AT_ONCE).take_until(tokio::time::sleep(TIMEOUT));
-    let mut lists: Vec<(Source, Vec<Event>)> = answers.collect::<Vec<_>>().await.into_iter().flatten().collect();
+    let answers: Vec<(Source, EventList)> = answers.collect::<Vec<_>>().await.into_iter().flatten().collect();
+    let is_any_truncated = own.truncated || answers.iter().any(|(_, list)| list.truncated);
+    let mut lists: Vec<(Source, Vec<Event>)> =
+        answers.into_iter().map(|(source, list)| (source, list.events)).collect();
 
     let answered: BTreeSet<&NodeId> = lists.iter().map(|(source, _)| &source.gateway).collect();
     let (silent, notes) = plan.gaps(&params.region, |source| answered.contains(&source.gateway));
+    let mut silent_regions = plan.silent_regions(&params.region, |source| answered.contains(&source.gateway));
+    silent_regions.retain(|region| !roster.is_region_closed(region));
+    let silent_regions = silent_regions.iter().map(RegionId::to_string).collect();
 
     // All gateways list the same outages if each takes them from the same witnesses. While some are missing, this one
     // adds all that it has seen.
@@ -194,8 +200,10 @@ pub(super) async fn add_others(api: &Api, own: EventList, filter: &Filter) -> Re
         others.extend(witnesses.into_iter().map(|witness| (witness.gateway, witness.events)));
         merge(&answered_by, &others)
     });
-    let events = merged.await.into_iter().rev().take(filter.limit).collect();
-    Ok(EventList { events, silent, metered: plan.metered, notes, ..own })
+    let merged = merged.await;
+    let truncated = is_any_truncated || merged.len() > filter.limit;
+    let events = merged.into_iter().rev().take(filter.limit).collect();
+    Ok(EventList { events, silent, silent_regions, truncated, metered: plan.metered, notes, ..own })
 }
 
 impl Plan {
@@ -205,17 +213,22 @@ impl Plan {
 
         for region in &view.regions {
             let is_home = region.id == *home;
+            let mut members: Vec<&MemberView> =
+                view.members.iter().filter(|member| member.region == region.id).collect();
             if !is_home && (is_home_metered || region.pays_for_traffic()) {
-                plan.metered.push(region.id.to_string());
+                // Only the entries of its gateways tell a metered site from a filtered one.
+                if is_home_metered || members.iter().any(|member| member.entries > 0) {
+                    plan.metered.push(region.id.to_string());
+                } else {
+                    plan.unknown.push(region.id.clone());
+                }
                 continue;
             }
 
-            let mut members: Vec<&MemberView> =
-                view.members.iter().filter(|member| member.region == region.id).collect();
             members.sort_by_key(|member| (member.liveness != Liveness::Alive, !member.voter));
             let observers = members.iter().filter(|member| !member.voter).count() as u64;
             if members.is_empty() && !is_home {
-                plan.unknown.push(region.id.to_string());
+                plan.unknown.push(region.id.clone());
             } else if region.observers.is_some_and(|reported| reported > observers) {
                 plan.partly_known.push(region.id.to_string());
             }
@@ -248,7 +261,7 @@ impl Plan {
             silent.iter().partition(|source| is_covered(&source.region));
 
         let mut lost: Vec<String> = of_lost.iter().map(|source| source.region.to_string()).collect();
-        lost.extend(self.unknown.iter().cloned());
+        lost.extend(self.unknown.iter().map(RegionId::to_string));
         lost.sort();
         lost.dedup();
         let gateways: Vec<String> = of_covered.iter().map(|source| source.gateway.to_string()).collect();
@@ -262,13 +275,21 @@ impl Plan {
         let notes = notes.into_iter().filter(|(_, names, _)| !names.is_empty());
         let notes = notes.map(|(cause, names, effect)| format!("{cause} {}; {effect}", first_few(names, LISTED_MAX)));
 
-        let silent = silent.iter().map(|source| source.gateway.to_string()).chain(self.unknown.iter().cloned());
-        (silent.collect(), notes.collect())
+        let silent = silent.iter().map(|source| source.gateway.to_string());
+        (silent.chain(self.unknown.iter().map(RegionId::to_string)).collect(), notes.collect())
+    }
+
+    /// The regions that were to be asked, and of which no gateway has answered.
+    fn silent_regions(&self, home: &RegionId, has_answered: impl Fn(&Source) -> bool) -> BTreeSet<RegionId> {
+        let answered = self.sources.iter().filter(|source| has_answered(source));
+        let answered: BTreeSet<&RegionId> = answered.map(|source| &source.region).chain([home]).collect();
+        let all = self.sources.iter().map(|source| &source.region).chain(&self.unknown);
+        all.filter(|region| !answered.contains(region)).cloned().collect()
     }
 }
 
 /// The events of one gateway; `None` if it does not answer.
-async fn ask(api: &Api, source: &Source, filter: &Filter, sites: &Sites) -> Option<Vec<Event>> {
+async fn ask(api: &Api, source: &Source, filter: &Filter, sites: &Sites) -> Option<EventList> {
     // The peers of the own region have seen what this gateway would have, had it been running.
     let is_whole_list = source.part == Part::Witness && source.region == api.node.params().region;
 
@@ -282,9 +303,9 @@ async fn ask(api: &Api, source: &Source, filter: &Filter, sites: &Sites) -> Opti
         .with_some("part", (!is_whole_list).then(|| source.part.as_str()));
 
     let bytes = remote::bytes(api, &source.gateway, &call, TIMEOUT).await.ok()?;
-    let mut events = offload(async move { serde_json::from_slice::<EventList>(&bytes) }).await.ok()?.events;
-    events.retain(|event| filter.selects(event) && (is_whole_list || source.has(event, sites)));
-    Some(events)
+    let mut list = offload(async move { serde_json::from_slice::<EventList>(&bytes) }).await.ok()?;
+    list.events.retain(|event| filter.selects(event) && (is_whole_list || source.has(event, sites)));
+    Some(list)
 }
 
 #[cfg(test)]
@@ -299,7 +320,7 @@ mod tests {
             let id: RegionId = name.parse().unwrap();
             for number in 1..=*count {
                 let node = format!("{name}-{number}").parse().unwrap();
-                view.members.push(MemberView { node, region: id.clone(), ..view.members[0].clone() });
+                view.members.push(MemberView { node, region: id.clone(), entries: 1, ..view.members[0].clone() });
             }
             if *name != "main" {
                 let metered = ["paid", "shop"].contains(name);
@@ -360,6 +381,23 @@ mod tests {
         let (silent, notes) = plan.gaps(&home, |source| source.gateway.as_str() == "eu-1");
         assert_eq!(silent, ["eu-2", "us-1", "us-2"]);
         assert!(notes[0].starts_with("no answer from us; alarms") && notes[1].starts_with("no answer from eu-2;"));
+    }
+
+    #[tokio::test]
+    async fn a_region_is_silent_only_if_none_of_its_gateways_answers() {
+        let mut view = view_with(&[("main", 2), ("us", 2), ("yard", 2), ("paid", 1), ("shop", 1)]).await;
+        let silent = |view: &View, answering: &[&str]| {
+            let has_answered = |source: &Source| answering.contains(&source.gateway.as_str());
+            let regions = plan_at(view, "gw-1", "main").silent_regions(&"main".parse().unwrap(), has_answered);
+            Vec::from_iter(regions.iter().map(RegionId::to_string))
+        };
+        assert_eq!(silent(&view, &["us-2", "yard-1", "shop-1"]), [""; 0]);
+        assert_eq!(silent(&view, &["yard-2"]), ["shop", "us"]);
+
+        // After a restart of the hub, a filtered site that is off looks like a metered one.
+        view.regions.last_mut().unwrap().filtered = false;
+        view.members.last_mut().unwrap().entries = 0;
+        assert_eq!(silent(&view, &["us-2", "yard-1"]), ["shop"]);
     }
 
     #[test]

@@ -64,8 +64,14 @@ pub(super) async fn events(
     let recorder = Recorder { gateway: &params.node, region: &params.region, sites: &sites };
     let is_selected = |event: &_| filter.selects(event) && query.part.is_none_or(|part| part.has(event, &recorder));
 
+    let mut truncated = false;
     let events = match query.since {
-        None => api.events.newest(filter.limit, is_selected),
+        None => {
+            let mut events = api.events.newest(filter.limit + 1, is_selected);
+            truncated = events.len() > filter.limit || api.events.has_dropped_since(filter.from.unwrap_or_default());
+            events.truncate(filter.limit);
+            events
+        }
         Some(_) if query.cluster => {
             return Err(Failure::bad_request("since is a number in one gateway's list; with cluster=true, use from"));
         }
@@ -79,6 +85,8 @@ pub(super) async fn events(
         answered_by: params.node.to_string(),
         events,
         silent: Vec::new(),
+        silent_regions: Vec::new(),
+        truncated,
         metered: Vec::new(),
         notes: Vec::new(),
     };
