@@ -62,6 +62,7 @@ pages! {
     http "reference/http.md"
     messages "reference/messages.md"
     metrics "reference/metrics.md"
+    alert_rules "reference/alert-rules.md"
     outputs "reference/outputs.md"
     problems "reference/problems.md"
     profiles "reference/profiles.md"

@@ -82,6 +82,10 @@ try {
   check('and no other is about to fire', waiting.map(describe), []);
   const atHub = await prometheus.query(`sensorctl_cluster_alarm{instance="${cluster.api}"}`);
   check("the hub keeps the cut-off site's alarm", atHub.map(({ metric }) => metric.region), ['shop']);
+
+  for (const gateway of GATEWAYS.filter(gateway => gateway !== 'hub-3')) cluster.kill(gateway);
+  await until('an evaluation without any gateway', async () => (await prometheus.query('ALERTS{alertname="SensorctlNotScraped"}')).length);
+  check('a power cut resolves no alarm', await firing(), [ALARM]);
 } finally {
   await prometheus.leave();
   rmSync(folder, { recursive: true, force: true });

@@ -1,22 +1,25 @@
 //! The firing alarms of all regions, by the numbers in `@rules`. No other gateway is asked.
 //!
-//! Invariant: a region that cannot be reached keeps the alarms that it has reported last.
+//! Invariant: a region that cannot be reached keeps the alarms that it has reported last. One that has reported
+//! none is unknown, unless it is known to have no rules.
 
-use std::collections::BTreeMap;
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sensorctl_core::data::alarm::config::AlarmConfig;
 use sensorctl_core::data::alarm::rule::Severity;
+use sensorctl_core::data::alarm::state::{Alarms, State};
 use sensorctl_core::data::hlc::Hlc;
 use sensorctl_core::data::ledger::rules_report::{CHANNEL, RulesReport};
-use sensorctl_core::interface::view::{Liveness, RegionView, View};
+use sensorctl_core::interface::view::{RegionView, View};
 use sensorctl_core::node::Node;
 use sensorctl_values::id::{NodeId, RegionId};
 
 /// The firing alarms of the regions that are not closed.
 pub(crate) struct Firing {
     pub rules: Vec<FiringRule>,
-    /// False if alarms may fire in a region that has not reported any.
-    pub is_complete: bool,
+    /// The regions in which alarms may fire that are not among `rules`.
+    pub unknown: BTreeSet<RegionId>,
 }
 
 /// The firing alarms of one rule in one region.
@@ -34,17 +37,31 @@ impl Firing {
     /// `configs` are the alarm rules in the files of the gateways.
     pub(crate) fn of(node: &Node, view: &View, configs: &[(NodeId, AlarmConfig)]) -> Self {
         let stamps = node.replica().of_channel(CHANNEL).map(|(gateway, entry)| (gateway, entry.stamp)).collect();
-        let has_rules =
-            node.newest_rules().alarms().next().is_some() || configs.iter().any(|(_, config)| !config.rules.is_empty());
+        let home = &node.params().region;
+        let own_evaluation = node.alarms_without_leader();
 
-        let mut firing = Self { rules: Vec::new(), is_complete: view.cluster.is_some() };
+        // What a gateway has on its disk at a start may be outdated.
+        let knows_rules = view.group.checkpoint.is_some() && (view.group.leader.is_some() || own_evaluation.is_some());
+        let has_rules_in_files = configs.iter().any(|(_, config)| !config.rules.is_empty());
+        let has_rules_here = LazyCell::new(|| !node.alarm_rules().is_empty());
+        let has_rules = |region| {
+            has_rules_in_files || node.differing_alarm_rules(region).map_or(*has_rules_here, |rules| !rules.is_empty())
+        };
+
+        let mut firing = Self { rules: Vec::new(), unknown: node.absent_regions().into_keys().collect() };
+        if view.cluster.is_none() {
+            firing.unknown.extend(node.params().initial_voters.keys().chain([home]).cloned());
+        }
         for region in view.regions.iter().filter(|region| !node.roster().is_region_closed(&region.id)) {
-            match last_report(view, region, &stamps) {
+            let own = own_evaluation.filter(|_| region.id == *home).map(counts_of);
+            match own.or_else(|| last_report(view, region, &stamps)) {
                 Some(report) => firing.add(node, &region.id, report, configs),
-                None if has_rules && !is_reachable(view, region) => firing.is_complete = false,
-                None => {}
+                // A leader without rules evaluates nothing.
+                None if knows_rules && region.leader.is_some() && !has_rules(&region.id) => {}
+                None => _ = firing.unknown.insert(region.id.clone()),
             }
         }
+        firing.unknown.retain(|region| !node.roster().is_region_closed(region));
         firing
     }
 
@@ -76,11 +93,11 @@ impl Firing {
     }
 }
 
-/// The report of a region's leader, or without one the newest of a voter that has evaluated the alarms.
+/// The report of a region's leader, or without one the newest of a voter, if that has evaluated the alarms.
 fn last_report(view: &View, region: &RegionView, stamps: &BTreeMap<&NodeId, Hlc>) -> Option<RulesReport> {
     let read = |gateway: &NodeId| view.rules_reports.get(gateway)?.read::<RulesReport>().ok();
     if let Some(leader) = &region.leader {
-        return read(leader);
+        return read(leader).filter(RulesReport::counts_alarms);
     }
 
     let reports = region.voters.iter().filter_map(|voter| Some((stamps.get(&voter.node), read(&voter.node)?)));
@@ -88,8 +105,14 @@ fn last_report(view: &View, region: &RegionView, stamps: &BTreeMap<&NodeId, Hlc>
     newest.map(|(_, report)| report)
 }
 
-fn is_reachable(view: &View, region: &RegionView) -> bool {
-    view.members.iter().any(|member| member.region == region.id && member.liveness == Liveness::Alive)
+/// A report with the numbers of these alarms.
+fn counts_of(alarms: &Alarms) -> RulesReport {
+    let mut report = RulesReport::default();
+    for alarm in alarms.alarms.iter().filter(|alarm| alarm.state == State::Ringing) {
+        *report.ringing.entry(alarm.rule.clone()).or_default() += 1;
+        *report.silenced.entry(alarm.rule.clone()).or_default() += u64::from(alarm.silenced);
+    }
+    report
 }
 
 #[cfg(test)]
@@ -97,8 +120,11 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use sensorctl_core::data::ledger::document::Counts;
     use sensorctl_core::data::state::entry::Value;
-    use sensorctl_values::id::{StoreId, Voter};
+    use sensorctl_core::interface::hard_state::Position;
+    use sensorctl_core::interface::view::CheckpointView;
+    use sensorctl_values::id::{Hash, Index, StoreId, Voter};
     use sensorctl_values::time::Wall;
 
     #[tokio::test]
@@ -118,5 +144,39 @@ mod tests {
         assert_eq!(ringing(&view), [].into(), "the survivor has seen them end");
         view.regions[0].leader = Some(names[0].clone());
         assert_eq!(ringing(&view), [("ended".to_owned(), 1)].into());
+    }
+
+    #[tokio::test]
+    async fn a_region_is_unknown_without_an_evaluated_report_unless_it_has_a_leader_and_no_rules() {
+        let closed = crate::testing::closed("").await;
+        let mut view = closed.view_as_member().await;
+        let position = Position { index: Index::default(), hash: Hash::of(b"") };
+        view.group.checkpoint =
+            Some(CheckpointView { position, taken_at: Wall::from_millis(0), counts: Counts::default() });
+        view.group.leader = Some(view.members[0].node.clone());
+        let leader: NodeId = "shop-1".parse().unwrap();
+        view.regions = vec![RegionView { id: "shop".parse().unwrap(), ..view.regions[0].clone() }];
+        let rule = toml::from_str("name = 'zu wärm'\nsensor = 'fridge'\nabove = 5.0").unwrap();
+        let config = AlarmConfig { rules: vec![rule], ..AlarmConfig::default() };
+
+        let (evaluated, of_follower) = (json!({ "flaws": {} }), json!({ "number": 1 }));
+        for (has_rules, has_leader, report, is_unknown) in [
+            (true, true, Some(&evaluated), false),
+            (true, true, Some(&of_follower), true),
+            (true, true, None, true),
+            (false, true, Some(&of_follower), false),
+            (false, true, None, false),
+            (false, false, None, true),
+        ] {
+            let mut view = view.clone();
+            view.regions[0].leader = has_leader.then(|| leader.clone());
+            view.rules_reports = report.map(|report| (leader.clone(), Value::of(report))).into_iter().collect();
+            let configs = Vec::from_iter(has_rules.then(|| (leader.clone(), config.clone())));
+
+            let firing = closed.gateway.node.inspect(move |node, _| Firing::of(node, &view, &configs)).await.unwrap();
+
+            let found = firing.unknown.iter().any(|region| region.as_str() == "shop");
+            assert_eq!(found, is_unknown, "{has_rules} {has_leader} {report:?}");
+        }
     }
 }

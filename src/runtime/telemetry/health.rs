@@ -31,8 +31,8 @@ pub struct ClusterHealth {
     pub problems: Vec<ProblemLabels>,
     pub warnings: Vec<ProblemLabels>,
     pub ringing: Vec<RingingAlarms>,
-    /// False if the alarms of a region are not known.
-    pub knows_all_alarms: bool,
+    /// The open regions whose alarms are not known.
+    pub regions_with_unknown_alarms: Vec<String>,
 }
 
 /// A problem or a warning. A name is empty if it is not about one gateway, or one region.
@@ -86,6 +86,7 @@ pub fn text(health: &ClusterHealth) -> String {
     add("warning", "Warnings that have this code, while they last", problem_series(&health.warnings));
     add("warnings", "All warnings, also those beyond the limit of series", plain(Some(health.warnings.len() as f64)));
 
+    let unknown = &health.regions_with_unknown_alarms;
     let total: f64 = health.ringing.iter().fold(0.0, |sum, alarms| sum + alarms.count as f64);
     add(
         "cluster_alarm",
@@ -95,7 +96,13 @@ pub fn text(health: &ClusterHealth) -> String {
     add(
         "cluster_alarms",
         "All those alarms, also beyond the limit of series; absent while those of a region are unknown",
-        plain(health.knows_all_alarms.then_some(total)),
+        plain(unknown.is_empty().then_some(total)),
+    );
+    // It has no limit, since the alert rules take a region that is left out for known.
+    add(
+        "alarms_unknown",
+        "1 for each open region whose evaluated alarms have not reached this gateway, as after its start",
+        unknown.iter().map(|region| (vec![("region", region.clone())], 1.0)).collect(),
     );
 
     let mut text = String::new();
@@ -141,14 +148,13 @@ mod tests {
     #[test]
     fn an_unknown_figure_is_left_out_and_a_known_zero_is_not() {
         let zero = Some(Duration::ZERO);
-        let known = ClusterHealth {
-            region_checkpoint_age: zero,
-            global_checkpoint_age: zero,
-            knows_all_alarms: true,
-            ..ClusterHealth::default()
-        };
+        let known =
+            ClusterHealth { region_checkpoint_age: zero, global_checkpoint_age: zero, ..ClusterHealth::default() };
+        let unknown = ClusterHealth { regions_with_unknown_alarms: vec!["shop".into()], ..ClusterHealth::default() };
+        assert_eq!(series(&unknown, "alarms_unknown"), [r#"{region="shop"} 1.0"#]);
+        assert_eq!(series(&known, "alarms_unknown"), [""; 0]);
         for name in ["region_checkpoint_age_seconds", "global_checkpoint_age_seconds", "cluster_alarms"] {
-            assert_eq!(series(&ClusterHealth::default(), name), [""; 0]);
+            assert_eq!(series(&unknown, name), [""; 0]);
             assert!(matches!(&series(&known, name)[..], [only] if only.ends_with("0.0")), "{}", text(&known));
         }
     }
@@ -161,7 +167,7 @@ mod tests {
         let alarms = |rule: String, severity| RingingAlarms { region: "a".into(), rule, severity, count: 2 };
         let mut ringing: Vec<_> = (0..SERIES_MAX).map(|n| alarms(n.to_string(), Some(Severity::Warning))).collect();
         ringing.push(alarms("zu \"heiß\"".into(), Some(Severity::Critical)));
-        let health = ClusterHealth { problems, ringing, knows_all_alarms: true, ..ClusterHealth::default() };
+        let health = ClusterHealth { problems, ringing, ..ClusterHealth::default() };
 
         let (problems, alarms) = (series(&health, "problem"), series(&health, "cluster_alarm"));
         assert_eq!((problems.len(), alarms.len()), (SERIES_MAX, SERIES_MAX));

@@ -34,7 +34,7 @@ pub(super) async fn text(api: &Api) -> Result<String, Failure> {
         problems: status.problems.iter().map(labels).collect(),
         warnings: status.warnings.iter().map(labels).collect(),
         ringing: ringing.collect(),
-        knows_all_alarms: firing.is_complete,
+        regions_with_unknown_alarms: firing.unknown.iter().map(ToString::to_string).collect(),
     }))
 }
 
