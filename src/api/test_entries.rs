@@ -19,8 +19,11 @@ pub struct TestEntryTargets {
     pub closed: bool,
     /// By name, the writer included.
     pub gateways: Vec<TestEntryTarget>,
-    /// Metered regions, which get no readings of others and are left out.
+    /// Metered and filtered regions, which get no readings of others and are left out.
     pub metered: Vec<String>,
+    /// Those of them that are filtered.
+    #[serde(default)]
+    pub filtered: Vec<String>,
     /// Unreachable regions whose gateways are not all known outside them, with the reason.
     pub silent: Vec<String>,
 }

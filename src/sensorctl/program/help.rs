@@ -87,6 +87,28 @@ pub(super) fn with_cluster_shapes(mut error: clap::Error) -> clap::Error {
     error
 }
 
+/// Adds to "unexpected argument" of `bench` the first benchmark that has this option.
+pub(super) fn with_benchmark_options(mut error: clap::Error) -> clap::Error {
+    let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let (option, usage) = (context(ContextKind::InvalidArg), context(ContextKind::Usage));
+    if !usage.contains(" bench ") || !usage.ends_with("<COMMAND>") {
+        return error;
+    }
+
+    let all = Cli::command();
+    let has_option = |benchmark: &&clap::Command| {
+        benchmark.get_arguments().filter_map(clap::Arg::get_long).any(|long| option.strip_prefix("--") == Some(long))
+    };
+    if let Some(benchmark) = all.find_subcommand("bench").and_then(|bench| bench.get_subcommands().find(has_option)) {
+        let tip = format!("name a benchmark first, as in 'bench {} {option}'", benchmark.get_name());
+        // The usage repeats the similar option.
+        error.remove(ContextKind::Usage);
+        error.remove(ContextKind::SuggestedArg);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    error
+}
+
 pub(super) fn man(args: ManArgs) -> Result<(), CliError> {
     let command = super::command().propagate_version(true);
     match args.dir {
@@ -133,5 +155,17 @@ mod tests {
         };
         assert!(has_tip("s cluster start --hierarchical") && has_tip("s cluster start --mode flat"));
         assert!(!has_tip("s status --mode flat") && !has_tip("s cluster start --detatch"));
+    }
+
+    #[test]
+    #[cfg(feature = "lab")]
+    fn an_option_of_a_benchmark_before_its_name_gets_a_tip() {
+        let message = |line: &str| {
+            with_benchmark_options(Cli::try_parse_from(line.split(' ')).map(|_| ()).unwrap_err()).to_string()
+        };
+        let tip = message("s bench --nodes 100");
+        assert!(tip.contains("'bench convergence --nodes'") && !tip.contains("'--node'"), "{tip}");
+        assert!(message("s bench --nod gw-1").contains("'--node'"));
+        assert!(message("s status --nodes gw-1").contains("'--node'"));
     }
 }

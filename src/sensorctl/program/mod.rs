@@ -60,8 +60,9 @@ pub(crate) fn main() -> ExitCode {
 
     let matches = command().try_get_matches_from(std::env::args_os().map(values::escape_negative_number));
     let parsed = matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
-    let (cli, matches) =
-        parsed.unwrap_or_else(|error| help::with_cluster_shapes(help::with_cluster_verbs(error)).exit());
+    let (cli, matches) = parsed.unwrap_or_else(|error| {
+        help::with_benchmark_options(help::with_cluster_shapes(help::with_cluster_verbs(error))).exit()
+    });
     match unused::check(&matches).and_then(|()| dispatch(cli)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => sensorctl_cli::print::report(&error),

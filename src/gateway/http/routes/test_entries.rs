@@ -75,13 +75,17 @@ pub(super) async fn targets(
     let mut gateways = known;
     let mut silent = Vec::new();
     let mut metered = Vec::new();
+    let mut filtered = Vec::new();
     if local || regional {
         gateways.retain(|_, target| target.region.as_deref() == Some(params.region.as_str()));
     } else {
         // If a region does not replicate its readings, other regions know only its voters.
         let mut others = regions::others(&api).await?;
         // A metered region gets no readings of others, and so no test entries.
-        metered = others.extract_if(.., |region| region.is_metered).map(|region| region.id.to_string()).collect();
+        for region in others.extract_if(.., |region| region.is_metered) {
+            metered.push(region.id.to_string());
+            filtered.extend((!region.pays_for_traffic).then(|| region.id.to_string()));
+        }
         gateways.retain(|_, target| target.region.as_ref().is_none_or(|region| !metered.contains(region)));
 
         others.retain(|region| region.keeps_readings);
@@ -102,6 +106,7 @@ pub(super) async fn targets(
         gateways: gateways.into_values().collect(),
         silent,
         metered,
+        filtered,
     }))
 }
 

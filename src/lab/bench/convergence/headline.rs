@@ -9,6 +9,7 @@ use crate::bench::convergence::swept::Swept;
 use crate::bench::convergence::words;
 use crate::figure;
 use crate::report::axis::us;
+use sensorctl_cli::print::output::duration_ms;
 
 /// Two figures count as alike if the larger is at most this many times the smaller.
 const ALIKE: f64 = 1.1;
@@ -134,7 +135,22 @@ impl Headline {
 
         let mut tiles = vec![main_tile(run, "")];
         tiles.extend(further_tiles(run));
-        Self { sentence, tiles }
+        Self { sentence, tiles }.with_healing(&[(run, String::new())])
+    }
+
+    /// Adds how long these runs took to heal a partition, if they had one. Each has a phrase to follow its figure.
+    fn with_healing(mut self, runs: &[(&Run, String)]) -> Self {
+        let Some(healing) = &runs[0].0.healing else { return self };
+
+        let times = Vec::from_iter(runs.iter().map(|(run, phrase)| format!("{}{phrase}", run.render("heal"))));
+        self.sentence += &format!(
+            " After a partition of {}, all gateways are equal again within {}.",
+            duration_ms(healing.partition_ms),
+            times.join(", and ")
+        );
+        let tile = |(run, phrase): &(&Run, String)| (run.render("heal"), format!("to heal a partition{phrase}"));
+        self.tiles.extend(runs.iter().map(tile));
+        self
     }
 
     fn of_pair(pair: &Pair<'_>, largest: &[&Run]) -> Self {
@@ -159,7 +175,8 @@ impl Headline {
         }
 
         let opening = [words::gateways(first.setting.nodes)].into_iter().chain(shared_conditions(pair, largest));
-        Self { sentence: format!("At {}, {result}.", opening.collect::<Vec<_>>().join(" ")), tiles }
+        let sentence = format!("At {}, {result}.", opening.collect::<Vec<_>>().join(" "));
+        Self { sentence, tiles }.with_healing(&[first, second].map(|run| (run, format!(" {}", phrase(run)))))
     }
 }
 
@@ -285,7 +302,7 @@ fn further_tiles(run: &Run) -> Vec<(String, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::convergence::result::BetweenPlaces;
+    use crate::bench::convergence::result::{BetweenPlaces, Healed, Healing};
     use crate::bench::convergence::setting::Transport;
     use crate::bench::pool::spreading::Spreading;
     use crate::stats::Percentiles;
@@ -329,6 +346,20 @@ mod tests {
             assert_eq!(figures, ["169 ms", "47.0 ms", "109,000", "1,415"]);
             runs.reverse();
         }
+    }
+
+    #[test]
+    fn the_healing_of_a_partition_is_in_the_sentence_and_the_tiles() {
+        let runs = [(1, 900_000), (5, 120_000)].map(|(regions, equal_us)| {
+            let healed = Healed { equal_us, bytes: 0, far_bytes: 0 };
+            let healing = Some(Healing::of(std::time::Duration::from_secs(30), vec![healed]));
+            Run { healing, ..run(30, regions, 100, 1000.0) }
+        });
+
+        let Headline { sentence: of_both, tiles } = Headline::of(&runs);
+        assert!(of_both.ends_with("equal again within 900 ms in one region, and 120 ms in five regions."), "{of_both}");
+        assert_eq!(tiles.last().unwrap().0, "120 ms");
+        assert!(sentence(&runs[..1]).ends_with("equal again within 900 ms."));
     }
 
     #[test]

@@ -226,8 +226,11 @@ pub(super) struct Live {
     pub writer: String,
     /// True if the writer's readings stay in its region, so only that region was measured.
     pub regional: bool,
-    /// Metered regions, which get no readings of others and were left out.
+    /// Metered and filtered regions, which get no readings of others and were left out.
     pub metered: Vec<String>,
+    /// Those of them that are filtered.
+    #[serde(default)]
+    pub filtered: Vec<String>,
     /// How long each test entry waited for answers.
     pub timeout_ms: u64,
     /// The maximum error of each percentile of `to_all`.

@@ -35,12 +35,15 @@ pub(crate) fn notes(run: &Run, live: &Live) -> Vec<String> {
         run.writes, live.writer
     )];
 
-    if !live.metered.is_empty() {
-        notes.push(format!(
-            "Metered regions receive no readings from other regions and were left out: {}. To measure the latency from \
-             one, run this command there with --timeout 60s.",
-            live.metered.join(", ")
-        ));
+    let metered = Vec::from_iter(live.metered.iter().filter(|region| !live.filtered.contains(region)).cloned());
+    for (kind, regions, option) in [("Filtered", &live.filtered, ""), ("Metered", &metered, " with --timeout 60s")] {
+        if !regions.is_empty() {
+            notes.push(format!(
+                "{kind} regions receive no readings from other regions and were left out: {}. To measure the latency \
+                 from one, run this command there{option}.",
+                regions.join(", ")
+            ));
+        }
     }
     if live.regional {
         notes.push(format!("Readings of {} stay in its region, so only that region was measured.", live.writer));

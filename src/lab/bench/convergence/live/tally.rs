@@ -19,6 +19,7 @@ pub(super) struct Tally {
     writer: String,
     regional: bool,
     metered: Vec<String>,
+    filtered: Vec<String>,
     silent_regions: Vec<String>,
     test_entries: u64,
     /// The gateways that should answer. One that joins meanwhile counts in the times, and is never reported as missing.
@@ -63,6 +64,7 @@ impl Tally {
             writer: targets.writer.clone(),
             regional: targets.regional,
             metered: targets.metered.clone(),
+            filtered: targets.filtered.clone(),
             silent_regions: targets.silent.clone(),
             test_entries: 0,
             gateways: gateways.collect(),
@@ -151,6 +153,7 @@ impl Tally {
             writer: self.writer,
             regional: self.regional,
             metered: self.metered,
+            filtered: self.filtered,
             timeout_ms: timeout.as_millis() as u64,
             error: self.all.error(),
             slowest_link,
