@@ -1,12 +1,15 @@
 //! `sensorctl load`: its figures, its verdict and its page. No test asserts a speed.
 
 use std::fs;
+use std::process::Stdio;
 
+use rustix::process::Signal;
 use serde_json::json;
 
 use crate::capacity::Permit;
 use crate::closed::Machine;
-use crate::harness::{Cluster, free_row};
+use crate::harness::{Cluster, free_row, signal};
+use crate::poll::until;
 use crate::regions::three_regions;
 
 /// Few enough requests that a busy machine keeps their schedule.
@@ -117,9 +120,40 @@ fn a_healthy_cluster_passes_and_one_whose_readings_do_not_arrive_fails() {
     assert!(verdict["failures"].to_string().contains("8 readings did not reach all gateways"), "{verdict}");
     assert!(fs::read_to_string(&page).unwrap().contains("<h1>The load test failed"));
 
+    c.until("the partition is noticed", || c.status_of("gw-1")?.to_string().contains("voter_lost").then_some(()));
+    let at_majority = [&load[..], &["--node", "gw-1"]].concat();
+    assert!(c.fails(5, &at_majority).contains("at the start of the run, voter gw-3 is"));
+    for exempt in [&["--no-watch"][..], &["--targets", "gw-1"]] {
+        assert_eq!(c.json(&[&at_majority[..], exempt].concat())["verdict"]["failures"], json!([]));
+    }
+
     c.ok(&["cluster", "stop"]);
     c.fails(4, &load);
     assert!(fs::read_to_string(&page).unwrap().contains("has no figures"));
+}
+
+#[test]
+fn a_run_names_the_gateway_that_dies_and_after_sigterm_writes_its_page_and_removes_its_channels() {
+    let c = Cluster::start();
+    let page = c.home.path().join("load.html");
+    let load = ["load", "--rate", "50", "--duration", "10m", "--node", "gw-1", "--report", page.to_str().unwrap()];
+    let mut run = c.command(&load).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let written = |gateway: &str| {
+        let readings = c.json(&["get", &format!("{gateway}:sensorctl-load/**"), "--node", "gw-1"]);
+        let values = readings["readings"].as_array().unwrap().iter().filter_map(|row| row["value"].as_f64());
+        values.reduce(f64::max)
+    };
+    c.until("the run has begun", || written("gw-3"));
+
+    c.ok(&["cluster", "kill", "gw-3"]);
+    let at_death = c.until("gw-1 is written to", || written("gw-1"));
+    c.until("the run goes on", || written("gw-1").filter(|newest| *newest > at_death + 50.0));
+    signal(run.id(), Signal::TERM);
+
+    assert_eq!(run.wait().unwrap().code(), Some(130));
+    let html = fs::read_to_string(&page).unwrap();
+    assert!(html.contains("requests failed at gw-3 (") && html.contains("readings did not reach "), "{html}");
+    c.until("its channels are gone", || written("gw-1").is_none().then_some(()));
 }
 
 #[test]
@@ -141,12 +175,12 @@ fn regions_that_keep_their_readings_pass_and_their_tables_say_whose_checkpoints_
 
 #[test]
 #[ignore = "long"]
-fn a_fleet_with_a_filtered_and_a_metered_site_passes() {
+fn a_fleet_with_a_filtered_a_metered_or_a_closed_site_passes() {
     let _permit = Permit::acquire(3);
     let run = |machine: &Machine, command: String| machine.ok(&command.split(' ').collect::<Vec<_>>());
     let hub = Machine::new();
     run(&hub, format!("init greenhouse --region hub --name hub --address 127.0.0.1 --port {}", free_row(101)));
-    let _sites = ["filtered", "metered"].map(|kind| {
+    let sites = ["filtered", "metered"].map(|kind| {
         let line = run(&hub, format!("token gateway --region {kind} --{kind}"));
         let token = line.split_whitespace().last().unwrap();
         let site = Machine::new();
@@ -158,4 +192,13 @@ fn a_fleet_with_a_filtered_and_a_metered_site_passes() {
     let report = hub.json(&[&GENTLE[..], &["--threshold", "p99<100s"]].concat());
 
     assert_eq!((&report["convergence"]["watched"], &report["verdict"]["failures"]), (&json!(3), &json!([])));
+
+    let notes = String::from_utf8(hub.run(&["bench", "convergence", "--live", "--writes", "10"]).stderr).unwrap();
+    assert!(notes.contains("Filtered regions") && notes.contains("Metered regions"), "{notes}");
+
+    sites[0].ok(&["cluster", "kill", "filtered"]);
+    let failures = || hub.json(&[&GENTLE[..], &["--threshold", "p99<100s"]].concat())["verdict"]["failures"].clone();
+    until("the dead site fails the run", || failures().to_string().contains("region filtered"));
+    hub.ok(&["regions", "close", "filtered"]);
+    assert_eq!(failures(), json!([]));
 }

@@ -3,7 +3,7 @@
 //! Invariant: a reading has reached a gateway once that shows its channel with the reading's stamp or a newer one. The
 //! order in which readings were sent does not count, since requests overtake each other.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
@@ -146,6 +146,9 @@ pub(super) struct Convergence {
     /// Those of `unseen` that were written at a metered site.
     #[serde(skip_serializing_if = "is_zero")]
     pub unseen_metered: u64,
+    /// The positions of the watched gateways that lack a reading of a site that is not metered.
+    #[serde(skip)]
+    pub lacking: BTreeSet<usize>,
     /// All times of `to_all`.
     #[serde(skip)]
     pub times: Histogram<u64>,
@@ -169,13 +172,18 @@ impl Convergence {
         let mut to_first = histogram();
         let mut unseen = 0;
         let mut unseen_metered = 0;
+        let mut lacking = BTreeSet::new();
 
         for write in acked {
             let due_us = begun_us + write.op.due_us;
             for (channel, stamp) in write.readings(channels) {
                 let Some((first_us, last_us)) = first_and_last_arrival(seen, channel, stamp) else {
                     unseen += 1;
-                    unseen_metered += u64::from(targets[write.op.target].is_metered);
+                    if targets[write.op.target].is_metered {
+                        unseen_metered += 1;
+                    } else {
+                        lacking.extend((0..seen.len()).filter(|at| seen[*at].arrival(channel, stamp).is_none()));
+                    }
                     continue;
                 };
                 record(&mut to_first, first_us.saturating_sub(due_us));
@@ -192,6 +200,7 @@ impl Convergence {
             to_all: Latency::of(&to_all),
             to_first: Latency::of(&to_first),
             unseen_metered,
+            lacking,
             times: to_all,
         }
     }

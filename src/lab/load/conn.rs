@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_util::either::Either;
 
-/// How long a gateway may take to accept a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a gateway may take to open a stream that is watched.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a request failed. Failures are counted by these kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,8 +30,10 @@ pub(super) enum RequestError {
     Redirect,
     /// Any other status than 2xx, or an acknowledgement without the stamps of its readings.
     Refused,
-    /// The run ended while the request still waited for a connection.
+    /// The run reached its planned end while the request still waited for a connection.
     NotSent,
+    /// The run was interrupted before the request was sent.
+    Interrupted,
 }
 
 impl RequestError {
@@ -43,7 +45,7 @@ impl RequestError {
             Self::NotReady => "not_ready",
             Self::Redirect => "redirect",
             Self::Refused => "refused",
-            Self::NotSent => "not_sent",
+            Self::NotSent | Self::Interrupted => "not_sent",
         }
     }
 
@@ -87,14 +89,14 @@ impl Conn {
 
     /// Opens a connection, with TLS if the cluster is closed.
     async fn connect(&self) -> Result<SendRequest<Body>, RequestError> {
-        let stream = within_connect_timeout(TcpStream::connect(&self.addr)).await?;
+        let stream = TcpStream::connect(&self.addr).await.map_err(|_| RequestError::Connection)?;
         let _ = stream.set_nodelay(true);
 
         let stream = match &self.login {
             Some((_, tls)) => {
                 // Gateways are identified by key, so the server name does not matter.
                 let name = "gateway".try_into().expect("a name");
-                Either::Right(within_connect_timeout(tls.connect(name, stream)).await?)
+                Either::Right(tls.connect(name, stream).await.map_err(|_| RequestError::Connection)?)
             }
             None => Either::Left(stream),
         };
@@ -149,8 +151,11 @@ impl Conn {
 
     /// Opens a stream of server-sent events.
     pub(super) async fn events(&mut self, path: &str) -> Result<Events, RequestError> {
-        let opened = timeout(CONNECT_TIMEOUT, self.send(Method::GET, path, Body::empty())).await;
-        let (status, stream) = opened.map_err(|_| RequestError::Timeout)??;
+        timeout(OPEN_TIMEOUT, self.open_events(path)).await.unwrap_or(Err(RequestError::Timeout))
+    }
+
+    async fn open_events(&mut self, path: &str) -> Result<Events, RequestError> {
+        let (status, stream) = self.send(Method::GET, path, Body::empty()).await?;
         if status.is_success() {
             Ok(Events { stream, buffer: Vec::new(), read: 0 })
         } else {
@@ -160,15 +165,11 @@ impl Conn {
 
     /// Opens a stream of events, waits for the first one, and closes the stream.
     pub(crate) async fn first_event(&mut self, path: &str, limit: Duration) -> Result<(), RequestError> {
-        let mut events = self.events(path).await?;
-        let received = timeout(limit, events.next(|_| {})).await.map_err(|_| RequestError::Timeout);
+        let first = async { Ok(self.open_events(path).await?.next(|_| {}).await) };
+        let received = timeout(limit, first).await.unwrap_or(Err(RequestError::Timeout));
         self.sender = None;
         if received? { Ok(()) } else { Err(RequestError::Connection) }
     }
-}
-
-async fn within_connect_timeout<T>(step: impl Future<Output = std::io::Result<T>>) -> Result<T, RequestError> {
-    timeout(CONNECT_TIMEOUT, step).await.map_err(|_| RequestError::Timeout)?.map_err(|_| RequestError::Connection)
 }
 
 /// Server-sent events, one at a time.

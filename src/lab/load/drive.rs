@@ -36,8 +36,7 @@ pub(super) struct Job {
     pub login: Option<Login>,
     /// Names of the gateways that are not watched, since they are offline or their API cannot be reached.
     pub unwatched: Vec<String>,
-    /// API addresses of the gateways that are watched.
-    pub watched: Vec<String>,
+    pub watched: Vec<Target>,
     /// True if the cluster has several regions.
     pub has_regions: bool,
     pub channels: Arc<Channels>,
@@ -152,7 +151,7 @@ pub(super) async fn run(job: &Job, live: &Arc<Live>, stop: &Arc<AtomicBool>) -> 
 
 async fn start_watchers(job: &Job) -> Result<Vec<Watcher>, CliError> {
     let mut watchers = Vec::new();
-    for addr in &job.watched {
+    for Target { addr, .. } in &job.watched {
         let mut watcher = Watcher::new(addr.clone(), job.login.clone(), job.channels.clone());
         // A gateway that fetches the readings of other regions on demand may get that stream only after the first
         // writes. Those are then among the current readings.
@@ -201,7 +200,7 @@ fn dispatch_on_schedule(
             let read_target = if op.kind == Kind::Read { leader } else { None };
             let target = read_target.unwrap_or(op.target);
             // The send cannot fail, since the connections run until this queue is closed.
-            if stop.load(Ordering::Relaxed) || queues[target].send(op).is_err() {
+            if stop.load(Ordering::Relaxed) || queues[target].send(Op { target, ..op }).is_err() {
                 return;
             }
         }
@@ -232,7 +231,8 @@ async fn work(
         let limit = job.timeout().min(end.saturating_sub(Duration::from_micros(sent_us)));
         reply.clear();
         let mut result = match op.kind {
-            _ if limit.is_zero() || stop.load(Ordering::Relaxed) => Err(RequestError::NotSent),
+            _ if limit.is_zero() => Err(RequestError::NotSent),
+            _ if stop.load(Ordering::Relaxed) => Err(RequestError::Interrupted),
             Kind::Put => {
                 conn.ask(Method::POST, &put, body(&job, &op), limit, |part| reply.extend_from_slice(part)).await
             }
@@ -331,5 +331,6 @@ mod tests {
         assert_eq!((stats.requests, stats.errors.values().sum::<u64>(), stats.ok), (50, 50, 0));
         assert!(stats.sent <= 3, "one for each timeout of the run: {}", stats.sent);
         assert_eq!(stats.errors.get("not_sent"), Some(&(50 - stats.sent)));
+        assert!(stats.corrected.len() == 50 && stats.corrected.min() >= 400_000, "all have waited");
     }
 }

@@ -33,12 +33,13 @@ use crate::threshold::{self, Threshold};
 use crate::verdict::Verdict;
 use sensorctl_api::endpoints;
 use sensorctl_api::model::Status;
+use sensorctl_api::problem::Problem;
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
-use sensorctl_cli::open_files;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::duration_us;
 use sensorctl_cli::verbs::forget::forget_matching;
+use sensorctl_cli::{open_files, signals};
 use sensorctl_runtime::clock::machine_micros;
 use sensorctl_runtime::task;
 use sensorctl_values::reading::NOTE_BYTES_MAX;
@@ -48,21 +49,23 @@ use sensorctl_values::vec_map::VecMap;
 use arrivals::{Channels, Target};
 use drive::{CONNECTIONS_MAX, Job, Live, RunResult};
 use find::Search;
-use result::{FIGURES, Limits, Report, Step};
+use result::{FIGURES, LOSS_CODES, Limits, Report, Step};
 use schedule::{Mix, Plan, Ramp};
 use stats::Latency;
 
 #[derive(Args)]
 #[command(after_help = figure::help("Each operation is due at a fixed time, whether or not earlier ones were answered. Latency is \
     measured both from that due time and from the send time. If they differ, the second (`uncorrected` in JSON) is too \
-    low. Ctrl-C prints what was measured so far. The readings go to channels under \
+    low. A request that timed out or was never sent counts in the first, with the time since it was due. Ctrl-C or \
+    SIGTERM prints what was measured so far. The readings go to channels under \
     sensorctl-load/. Like real ones, they pass through gossip, fault detection and the history: they cost processor \
     time, traffic, and disk space until the history deletes them, and can push old readings out of a full history. \
     They reach no estimate, alarm, output or query of the history. Their latest values are removed when the run ends, \
     which needs the admin role.\n\n\
     With a threshold, a failed request fails the run unless there is a threshold on errors, and a reading that does not \
     reach all gateways within 3 s after the run fails it unless there is one on unseen. Readings of a metered site may \
-    take longer.", FIGURES))]
+    take longer. The run also fails if a gateway or a region is lost at its start, except with --no-watch or \
+    --targets.", FIGURES))]
 pub struct LoadArgs {
     /// Readings per second; a get, watch or read counts as one reading
     #[arg(long, default_value_t = 100.0)]
@@ -85,7 +88,7 @@ pub struct LoadArgs {
     /// Operation mix, with the weight of each kind: put, get, watch, read (linearizable)
     #[arg(long, default_value = "put", value_name = "KIND=SHARE,...")]
     mix: Mix,
-    /// Durability required before a reading is acknowledged: memory, disk, mirrored, peers=K or checkpoint
+    /// Durability required before a reading is acknowledged: memory, disk, history, mirrored, peers=K or checkpoint
     #[arg(long, default_value = "memory")]
     ack: String,
     /// Names of the gateways to send to [default: all that are alive]
@@ -183,7 +186,7 @@ async fn load(cx: &Context, args: LoadArgs) -> Result<(), CliError> {
 /// Does the run, or all runs of `--find-max`.
 async fn measure(cx: &Context, args: &LoadArgs) -> Result<(RunResult, Report), CliError> {
     let (status, mut job) = job(cx, args).await?;
-    let stop = stop_on_ctrl_c();
+    let stop = stop_on_signal();
     let (mut result, mut report) = run_once(args, &status, &job, &stop).await?;
     let Some(bound) = &args.find_max else { return Ok((result, report)) };
 
@@ -222,12 +225,12 @@ async fn measure(cx: &Context, args: &LoadArgs) -> Result<(RunResult, Report), C
     Ok((result, report))
 }
 
-/// A flag that Ctrl-C sets.
-fn stop_on_ctrl_c() -> Arc<AtomicBool> {
+/// A flag that Ctrl-C, SIGTERM or the end of the terminal sets.
+fn stop_on_signal() -> Arc<AtomicBool> {
     let stop = Arc::new(AtomicBool::new(false));
     let flag = stop.clone();
     task::spawn(async move {
-        let _ = tokio::signal::ctrl_c().await;
+        signals::terminated().await;
         flag.store(true, Ordering::Relaxed);
     });
     stop
@@ -285,11 +288,11 @@ async fn job(cx: &Context, args: &LoadArgs) -> Result<(Status, Job), CliError> {
     let apis: VecMap<&str, &str> =
         alive.iter().zip(&addrs).filter_map(|(node, addr)| Some((node.id.as_str(), addr.as_deref()?))).collect();
 
+    let watched = if args.no_watch { Vec::new() } else { targets(&[], &apis, &status)? };
     let targets = targets(&args.targets, &apis, &status)?;
     let leader = status.leader.as_deref().and_then(|leader| apis.get(leader));
     let leader = targets.iter().position(|target| Some(&target.addr.as_str()) == leader);
 
-    let watched = if args.no_watch { Vec::new() } else { apis.values().map(|api| (*api).to_owned()).collect() };
     let unwatched = status.nodes.iter().filter(|node| !node.has_left() && !apis.contains_key(node.id.as_str()));
     let unwatched = unwatched.map(|node| node.id.clone()).collect();
 
@@ -351,6 +354,16 @@ fn is_at_metered_site(status: &Status, gateway: &str) -> bool {
     region.and_then(|region| region.uplink.as_ref()).is_some_and(|uplink| !uplink.filtered)
 }
 
+/// The lost gateways and regions, unless the options may ask for a test of a degraded cluster.
+fn losses(args: &LoadArgs, status: &Status) -> Vec<Problem> {
+    if args.no_watch || !args.targets.is_empty() {
+        return Vec::new();
+    }
+    let mut losses = Vec::from_iter(status.problems.iter().filter(|it| LOSS_CODES.contains(&it.code)).cloned());
+    losses.iter_mut().for_each(Problem::drop_last_resort);
+    losses
+}
+
 /// Does one run, with a progress bar.
 async fn run_once(
     args: &LoadArgs,
@@ -376,11 +389,17 @@ async fn run_once(
     let end_us = if args.ack == "checkpoint" { result.stats.last_sent_us } else { result.stats.last_us };
     let seconds = (end_us as f64 / 1e6).max(1e-3).max(planned_s);
     let stats = &result.stats;
+    let mut failed_at = VecMap::<String, u64>::new();
+    for (target, count) in stats.failed_at.iter() {
+        *failed_at.entry(job.targets[*target].name.clone()).or_default() += count;
+    }
+    let lacking = result.convergence.iter().flat_map(|convergence| &convergence.lacking);
     let report = Report {
         schema: "sensorctl/load/v1",
         cluster: status.cluster.name.clone(),
         targets: job.targets.iter().map(|target| target.addr.clone()).collect(),
         unwatched: if job.watched.is_empty() { Vec::new() } else { job.unwatched.clone() },
+        losses: losses(args, status),
         seed: job.plan.seed,
         duration_ms: job.plan.duration.as_millis() as u64,
         batch: args.batch,
@@ -391,6 +410,8 @@ async fn run_once(
         ok: stats.ok,
         requests: stats.requests,
         errors: stats.errors.clone(),
+        failed_at,
+        unseen_at: lacking.map(|watcher| job.watched[*watcher].name.clone()).collect(),
         missed_sends: stats.missed,
         kept_schedule: stats.has_reached_rate(scheduled, job.plan.duration),
         interrupted: stop.load(Ordering::Relaxed),
@@ -423,11 +444,11 @@ async fn animate(bar: ProgressBar, live: Arc<Live>) {
         let mut failed = 0u64;
         for outcome in &recent {
             match outcome.result {
-                Ok(()) => {
-                    done += outcome.op.batch.max(1) as u64;
-                    record(&mut times, outcome.done_us.saturating_sub(outcome.op.due_us));
-                }
+                Ok(()) => done += outcome.op.batch.max(1) as u64,
                 Err(_) => failed += 1,
+            }
+            if let Some(corrected) = outcome.corrected_us() {
+                record(&mut times, corrected);
             }
         }
 

@@ -1,5 +1,7 @@
 //! The page of `--report`.
 
+use std::collections::BTreeSet;
+
 use hdrhistogram::Histogram;
 
 use crate::figure;
@@ -13,14 +15,17 @@ use crate::report::html::{Chart, Page};
 use crate::report::svg;
 use crate::report::svg::Line;
 use crate::verdict::Verdict;
-use sensorctl_api::text::counted;
+use sensorctl_api::text::{counted, first_few};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output::duration_ms;
 
 const METHOD: &str = "Each request was due at a fixed time, whether or not earlier ones had been answered, and times \
-    count from then. A reading has reached a gateway once that shows it, or a newer reading of its channel. Failed \
-    requests and unseen readings have no time, and are in no curve of latency.";
+    count from then. A reading has reached a gateway once that shows it, or a newer reading of its channel. A request \
+    that timed out or was never sent counts with the time until it was given up. Other failed requests and unseen \
+    readings have no time, and are in no curve of latency.";
 
+/// Lost gateways and regions that the headline names.
+const LOSSES_NAMED: usize = 3;
 /// The percentiles of the first chart. The last is the maximum.
 const QUANTILES: [f64; 6] = [0.5, 0.75, 0.9, 0.99, 0.999, 1.0];
 
@@ -39,7 +44,7 @@ pub(super) fn page(report: &Report, result: &RunResult, verdict: &Verdict, host:
 
     let mut charts = Vec::new();
     if report.ok > 0 {
-        charts.push(by_percentile(result));
+        charts.push(by_percentile(report, result));
         charts.push(over_time(report, &result.timeline));
     }
     if report.failed() > 0 {
@@ -75,13 +80,18 @@ fn headline(report: &Report, verdict: &Verdict) -> String {
     }
 
     let mut parts = Vec::new();
+    if !report.losses.is_empty() {
+        let lost: BTreeSet<&str> = report.losses.iter().map(|loss| loss.subject.as_str()).collect();
+        parts.push(format!("the cluster lacked {}", first_few(lost, LOSSES_NAMED)));
+    }
     if report.failed() > 0 {
         parts.push(format!("{} of the requests failed", render(report, "errors")));
     }
     if !report.kept_schedule {
         parts.push(format!("only {:.0}/s were reached", report.rate));
     }
-    parts.push(format!("99% of the answers came within {}", render(report, "p99")));
+    let outcome = if report.has_unanswered() { "requests were answered or given up" } else { "answers came" };
+    parts.push(format!("99% of the {outcome} within {}", render(report, "p99")));
 
     if let Some(convergence) = &report.convergence {
         let gateways = if report.unwatched.is_empty() { "gateway" } else { "watched gateway" };
@@ -111,7 +121,10 @@ fn render(report: &Report, name: &str) -> String {
 fn tiles(report: &Report) -> Vec<(String, String)> {
     let mut tiles = vec![
         (format!("{:.0}/s", report.rate), "succeeded".to_owned()),
-        (render(report, "p99"), format!("p99 until answered; the median is {}", render(report, "p50"))),
+        (
+            render(report, "p99"),
+            format!("p99 until {}; the median is {}", show::corrected_name(report), render(report, "p50")),
+        ),
         (render(report, "errors"), "of the requests failed".to_owned()),
     ];
     if report.convergence.is_some() {
@@ -123,13 +136,13 @@ fn tiles(report: &Report) -> Vec<(String, String)> {
     tiles
 }
 
-fn by_percentile(result: &RunResult) -> Chart {
+fn by_percentile(report: &Report, result: &RunResult) -> Chart {
     let line = |name: &str, style, times: &Histogram<u64>| {
         let quantiles = if times.is_empty() { &[][..] } else { &QUANTILES };
         Line::new(name, style, quantiles.iter().map(|share| (*share, times.value_at_quantile(*share) as f64)))
     };
     let mut lines = vec![
-        line("answered, from due time", 1, &result.stats.corrected),
+        line(&format!("{}, from due time", show::corrected_name(report)), 1, &result.stats.corrected),
         line("answered, from send time", 2, &result.stats.uncorrected).dashed(),
     ];
     lines.extend(result.convergence.iter().map(|convergence| line("reached all gateways", 0, &convergence.times)));
@@ -146,9 +159,10 @@ fn over_time(report: &Report, timeline: &Timeline) -> Chart {
         let points = periods.map(|(at_us, period)| (at_us as f64, times(period).value_at_quantile(quantile) as f64));
         Line::new(name, style, points).without_dots()
     };
+    let corrected = show::corrected_name(report);
     let lines = [
-        line("answered, median", 1, |period| &period.answered, 0.5),
-        line("answered, p99", 1, |period| &period.answered, 0.99).dashed(),
+        line(&format!("{corrected}, median"), 1, |period| &period.corrected, 0.5),
+        line(&format!("{corrected}, p99"), 1, |period| &period.corrected, 0.99).dashed(),
         line("reached all gateways, median", 0, |period| &period.reached_all, 0.5),
         line("reached all gateways, p99", 0, |period| &period.reached_all, 0.99).dashed(),
     ];
@@ -160,8 +174,7 @@ fn over_time(report: &Report, timeline: &Timeline) -> Chart {
 
 fn failures(report: &Report, timeline: &Timeline) -> Chart {
     let points = timeline.periods().filter_map(|(at_us, period)| {
-        let requests = period.failed + period.answered.len();
-        (requests > 0).then(|| (at_us as f64, period.failed as f64 / requests as f64))
+        (period.requests > 0).then(|| (at_us as f64, period.failed as f64 / period.requests as f64))
     });
     let lines = [Line::new("failed", 0, points).without_dots()];
     let svg = svg::lines(&time_axis(report), &Axis::linear(svg::ys(&lines), "share of requests", percent), &lines);

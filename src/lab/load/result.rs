@@ -8,9 +8,24 @@ use crate::load::conn::RequestError;
 use crate::load::stats::Latency;
 use crate::threshold::Threshold;
 use crate::verdict::{Measured, Verdict};
-use sensorctl_api::text::counted;
+use sensorctl_api::problem::{Code, Problem};
+use sensorctl_api::text::{counted, first_few};
 use sensorctl_cli::error::{CliError, Kind};
 use sensorctl_values::vec_map::VecMap;
+
+/// The problems for which the alert rules fire `SensorctlRegionDown` or `SensorctlGatewayLost`.
+pub(super) const LOSS_CODES: [Code; 8] = [
+    Code::NoMajority,
+    Code::RegionUnreachable,
+    Code::CutOff,
+    Code::RegionRefused,
+    Code::VoterLost,
+    Code::GatewayLost,
+    Code::GatewayRefuses,
+    Code::VoterLeft,
+];
+/// Gateways that a sentence names.
+const NAMED_MAX: usize = 8;
 
 #[derive(Serialize)]
 pub(super) struct Report {
@@ -19,6 +34,8 @@ pub(super) struct Report {
     pub targets: Vec<String>,
     /// Gateways that `convergence` does not cover: they are offline, or their API cannot be reached.
     pub unwatched: Vec<String>,
+    /// The lost gateways and regions in the status at the start. Empty with `--no-watch` or `--targets`.
+    pub losses: Vec<Problem>,
     pub seed: u64,
     pub duration_ms: u64,
     pub batch: u64,
@@ -31,6 +48,10 @@ pub(super) struct Report {
     pub ok: u64,
     pub requests: u64,
     pub errors: VecMap<&'static str, u64>,
+    /// The gateways at which requests have failed, each with their number.
+    pub failed_at: VecMap<String, u64>,
+    /// The watched gateways that lack readings, other than those of metered sites.
+    pub unseen_at: Vec<String>,
     pub missed_sends: u64,
     pub kept_schedule: bool,
     pub interrupted: bool,
@@ -87,6 +108,19 @@ impl Report {
         recorded(&self.convergence.as_ref().filter(|convergence| convergence.unseen == 0)?.to_all)
     }
 
+    /// Whether `latency` has requests that got no answer.
+    pub(super) fn has_unanswered(&self) -> bool {
+        self.latency.count > self.latency_uncorrected.count
+    }
+
+    /// Names the gateways at which requests have failed, and those that lack readings.
+    pub(super) fn failing_gateways(&self) -> Vec<String> {
+        let failed = Vec::from_iter(self.failed_at.iter().map(|(gateway, count)| format!("{gateway} ({count})")));
+        let lists = [("requests failed at", &failed), ("readings did not reach", &self.unseen_at)];
+        let lists = lists.into_iter().filter(|(_, names)| !names.is_empty());
+        lists.map(|(what, names)| format!("{what} {}", first_few(names, NAMED_MAX))).collect()
+    }
+
     /// Why the figures are invalid for the requested rate; `None` if they are valid.
     pub(super) fn invalid_reason(&self) -> Option<String> {
         (!self.kept_schedule).then(|| {
@@ -137,6 +171,9 @@ impl Limits<'_> {
         if verdict.has_thresholds() {
             for reason in self.failed_requests(report).into_iter().chain(self.unseen_readings(report)) {
                 verdict.fail(reason);
+            }
+            for loss in &report.losses {
+                verdict.fail(format!("at the start of the run, {}", loss.text));
             }
         }
         if report.max_rate == Some(None) {
@@ -193,6 +230,7 @@ pub(super) mod tests {
             cluster: "<läden>".to_owned(),
             targets: Vec::new(),
             unwatched: Vec::new(),
+            losses: Vec::new(),
             seed: 1,
             duration_ms: 1000,
             batch: 1,
@@ -203,6 +241,8 @@ pub(super) mod tests {
             ok,
             requests: 100,
             errors: (timeouts > 0).then_some(("timeout", timeouts)).into_iter().collect(),
+            failed_at: VecMap::new(),
+            unseen_at: Vec::new(),
             missed_sends: 0,
             kept_schedule: true,
             interrupted: false,
@@ -219,6 +259,7 @@ pub(super) mod tests {
                 to_all: latency,
                 to_first: latency,
                 unseen_metered,
+                lacking: [].into(),
                 times: histogram(),
             }),
             max_rate: None,
@@ -255,6 +296,15 @@ pub(super) mod tests {
 
         let bound = "p99<1s".parse().unwrap();
         assert!(Limits { thresholds: &[], bound: Some(&bound) }.failing(&report, &bound).is_some());
+    }
+
+    #[test]
+    fn a_gateway_that_is_lost_at_the_start_fails_a_run_with_any_threshold() {
+        let losses = vec![Problem::of_gateway(Code::VoterLost, "gw-3", "voter gw-3 is dead")];
+        let report = Report { losses, ..report(0, 0, 0) };
+        let reasons = verdict(&report, &["errors<50%", "unseen<10"]).reasons();
+        assert_eq!(reasons, ["at the start of the run, voter gw-3 is dead"]);
+        assert_eq!(failure(&report, &[]), None);
     }
 
     #[test]

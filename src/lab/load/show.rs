@@ -24,9 +24,14 @@ pub(super) fn columns<'a>() -> [Column<Line<'a>>; 7] {
     ]
 }
 
+/// What the corrected latencies are of.
+pub(super) fn corrected_name(report: &Report) -> &'static str {
+    if report.has_unanswered() { "answered or given up" } else { "answered" }
+}
+
 pub(super) fn lines(report: &Report) -> Vec<Line<'_>> {
     let mut lines: Vec<Line<'_>> = vec![
-        ("answered, from due time".to_owned(), &report.latency),
+        (format!("{}, from due time", corrected_name(report)), &report.latency),
         ("answered, from send time".to_owned(), &report.latency_uncorrected),
     ];
     if report.by_kind.len() > 1 {
@@ -77,6 +82,8 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
             notes.push(format!("{unseen_metered} of them were written at a metered site, and may take 48 s"));
         }
     }
+
+    notes.extend(report.failing_gateways());
 
     match report.max_rate {
         Some(Some(rate)) => {

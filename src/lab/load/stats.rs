@@ -52,16 +52,27 @@ pub(super) struct Outcome {
     pub result: Result<(), RequestError>,
 }
 
+impl Outcome {
+    /// The time since the operation was due, if it was answered or has waited in vain. Other failures have none, since
+    /// a quick refusal would improve the percentiles.
+    pub(super) fn corrected_us(&self) -> Option<u64> {
+        let has_waited = matches!(self.result, Ok(()) | Err(RequestError::Timeout | RequestError::NotSent));
+        has_waited.then(|| self.done_us.saturating_sub(self.op.due_us))
+    }
+}
+
 /// Sums over all operations.
 pub(super) struct Stats {
-    /// Latencies from the time at which an operation was due.
+    /// Latencies from the time at which an operation was due: see [`Outcome::corrected_us`].
     pub corrected: Histogram<u64>,
-    /// Latencies from the time at which an operation was sent. They are too low if it was sent late.
+    /// Latencies of answers, from the time at which an operation was sent. They are too low if it was sent late.
     pub uncorrected: Histogram<u64>,
     /// Corrected latencies of each kind of operation.
     pub kinds: VecMap<&'static str, Histogram<u64>>,
     /// Number of failures of each kind.
     pub errors: VecMap<&'static str, u64>,
+    /// Number of failures at each target, other than redirects and interruptions.
+    pub failed_at: VecMap<usize, u64>,
     /// Requests that were due, whether they were sent or not.
     pub requests: u64,
     /// Readings and other operations that were sent.
@@ -95,6 +106,7 @@ impl Stats {
             uncorrected: histogram(),
             kinds: VecMap::new(),
             errors: VecMap::new(),
+            failed_at: VecMap::new(),
             requests: 0,
             sent: 0,
             ok: 0,
@@ -105,27 +117,33 @@ impl Stats {
         }
     }
 
-    /// Adds the result of an operation. A failure is counted, without a latency.
+    /// Adds the result of an operation.
     pub(super) fn add(&mut self, outcome: &Outcome) {
         let Outcome { op, sent_us, done_us, result } = outcome;
         let weight = op.batch.max(1) as u64;
         self.requests += 1;
-        if *result != Err(RequestError::NotSent) {
+        if !matches!(result, Err(RequestError::NotSent | RequestError::Interrupted)) {
             self.sent += weight;
         }
         self.missed += u64::from(*sent_us > op.due_us + self.lateness_allowed_us);
         self.last_us = self.last_us.max(*done_us);
         self.last_sent_us = self.last_sent_us.max(*sent_us);
 
+        if let Some(corrected) = outcome.corrected_us() {
+            record(&mut self.corrected, corrected);
+            record(self.kinds.entry(op.kind.as_str()).or_insert_with(histogram), corrected);
+        }
         match result {
             Ok(()) => {
                 self.ok += weight;
-                let corrected = done_us.saturating_sub(op.due_us);
-                record(&mut self.corrected, corrected);
                 record(&mut self.uncorrected, done_us.saturating_sub(*sent_us));
-                record(self.kinds.entry(op.kind.as_str()).or_insert_with(histogram), corrected);
             }
-            Err(problem) => *self.errors.entry(problem.as_str()).or_default() += 1,
+            Err(problem) => {
+                *self.errors.entry(problem.as_str()).or_default() += 1;
+                if !matches!(problem, RequestError::Redirect | RequestError::Interrupted) {
+                    *self.failed_at.entry(op.target).or_default() += 1;
+                }
+            }
         }
     }
 }
@@ -160,9 +178,23 @@ mod tests {
             op: put(2, 20_000),
             sent_us: 20_010,
             done_us: 21_000,
-            result: Err(RequestError::Timeout),
+            result: Err(RequestError::Refused),
         });
-        assert_eq!((stats.missed, stats.sent, stats.ok, stats.errors["timeout"]), (1, 3, 2, 1));
+        assert_eq!((stats.missed, stats.sent, stats.ok, stats.errors["refused"]), (1, 3, 2, 1));
         assert_eq!((stats.corrected.min() / 100, stats.uncorrected.min()), (401, 200));
+    }
+
+    #[test]
+    fn only_the_failures_that_have_waited_are_in_the_corrected_latency() {
+        use RequestError::{Connection, Interrupted, NotReady, NotSent, Redirect, Refused, Timeout};
+
+        for error in [Timeout, NotSent, Connection, NotReady, Redirect, Refused, Interrupted] {
+            let mut stats = Stats::new(1000);
+            stats.add(&Outcome { op: put(0, 1000), sent_us: 1500, done_us: 2000, result: Err(error) });
+
+            let expected = if [Timeout, NotSent].contains(&error) { (1, 1000) } else { (0, 0) };
+            assert_eq!((stats.corrected.len(), stats.corrected.max()), expected, "{error:?}");
+            assert!(stats.uncorrected.is_empty());
+        }
     }
 }

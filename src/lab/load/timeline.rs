@@ -20,23 +20,27 @@ pub(super) struct Timeline {
 
 /// The operations that were due in one period. Times are in µs.
 pub(super) struct Period {
-    pub answered: Histogram<u64>,
+    /// As `Stats::corrected`.
+    pub corrected: Histogram<u64>,
     pub reached_all: Histogram<u64>,
+    pub requests: u64,
     pub failed: u64,
 }
 
 impl Timeline {
     pub(super) fn new(duration: Duration, requests: u64) -> Self {
         let count = (requests / REQUESTS_PER_PERIOD_MIN).clamp(2, PERIODS_MAX);
-        let periods = (0..count).map(|_| Period { answered: histogram(), reached_all: histogram(), failed: 0 });
+        let periods =
+            (0..count).map(|_| Period { corrected: histogram(), reached_all: histogram(), requests: 0, failed: 0 });
         Self { period_us: (duration.as_micros() as u64).div_ceil(count).max(1), periods: periods.collect() }
     }
 
     pub(super) fn add(&mut self, outcome: &Outcome) {
         let period = self.period_at(outcome.op.due_us);
-        match outcome.result {
-            Ok(()) => record(&mut period.answered, outcome.done_us.saturating_sub(outcome.op.due_us)),
-            Err(_) => period.failed += 1,
+        period.requests += 1;
+        period.failed += u64::from(outcome.result.is_err());
+        if let Some(corrected) = outcome.corrected_us() {
+            record(&mut period.corrected, corrected);
         }
     }
 
