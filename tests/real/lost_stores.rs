@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use serde_json::Value;
 
 use crate::closed::{Machine, port};
+use crate::harness::free_row;
 use crate::poll::until;
 
 const RULES: &str = "[[alarm]]\nname = 'thawing'\nsensor = '*:freezer/temp'\nabove = -10.0\n";
@@ -145,7 +146,13 @@ fn an_old_hub_that_returns_while_the_restored_one_is_off_says_what_it_is() {
     old.ok(&["cluster", "stop"]);
 
     let restored = Machine::new();
-    restored.ok(&["restore", &backup]);
+    let api = format!("127.0.0.1:{}", free_row(1));
+    let printed = String::from_utf8(restored.run(&["restore", &backup, "--api", &api]).stderr).unwrap();
+    assert!(printed.contains("receivers and outputs were only in its former file"), "{printed}");
+    assert!(
+        fs::read_to_string(restored.0.path().join("clusters/greenhouse/nodes/gw-1/node.toml")).unwrap().contains(&api)
+    );
+    assert!(restored.fails(&["restore", &backup, "--api", &api]).contains("only where `restore` sets up a gateway"));
     restored.ok(&["cluster", "start", "--detach"]);
     let is_called_former = |status: &Value| status["reasons"].to_string().contains("on another machine");
     until("the site follows", || {

@@ -15,6 +15,7 @@ use crate::signals::wait_for;
 use crate::values;
 use crate::verbs::cluster::{ClusterName, recover};
 use crate::verbs::membership;
+use crate::verbs::membership::api_address::ApiAddress;
 use sensorctl_core::data::ledger::document::{Document, DocumentError};
 use sensorctl_gateway::config::NodeConfig;
 use sensorctl_runtime::access::seed;
@@ -32,6 +33,9 @@ pub struct RestoreArgs {
     /// Only add the history of the gateway's region; the gateway stays in its cluster
     #[arg(long)]
     history_only: bool,
+    /// On an empty machine: where to listen for clients; 0.0.0.0 lets other computers use the API, with a token [default: 127.0.0.1, 100 above the gateway's port]
+    #[arg(long, value_name = "IP[:PORT]", conflicts_with_all = ["config", "history_only"])]
+    api: Option<ApiAddress>,
     #[command(flatten)]
     named: ClusterName,
 }
@@ -68,7 +72,10 @@ pub(super) fn run(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {
         && args.named.name.is_none()
         && cx.home.clusters().is_empty()
     {
-        membership::install_from(cx, roster, region.clone())?;
+        membership::install_from(cx, roster, region.clone(), args.api.unwrap_or_default())?;
+    } else if args.api.is_some() {
+        return Err(CliError::usage("--api applies only where `restore` sets up a gateway, on an empty machine")
+            .hint("leave it out, and set the address in the gateway's file"));
     }
     recover::from_file(cx, &args.file, args.config, args.named)
 }

@@ -11,7 +11,7 @@ const PORT_OFFSET: u16 = 100;
 
 /// An IP address, and perhaps a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ApiAddress {
+pub(crate) struct ApiAddress {
     ip: IpAddr,
     pub port: Option<u16>,
 }
@@ -19,7 +19,7 @@ pub(super) struct ApiAddress {
 /// Why a text is no address to listen on.
 #[derive(Debug, thiserror::Error)]
 #[error("write an IP address of this machine, or 0.0.0.0 for all, and perhaps a port: 0.0.0.0:7501")]
-pub(super) struct ParseApiError;
+pub(crate) struct ParseApiError;
 
 impl ApiAddress {
     /// The address for a gateway that has this port for its peers.

@@ -3,7 +3,7 @@
 //! Each gateway is registered as a local cluster of one node, so that `cluster stop`, `cluster logs` and the others
 //! work on it.
 
-mod api_address;
+pub(crate) mod api_address;
 pub(crate) mod arrival;
 mod existing;
 pub mod first;
@@ -113,7 +113,12 @@ fn move_data(staged: &Path, target: &Path) -> std::io::Result<()> {
 }
 
 /// Writes the files of the gateway that has made a backup, with its former name and address.
-pub(super) fn install_from(cx: &Context, backup: &RosterBackup, region: RegionId) -> Result<(), CliError> {
+pub(super) fn install_from(
+    cx: &Context,
+    backup: &RosterBackup,
+    region: RegionId,
+    api: ApiAddress,
+) -> Result<(), CliError> {
     let damaged = || CliError::failed("the backup names no valid cluster, gateway and address");
     let cluster = values::cluster_name(&backup.cluster).map_err(|_| damaged())?;
     let node = NodeId::new(&backup.node).map_err(|_| damaged())?;
@@ -132,8 +137,10 @@ pub(super) fn install_from(cx: &Context, backup: &RosterBackup, region: RegionId
         voters,
         roster: backup.lines.clone().into_iter().collect(),
     };
-    let api = ApiAddress::default();
-    Gateway { welcome, host, port, api, data, uplink: UplinkKind::Unmetered, direct_links: None }.install(cx).map(drop)
+    let warning = lost_settings_warning(&welcome.node);
+    Gateway { welcome, host, port, api, data, uplink: UplinkKind::Unmetered, direct_links: None }.install(cx)?;
+    print_note(&warning);
+    Ok(())
 }
 
 /// Prints the port to open, where to configure sensors, and how to survive a reboot.
@@ -156,12 +163,16 @@ fn print_location(node: &LocalNode) {
 pub(crate) fn new_disk_note(welcome: &Welcome) -> Option<String> {
     let node = &welcome.node;
     let mut removed = welcome.roster.iter().filter(|(_, line)| !line.holds());
-    removed.any(|(_, line)| line.assignment().is_some_and(|assignment| assignment.node == *node)).then(|| {
-        format!(
-            "warning: {node} has a new disk. Its sources, receivers and outputs were only in its former file, and must be \
-             added again"
-        )
-    })
+    removed
+        .any(|(_, line)| line.assignment().is_some_and(|assignment| assignment.node == *node))
+        .then(|| lost_settings_warning(node))
+}
+
+fn lost_settings_warning(node: &NodeId) -> String {
+    format!(
+        "warning: {node} has a new disk. Its sources, receivers and outputs were only in its former file, and must be \
+         added again"
+    )
 }
 
 /// A folder for the key of a gateway that has no name yet. The same `purpose` gets the same folder, and so the same key.
