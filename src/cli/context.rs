@@ -84,6 +84,14 @@ impl Context {
         Ok(client.restricted_to(remote_gateway.map(str::to_owned)).announcing(announced))
     }
 
+    /// Whether `--node` names an address, or a gateway that is not among those of this machine.
+    pub(crate) fn names_remote_gateway(&self) -> bool {
+        self.node.as_ref().is_some_and(|name| {
+            let cluster = self.selected_name().ok().flatten().and_then(|cluster| self.home.cluster(&cluster).ok());
+            cluster.is_none_or(|cluster| cluster.node(name).is_err())
+        })
+    }
+
     /// The cluster that every verb means unless it is told another: that of `--context`, the current or the only one.
     ///
     /// # Errors

@@ -70,7 +70,9 @@ const COLUMNS: &[Column<Finding>] = &[
 pub(crate) async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {
     let partition = cx.client().ok().as_ref().and_then(partition::describe_for);
     let mut findings = Vec::from_iter(partition.map(|sentence| Finding::new("partition", false, sentence)));
-    findings.extend([open_files(), home(cx)]);
+    if !cx.names_remote_gateway() {
+        findings.extend([open_files(), home(cx)]);
+    }
     match cluster(cx).await {
         Ok(found) => findings.extend(found),
         Err(error) => findings.push(Finding::new("cluster", false, error.message)),
@@ -424,7 +426,8 @@ fn history(found: &HistoryUse) -> Finding {
 /// Links and clients need a descriptor each.
 fn open_files() -> Finding {
     let (now, _) = open_files::limits();
-    let what = format!("the limit on open files is {now}; a gateway with clients may need 2000 (`ulimit -n`)");
+    let what =
+        format!("the limit on open files of this shell is {now}; a gateway with clients may need 2000 (`ulimit -n`)");
     Finding::new("open files", now >= 1024, what)
 }
 
