@@ -576,7 +576,7 @@ fn a_row_with_a_stray_byte_is_unreadable_and_makes_no_channel() {
 fn no_encoding_is_advised_that_would_garble_the_header() {
     let rows = b"2024-03-04T12:00Z,1,\n2024-03-04T12:01Z,2,T\xFCr\n";
     for header in ["time,Kühlraum,remark\n", "Склад\ntime,t,remark\n"] {
-        let parsed = parse_with(&[header.as_bytes(), rows].concat(), Options::default()).unwrap();
+        let parsed = parse_with([header.as_bytes(), rows].concat(), Options::default()).unwrap();
         assert_eq!(parsed.readings.len(), 1);
         assert!(matches!(&parsed.refused[..], [why] if why.contains("UTF-8") && !why.contains("encoding")));
     }

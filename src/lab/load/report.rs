@@ -173,9 +173,8 @@ fn over_time(report: &Report, timeline: &Timeline) -> Chart {
 }
 
 fn failures(report: &Report, timeline: &Timeline) -> Chart {
-    let points = timeline.periods().filter_map(|(at_us, period)| {
-        (period.requests > 0).then(|| (at_us as f64, period.failed as f64 / period.requests as f64))
-    });
+    let periods = timeline.periods().filter(|(_, period)| period.requests > 0);
+    let points = periods.map(|(at_us, period)| (at_us as f64, period.failed as f64 / period.requests as f64));
     let lines = [Line::new("failed", 0, points).without_dots()];
     let svg = svg::lines(&time_axis(report), &Axis::linear(svg::ys(&lines), "share of requests", percent), &lines);
     Chart::new("Failed requests over time", svg, "")
