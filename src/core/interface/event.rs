@@ -64,6 +64,8 @@ pub enum Event {
     Warnings { codes: Vec<String> },
     /// This node's progress for an output target; `channel` is the target's.
     Serving { channel: Channel, serving: OutputProgress },
+    /// A write of the store has failed, so the node ends soon. Its history saves what it can.
+    StoreFailed,
     /// A command of a local client.
     Asked { request: RequestId, command: Command },
     /// The driver asks another gateway, or answers a query that [`crate::interface::effect::Effect::Query`] has brought.
@@ -158,6 +160,9 @@ pub enum Ack {
     Mirrored,
 }
 
+/// A reading counts as live up to this age.
+const LIVE_AGE_MAX: Duration = Duration::from_secs(60);
+
 /// What the node needs to know of some readings to choose the level of their acknowledgement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Unconfirmed {
@@ -174,6 +179,11 @@ impl Unconfirmed {
             oldest: readings.iter().map(|(_, reading)| reading.time).min(),
             is_queued: readings.iter().any(|(_, reading)| reading.queued_s.is_some()),
         }
+    }
+
+    /// Whether one of them is too old to be live. Its sender probably deletes it once it is acknowledged.
+    pub fn has_old_reading(&self, now: Wall) -> bool {
+        self.oldest.is_some_and(|oldest| oldest + LIVE_AGE_MAX < now)
     }
 
     /// Includes further readings.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::Serialize;
 
@@ -28,9 +27,6 @@ use sensorctl_values::reading::Reading;
 
 /// Batches of at least this many readings are grouped by channel first, which saves a search for each.
 const GROUPED_MIN: usize = 4096;
-
-/// An older reading is a past one, which its sender has kept until now.
-const LIVE_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// The value of `@history`.
 #[derive(Serialize)]
@@ -105,9 +101,11 @@ impl Node {
         if self.history.is_none() || !self.params.history.flushes_by_default {
             return cx.reply(request, put(&stamps, Ack::Memory));
         }
-        let Some(oldest) = unconfirmed.oldest else { return cx.reply(request, put(&stamps, Ack::History)) };
+        if unconfirmed.oldest.is_none() {
+            return cx.reply(request, put(&stamps, Ack::History));
+        }
 
-        let is_past = unconfirmed.is_queued || oldest + LIVE_AGE_MAX < cx.now.wall;
+        let is_past = unconfirmed.is_queued || unconfirmed.has_old_reading(cx.now.wall);
         self.await_flush(cx, request, stamps, if is_past { past_wait } else { FlushWait::Live });
     }
 

@@ -386,6 +386,11 @@ impl Node {
             Event::Asked { request, command } => self.on_request(cx, request, command),
             Event::Query { message } => queries::route(cx, topology!(self), &mut self.queries, *message),
             Event::Leave => self.on_leave(cx),
+            Event::StoreFailed => {
+                if let Some(history) = &mut self.history {
+                    history.store_unwritten(cx);
+                }
+            }
         }
     }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::intake::channel_limit::{ChannelLimit, TooManyChannels};
 use crate::intake::diagnosis::Diagnoser;
@@ -53,10 +53,31 @@ pub struct Sensed {
 pub enum SourceQuery {
     /// The readings are of the past, and the source waits until the node has taken them.
     Past(oneshot::Sender<()>),
-    /// The source acknowledges these of its readings to their sender, once the node has confirmed them.
-    Confirm(Unconfirmed, oneshot::Sender<()>),
+    /// The source is to acknowledge these of its readings to their sender, and follows their progress.
+    Confirm(Unconfirmed, watch::Sender<Progress>),
     /// Whether everything that was sent before is on disk.
     Kept(oneshot::Sender<bool>),
+}
+
+impl SourceQuery {
+    /// Answers in the place of a node that stores nothing.
+    pub fn answer_without_node(self) {
+        match self {
+            Self::Past(taken) => drop(taken.send(())),
+            Self::Confirm(_, progress) => drop(progress.send(Progress::Confirmed)),
+            Self::Kept(_) => {}
+        }
+    }
+}
+
+/// How far the readings of a source have come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Progress {
+    Sent,
+    /// They are in the node's memory, and an orderly stop stores them.
+    Taken,
+    /// They have the default level: on disk, unless that is slow or the budget of flushes is spent.
+    Confirmed,
 }
 
 /// A client's write that the node has in its queue.
@@ -239,10 +260,13 @@ async fn reply(node: NodeHandle, question: SourceQuery) {
                 let _ = answer.send(());
             }
         }
-        SourceQuery::Confirm(unconfirmed, answer) => {
-            let command = Command::ConfirmSensed { unconfirmed };
-            if has_taken_all(&node).await && node.ask(command, DISK_TIMEOUT).await.is_ok() {
-                let _ = answer.send(());
+        SourceQuery::Confirm(unconfirmed, progress) => {
+            if has_taken_all(&node).await {
+                progress.send_replace(Progress::Taken);
+                // This begins the flush, also if the source no longer waits for it.
+                if node.ask(Command::ConfirmSensed { unconfirmed }, DISK_TIMEOUT).await.is_ok() {
+                    progress.send_replace(Progress::Confirmed);
+                }
             }
         }
         SourceQuery::Kept(answer) => {

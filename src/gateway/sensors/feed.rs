@@ -5,12 +5,12 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::config::sources::{ReadingDefaults, TimeSource};
-use crate::intake::{Sensed, SourceQuery, append_channels_to_devices};
+use crate::intake::{Progress, Sensed, SourceQuery, append_channels_to_devices};
 use crate::sensors::timestamps::AHEAD_MAX_MS;
 use crate::sensors::tracker::{CHANNELS_MAX, Health, TimesOf, TrackedSensor, Tracker};
 use sensorctl_api::model::{SkippedInput, SourceStatus};
@@ -244,12 +244,12 @@ impl Feed {
         taken.await.is_ok()
     }
 
-    /// Asks the node to confirm these of the earlier readings. No answer comes if it stops first.
-    pub(super) async fn request_confirmation(&self, unconfirmed: Unconfirmed) -> oneshot::Receiver<()> {
-        let (answer, confirmed) = oneshot::channel();
-        let question = Some(SourceQuery::Confirm(unconfirmed, answer));
+    /// Asks the node to confirm these of the earlier readings. Their progress ends early if it stops.
+    pub(super) async fn request_confirmation(&self, unconfirmed: Unconfirmed) -> watch::Receiver<Progress> {
+        let (sender, progress) = watch::channel(Progress::Sent);
+        let question = Some(SourceQuery::Confirm(unconfirmed, sender));
         let _ = self.out.send(Sensed { at: self.clock.now().mono, readings: Readings::new(), question }).await;
-        confirmed
+        progress
     }
 
     /// With `stated`, the readings' times are checked against the time at which they have arrived.

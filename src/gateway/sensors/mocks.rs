@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tokio_util::codec::Framed;
 
 use crate::config::load;
-use crate::intake::{Sensed, SourceQuery};
+use crate::intake::Sensed;
 use crate::sensors::listener::{PendingAdmission, everybody};
 use crate::sensors::{Positions, Sources, start_guarded};
 use crate::test_poll::until;
@@ -63,8 +63,8 @@ impl Running {
                 sender.send_modify(|last| {
                     last.extend(readings.iter().map(|(name, reading)| (name.to_string(), shown(reading))))
                 });
-                if let Some(SourceQuery::Past(taken) | SourceQuery::Confirm(_, taken)) = question {
-                    let _ = taken.send(());
+                if let Some(question) = question {
+                    question.answer_without_node();
                 }
             }
         });

@@ -1,6 +1,7 @@
 //! Devices that publish to an MQTT broker: the connection and its session. `messages` reads what comes.
 //!
-//! Invariant: a message of QoS 1 is acknowledged only when the node has confirmed its readings.
+//! Invariant: a message of QoS 1 is acknowledged only when the node has taken its readings. `acknowledgements` says
+//! whether it also waits for their flush.
 
 mod queue;
 
@@ -12,7 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until};
 
 use crate::config::sources::MqttSource;
 use crate::connect::mqtt::{Incoming, Receipt, Subscriber};
-use crate::sensors::acknowledgements::Acknowledgements;
+use crate::sensors::acknowledgements::{Acknowledgements, FlushWait};
 use crate::sensors::bridge_cache::{BRIDGE_STATE, HOME_ASSISTANT_STATUS};
 use crate::sensors::feed::Feed;
 use crate::sensors::file::positions::Positions;
@@ -61,9 +62,11 @@ async fn stay_connected(source: &mut Source<'_>, config: &MqttSource, node: &Nod
     let feed = source.feed;
 
     let file = StateFile::of(positions, &config.name, "session");
-    let mut session = file.read().unwrap_or_else(|| Session { number: entropy::seed(), topics: config.topics.clone() });
+    let stored = file.read();
+    let is_stored = stored.is_some();
+    let mut session = stored.unwrap_or_else(|| Session { number: entropy::seed(), topics: config.topics.clone() });
     // Use a persistent session only if its client id is on disk. Otherwise it would be orphaned at the broker forever.
-    let is_persistent = file.write(&session).await;
+    let is_persistent = is_stored || file.write(&session).await;
     let id = format!("sensorctl-{node}-{:016x}", session.number);
 
     let mut connected_until = positions.last_read(&[]);
@@ -196,6 +199,7 @@ impl Source<'_> {
             queue.before_batch(Instant::now());
             let mut receipts: Vec<Receipt> = Vec::new();
             let mut unconfirmed = Unconfirmed::default();
+            let mut wait = FlushWait::UntilBurst;
             for incoming in batch {
                 match incoming {
                     Incoming::Message(message, receipt) => {
@@ -204,6 +208,7 @@ impl Source<'_> {
                         if let Some(receipt) = receipt {
                             receipts.push(receipt);
                             unconfirmed.add(sent);
+                            wait = queue.flush_wait(&message).unwrap_or(wait);
                         }
                     }
                     Incoming::Subscribed { filter, is_granted } if unanswered.contains(&*filter) => {
@@ -231,7 +236,7 @@ impl Source<'_> {
             }
 
             if !receipts.is_empty() {
-                acknowledgements.push(self.feed, unconfirmed, receipts).await;
+                acknowledgements.push(self.feed, unconfirmed, wait, receipts.len(), receipts).await;
             }
             queue.after_batch(Instant::now());
         }

@@ -2,7 +2,8 @@
 //!
 //! It is no broker: subscriptions are granted, since devices expect that, and nothing is ever sent to them. Sessions are not kept.
 //!
-//! Invariant: a message is acknowledged only when the node has confirmed its readings.
+//! Invariant: a message is acknowledged only when the node has taken its readings. `acknowledgements` says whether it
+//! also waits for their flush.
 
 mod codec;
 
@@ -26,7 +27,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::config::sources::MqttListenerSource;
 use crate::connect::mqtt::IncomingMessage;
-use crate::sensors::acknowledgements::Acknowledgements;
+use crate::sensors::acknowledgements::{Acknowledgements, FlushWait, QUEUE_WAIT};
 use crate::sensors::delivery::Delivery;
 use crate::sensors::feed::Feed;
 use crate::sensors::listener::{self, Admission, Connection, OPENING_TIMEOUT, Peer, PendingAdmission, Stream};
@@ -97,7 +98,9 @@ struct Client {
     headers: HeaderMap,
     /// Messages of QoS 2 that were read and not released yet.
     received: BTreeSet<u16>,
+    /// Only a bridge has one.
     replay: Option<Replay>,
+    opened: Instant,
     acknowledgements: Acknowledgements<Packet>,
 }
 
@@ -141,6 +144,7 @@ async fn serve(shared: Arc<Shared>, connection: Connection) {
         headers: HeaderMap::new(),
         received: BTreeSet::new(),
         replay: None,
+        opened: Instant::now(),
         acknowledgements: Acknowledgements::new(),
     };
     let connect = match client.accept().await {
@@ -221,6 +225,7 @@ impl Client {
             return Err(End::Refused(why));
         }
         self.answer(ConnectReturnCode::Success).await?;
+        self.opened = Instant::now();
         self.link.codec_mut().packet_bytes_max = PACKET_BYTES_MAX;
         let has_bridge_will =
             connect.last_will.as_ref().is_some_and(|will| will.topic.starts_with("$SYS/broker/connection/"));
@@ -316,7 +321,18 @@ impl Client {
             QoS::AtLeastOnce => Packet::PubAck(PubAck::new(message.pkid)),
             QoS::ExactlyOnce => Packet::PubRec(PubRec::new(message.pkid)),
         };
-        self.acknowledgements.push(&shared.feed, unconfirmed, answer).await;
+
+        let is_bridge = self.replay.is_some();
+        let wait = if is_bridge && self.opened.elapsed() < QUEUE_WAIT {
+            // Nothing tells a bridge's queue from its live messages. So all are flushed like a queue, and none is marked.
+            unconfirmed.is_queued = true;
+            FlushWait::Until(self.opened + QUEUE_WAIT)
+        } else if !is_bridge && unconfirmed.has_old_reading(shared.feed.now()) {
+            FlushWait::Always
+        } else {
+            FlushWait::UntilBurst
+        };
+        self.acknowledgements.push(&shared.feed, unconfirmed, wait, 1, answer).await;
     }
 
     async fn answer(&mut self, code: ConnectReturnCode) -> Result<(), End> {

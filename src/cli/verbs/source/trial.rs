@@ -21,7 +21,7 @@ use sensorctl_api::endpoints;
 use sensorctl_api::model::{SourceStatus, Sources};
 use sensorctl_gateway::config::SourceConfig;
 use sensorctl_gateway::config::units::UnitRules;
-use sensorctl_gateway::intake::{Sensed, SourceQuery};
+use sensorctl_gateway::intake::Sensed;
 use sensorctl_gateway::sensors;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_values::id::NodeId;
@@ -87,8 +87,8 @@ impl Trial<'_> {
                     units.apply(&mut readings);
                     last.extend(readings);
                     // Devices get their acknowledgements only after this reply.
-                    if let Some(SourceQuery::Past(taken) | SourceQuery::Confirm(_, taken)) = question {
-                        let _ = taken.send(());
+                    if let Some(question) = question {
+                        question.answer_without_node();
                     }
                 }
             };

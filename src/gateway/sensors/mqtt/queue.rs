@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::connect::mqtt::{IncomingMessage, Receipt};
+use crate::sensors::acknowledgements::{FlushWait, QUEUE_WAIT};
 use crate::sensors::delivery::Delivery;
 
 /// After a shorter outage, the arrival of a message is close enough to its time.
@@ -15,8 +16,6 @@ const GAP: Duration = Duration::from_millis(500);
 /// A busy broker has no such pause. Its queue is given half the time of the outage, within these bounds.
 const DRAIN_TIME_MIN: Duration = Duration::from_secs(5);
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(30);
-/// The time in which the broker has waited for acknowledgements comes on top, up to this much.
-const STALLED_MAX: Duration = Duration::from_secs(120);
 
 /// The queue with which one connection begins.
 pub(super) struct Queue {
@@ -26,7 +25,8 @@ pub(super) struct Queue {
     opened: Instant,
     /// When a message has last come, or was acknowledged.
     last_activity: Instant,
-    /// How long no message has come while others were not acknowledged yet.
+    /// How long no message has come while others were not acknowledged yet. Up to [`QUEUE_WAIT`] of that
+    /// prolongs the queue.
     stalled: Duration,
     /// The topics whose retained message has come with QoS 1. A broker keeps the order within a topic and QoS, so it has
     /// nothing older of these.
@@ -65,7 +65,7 @@ impl Queue {
 
     pub(super) fn before_batch(&mut self, now: Instant) {
         let drain_time = (self.outage / 2).clamp(DRAIN_TIME_MIN, DRAIN_TIME_MAX);
-        if now >= self.opened + drain_time + self.stalled.min(STALLED_MAX) {
+        if now >= self.opened + drain_time + self.stalled.min(QUEUE_WAIT) {
             self.end();
         }
     }
@@ -87,9 +87,17 @@ impl Queue {
         if self.is_draining && message.is_retained {
             self.drained_topics.insert(message.topic.clone());
         }
-        let is_in_queue = self.is_draining && !self.drained_topics.contains(&message.topic);
         let waited = if self.is_late() { self.outage + self.opened.elapsed() } else { Duration::ZERO };
-        Delivery { waited, is_queued: is_in_queue || receipt.is_redelivered, ..live }
+        Delivery { waited, is_queued: self.contains(message) || receipt.is_redelivered, ..live }
+    }
+
+    /// How long a message of the queue waits for its flush; `None` for a live message.
+    pub(super) fn flush_wait(&self, message: &IncomingMessage) -> Option<FlushWait> {
+        self.contains(message).then_some(FlushWait::Until(self.opened + QUEUE_WAIT))
+    }
+
+    fn contains(&self, message: &IncomingMessage) -> bool {
+        self.is_draining && !self.drained_topics.contains(&message.topic)
     }
 }
 
@@ -113,9 +121,10 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_gets_the_time_that_its_flushes_take_and_live_messages_do_not_prolong_it() {
-        assert_eq!(seconds_of_queue(40, 10), 50);
+    fn waiting_for_flushes_prolongs_a_queue_by_at_most_five_seconds() {
         assert_eq!(seconds_of_queue(5, 200), 10);
-        assert_eq!(seconds_of_queue(600, 0), 130);
+        assert_eq!(seconds_of_queue(50, 200), 12);
+        assert_eq!(seconds_of_queue(150, 17), 15);
+        assert_eq!(seconds_of_queue(600, 0), 15);
     }
 }
