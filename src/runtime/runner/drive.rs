@@ -102,12 +102,15 @@ pub(super) async fn drive(driver: Arc<Mutex<Driver>>) -> Result<StopReason, Stop
         // The node must stop (C11). It announces the reason, which needs no disk. Messages that wait for a write are
         // never sent, since no more writes complete.
         lock().handle(Event::Problems { problems: vec![Problem::stopped(error)] });
+        lock().handle(Event::StoreFailed);
         let until = clock.now().mono + DRAIN_TIME;
         while lock().end.is_none() && clock.now().mono < until {
             let due = lock().node.deadline().min(until);
             tokio::time::sleep_until(instant(due).into()).await;
             lock().handle(Event::Wake);
         }
+        // Readings may have been confirmed from memory meanwhile.
+        lock().handle(Event::StoreFailed);
     }
     end
 }

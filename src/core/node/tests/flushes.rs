@@ -165,6 +165,17 @@ fn polled_readings_and_messages_without_readings_cause_no_flush() {
 }
 
 #[test]
+fn a_gateway_whose_store_has_failed_still_writes_its_history() {
+    let mut world = lone();
+    put(&mut world, LIVE, Ack::Memory);
+    assert_eq!(world.tail_writes, 0);
+
+    world.queue.push_back(("gw-1".into(), Event::StoreFailed));
+    world.drain();
+    assert_eq!(world.tail_writes, 1);
+}
+
+#[test]
 fn live_writes_wait_half_a_second_for_a_slow_disk_and_then_not_until_it_is_fast() {
     let mut world = with_manual_disk();
     let live = put(&mut world, LIVE, Ack::Default);
