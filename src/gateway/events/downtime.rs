@@ -71,6 +71,7 @@ impl Events {
     /// Notes that this gateway stops in good order.
     pub(crate) fn note_stop(&self, node: &NodeId, region: &RegionId, now: Wall) {
         self.note(stopped(node, region), now);
+        self.0.lock().finish_writes();
 
         // The machine may be switched off next.
         if let Some(dir) = self.dir()

@@ -4,12 +4,13 @@
 //! may take the newest lines.
 
 use std::collections::VecDeque;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::io;
+use std::path::Path;
 
 use tracing::warn;
 
+use crate::events::log_file::LogFile;
 use sensorctl_api::events::Event;
 use sensorctl_runtime::file;
 
@@ -24,7 +25,7 @@ const SPARE_LINES: usize = 1000;
 pub(super) struct Log {
     events: VecDeque<Event>,
     next: u64,
-    file: Option<(PathBuf, File)>,
+    file: Option<LogFile>,
     lines: usize,
 }
 
@@ -39,16 +40,16 @@ impl Log {
         let mut log = Self { events, next, file: None, lines: lines.count() };
         log.forget_oldest();
         let is_terminated = bytes.last().is_none_or(|last| *last == b'\n');
-        let opened = if is_terminated { append(&path) } else { log.rewrite(&path) };
-        match opened {
-            Ok(file) => log.file = Some((path, file)),
+        let completed = if is_terminated { Ok(()) } else { log.rewrite(&path) };
+        match completed.and_then(|()| LogFile::open(path.clone())) {
+            Ok(file) => log.file = Some(file),
             Err(error) => warn!(path = %path.display(), err = %error, "events are not persisted"),
         }
         log
     }
 
     pub(super) fn dir(&self) -> Option<&Path> {
-        self.file.as_ref().and_then(|(path, _)| path.parent())
+        self.file.as_ref().and_then(|file| file.path().parent())
     }
 
     pub(super) fn events(&self) -> impl DoubleEndedIterator<Item = &Event> {
@@ -67,9 +68,7 @@ impl Log {
         let line = line(&event);
         self.events.push_back(event);
         self.forget_oldest();
-        if let Err(error) = self.write(&line) {
-            warn!(err = %error, "an event is not persisted");
-        }
+        self.write(&line);
         id
     }
 
@@ -82,10 +81,15 @@ impl Log {
         }
         self.forget_oldest();
 
-        let path = dir.join(FILE);
-        let file = self.rewrite(&path)?;
-        self.file = Some((path, file));
-        Ok(())
+        self.finish_writes();
+        self.rewrite(&dir.join(FILE))
+    }
+
+    /// Blocks until all events are in the file.
+    pub(super) fn finish_writes(&mut self) {
+        if let Some(file) = &mut self.file {
+            file.finish_writes();
+        }
     }
 
     fn forget_oldest(&mut self) {
@@ -93,28 +97,23 @@ impl Log {
         self.events.drain(..excess);
     }
 
-    fn write(&mut self, line: &str) -> io::Result<()> {
-        let Some((path, file)) = &mut self.file else { return Ok(()) };
-        if self.lines < EVENTS_MAX + SPARE_LINES {
+    fn write(&mut self, new_line: &str) {
+        let Some(file) = &mut self.file else { return };
+        if self.lines < EVENTS_MAX + SPARE_LINES && !file.is_outdated() {
             self.lines += 1;
-            return file.write_all(line.as_bytes());
+            file.append(new_line);
+        } else {
+            self.lines = self.events.len();
+            file.replace(self.events.iter().map(line).collect());
         }
-        let path = path.clone();
-        let file = self.rewrite(&path)?;
-        self.file = Some((path, file));
-        Ok(())
     }
 
-    /// Writes all events into a new file, which then takes the place of the old one.
-    fn rewrite(&mut self, path: &Path) -> io::Result<File> {
+    /// Writes all events into a new file, which then takes the place of the old one. Blocks meanwhile.
+    fn rewrite(&mut self, path: &Path) -> io::Result<()> {
         file::replace(path, self.events.iter().map(line).collect::<String>().as_bytes())?;
         self.lines = self.events.len();
-        append(path)
+        Ok(())
     }
-}
-
-fn append(path: &Path) -> io::Result<File> {
-    OpenOptions::new().create(true).append(true).open(path)
 }
 
 fn line(event: &Event) -> String {
@@ -140,6 +139,7 @@ mod tests {
         fs::write(&path, &text[..text.len() - 5]).unwrap();
         let mut log = Log::open(dir.path());
         assert_eq!(log.add(event("three")), 1);
+        log.finish_writes();
         let texts: Vec<String> = Log::open(dir.path()).events().map(|event| event.text.clone()).collect();
         assert_eq!(texts, ["one\n<b>", "three"]);
     }
@@ -151,6 +151,7 @@ mod tests {
         for n in 0..EVENTS_MAX + 2 * SPARE_LINES {
             log.add(event(&n.to_string()));
         }
+        log.finish_writes();
         let lines = fs::read_to_string(dir.path().join(FILE)).unwrap().lines().count();
         assert!((EVENTS_MAX..=EVENTS_MAX + SPARE_LINES).contains(&lines), "{lines}");
         let log = Log::open(dir.path());

@@ -10,6 +10,7 @@ mod downtime;
 mod elections;
 mod liveness;
 mod log;
+mod log_file;
 mod merge;
 mod outages;
 mod recovery;
