@@ -18,6 +18,7 @@ use crate::http::extract::Query;
 use crate::http::history::shortfalls;
 use crate::http::remote;
 use crate::http::state::Api;
+use crate::offload::read_disk;
 use sensorctl_api::endpoints;
 use sensorctl_api::kinds::ErrorKind;
 use sensorctl_api::model::{BlockChains, BlockHeaders, DamagedBlock, LossAccepted, MissingBlocks, Tails};
@@ -26,7 +27,6 @@ use sensorctl_core::history::History;
 use sensorctl_core::node::Node;
 use sensorctl_core::services::coverage::{Shortfall, held};
 use sensorctl_runtime::history::Damage;
-use sensorctl_runtime::task;
 use sensorctl_values::id::{ChainId, NodeId, StoreId};
 
 /// Default and maximum number of headers per response.
@@ -115,7 +115,7 @@ pub(super) async fn headers(
             let to = after.saturating_add(limit).min(newest);
             let history = api.node.history().clone();
             let wanted = after.saturating_add(1)..=to;
-            let blocks = read(move || history.headers(&chain, wanted)).await?;
+            let blocks = read_disk(move || history.headers(&chain, wanted)).await?;
             let schema = BlockHeaders::SCHEMA.into();
             return Ok(Json(BlockHeaders { schema, blocks, next: (to < newest).then_some(to) }));
         };
@@ -160,7 +160,7 @@ pub(super) async fn payload(
             None => {
                 let history = api.node.history().clone();
                 let chain = chain.clone();
-                let stored = read(move || history.payload(&chain, number)).await?;
+                let stored = read_disk(move || history.payload(&chain, number)).await?;
                 is_gone |= stored.is_none();
                 stored.map(Bytes::from)
             }
@@ -225,9 +225,4 @@ fn chain(node: &str, store: &str) -> Result<ChainId, Failure> {
 fn no_replica_answers(chain: &ChainId) -> Failure {
     let message = format!("no gateway that stores the blocks of {} answers", chain.node);
     Failure::new(StatusCode::GATEWAY_TIMEOUT, ErrorKind::Timeout, message)
-}
-
-/// Reads from disk without blocking other tasks.
-async fn read<T: Send + 'static>(read: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {
-    Ok(task::spawn_blocking(read).await?)
 }

@@ -9,13 +9,13 @@ use axum::extract::State;
 use crate::http::error::Failure;
 use crate::http::history::shortfalls;
 use crate::http::state::Api;
+use crate::offload::read_disk;
 use crate::status::history_lag;
 use sensorctl_api::model::{DiskUse, HistoryUse};
 use sensorctl_api::rfc3339;
 use sensorctl_core::interface::hard_state::Position;
 use sensorctl_core::node::Node;
 use sensorctl_runtime::history::{HEADERS_DIVISOR, Usage};
-use sensorctl_runtime::task;
 use sensorctl_values::id::{GroupId, Index};
 use sensorctl_values::time::{Mono, Now};
 
@@ -48,7 +48,7 @@ pub(super) async fn disk(State(api): State<Api>) -> Result<Json<DiskUse>, Failur
     }
 
     let store = api.node.history().clone();
-    let retention_bytes = task::spawn_blocking(move || store.retention_bytes()).await?;
+    let retention_bytes = read_disk(move || store.retention_bytes()).await?;
     let pruned_copies = api.node.history().pruned_guests().iter().map(ToString::to_string).collect();
 
     Ok(Json(DiskUse {
