@@ -182,7 +182,9 @@ impl Health {
         let storage = self.node.storage();
         if let Some((dir, _)) = storage.dir().zip(storage.free_bytes().filter(|free| *free < FREE_BYTES_MIN)) {
             let dir = dir.display();
-            let text = format!("its disk is full, and it will stop at the next write: free space on the disk of {dir}");
+            let text = format!(
+                "its disk is full, and it will stop once its store has to grow: free space on the disk of {dir}"
+            );
             problems.push(coded(Code::DiskFull, "disk full", "", text));
         }
 

@@ -3,7 +3,7 @@
 //! Files are opened per use. That takes microseconds, and many gateways in one process then need no more file
 //! descriptors than one gateway.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tracing::warn;
 
 use crate::file;
 use crate::storage::Depth;
@@ -31,7 +32,40 @@ pub(super) enum Folder {
     },
 }
 
+/// The smallest write of a flash card.
+pub(super) const PAGE_BYTES: usize = 4096;
+
+/// The content of a file. Zeros stand for the pages that cannot be read.
+#[derive(Default)]
+pub(super) struct Pages {
+    pub bytes: Vec<u8>,
+    /// The offsets of those pages.
+    pub unreadable: BTreeSet<usize>,
+}
+
 impl Folder {
+    /// As much of the file as can be read. A missing file is empty.
+    ///
+    /// # Errors
+    /// If not even its length is known.
+    pub(super) fn read_pages(&self, name: &str) -> io::Result<Pages> {
+        match self.read(name) {
+            Ok(bytes) => return Ok(Pages { bytes, ..Pages::default() }),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Pages::default()),
+            Err(error) => warn!(file = name, err = %error, "a file of the history is damaged; check the disk"),
+        }
+
+        let length = self.list()?.into_iter().find(|(other, _)| other == name).map_or(0, |(_, length)| length as usize);
+        let mut pages = Pages { bytes: vec![0; length], ..Pages::default() };
+        for (at, page) in (0..).step_by(PAGE_BYTES).zip(pages.bytes.chunks_mut(PAGE_BYTES)) {
+            match self.read_at(name, at as u64, page.len()) {
+                Ok(bytes) => page.copy_from_slice(&bytes),
+                Err(_) => drop(pages.unreadable.insert(at)),
+            }
+        }
+        Ok(pages)
+    }
+
     /// The whole file.
     ///
     /// # Errors

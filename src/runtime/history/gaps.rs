@@ -1,5 +1,5 @@
-//! Losses of this gateway's own history that no remaining block refers to: the end of its chain, or segments from the
-//! middle of its tail. They are found at startup, and recorded until the data is stored again.
+//! Losses of this gateway's own history that no remaining block refers to: the end of its chain, or segments of its
+//! tail. They are found at startup, and recorded until the data is stored again.
 //!
 //! Both files are in the data directory, so they outlast the history's folder.
 
@@ -15,6 +15,7 @@ use tracing::warn;
 use crate::clock::Clock;
 use crate::file;
 use crate::history::History;
+use crate::history::unwritten::Unwritten;
 use sensorctl_core::interface::keeping::{Block, Head, Segment, TailPosition, missing_segments};
 use sensorctl_values::id::ChainId;
 use sensorctl_values::time::{Mono, Wall};
@@ -31,6 +32,9 @@ struct Gaps {
     /// The former heads of chains that were cut short.
     heads: Vec<(ChainId, Head)>,
     segments: BTreeSet<TailPosition>,
+    /// The last readable segments of tails whose end could not be read. Nothing tells what has followed them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    ends: BTreeSet<TailPosition>,
     /// When the last loss was found. Readings can be backdated, so any earlier one may be missing.
     until: Wall,
     /// True if an earlier record could not be read.
@@ -39,7 +43,7 @@ struct Gaps {
 
 impl Gaps {
     fn is_empty(&self) -> bool {
-        self.heads.is_empty() && self.segments.is_empty() && !self.is_unknown
+        self.heads.is_empty() && self.segments.is_empty() && self.ends.is_empty() && !self.is_unknown
     }
 }
 
@@ -51,6 +55,8 @@ pub(super) struct GapTracker {
     /// The number of the newest own block.
     head: u64,
     opened: Mono,
+    /// False while the files may be outdated, as on a full disk.
+    is_stored: bool,
 }
 
 impl GapTracker {
@@ -119,6 +125,11 @@ impl History {
         let all_heads = heads.iter().map(|(_, head)| *head).chain(gaps.heads.iter().map(|(_, head)| head));
         let covered = all_heads.map(|head| head.covers).max().unwrap_or_default();
         gaps.segments.extend(missing_segments(covered, tail).take(SEGMENTS_MAX));
+        let recovered = tail.last().map_or(covered, |newest| newest.position.max(covered));
+        gaps.segments.extend(Unwritten::lost_after(&self.0.folder, recovered).take(SEGMENTS_MAX));
+        if self.0.tails.lock().own.is_end_unreadable(covered) {
+            gaps.ends.insert(recovered);
+        }
         self.remove_repaired(&mut gaps, tail);
 
         if gaps != known {
@@ -133,7 +144,8 @@ impl History {
         }
 
         let has_changed = recorded.as_ref() != Some(&gaps);
-        let tracker = GapTracker { dir: dir.to_owned(), gaps: Arc::new(gaps), head: number, opened: now.mono };
+        let tracker =
+            GapTracker { dir: dir.to_owned(), gaps: Arc::new(gaps), head: number, opened: now.mono, is_stored: true };
         let mut stored = if has_changed { tracker.store_gaps() } else { Ok(()) };
         // The former head is the only evidence of a loss until that is recorded.
         if stored.is_ok() && former.map(|(_, head)| head) != head {
@@ -155,7 +167,7 @@ impl History {
 
         let mut gaps = Gaps::clone(&tracker.gaps);
         self.remove_repaired(&mut gaps, segments);
-        if gaps != *tracker.gaps {
+        if gaps != *tracker.gaps || !tracker.is_stored {
             tracker.gaps = Arc::new(gaps);
             stored = stored.and(tracker.store_gaps());
         }
@@ -165,7 +177,15 @@ impl History {
     fn remove_repaired(&self, gaps: &mut Gaps, segments: &[Arc<Segment>]) {
         gaps.heads.retain(|(chain, head)| self.index().get(chain, head.number).is_none_or(|entry| entry.id != head.id));
         for segment in segments {
-            gaps.segments.remove(&segment.id(self.0.me.store).1);
+            let (store, original) = segment.id(self.0.me.store);
+            gaps.segments.remove(&original);
+
+            // A replica that returns one segment from before the loss was found returns all.
+            if store == self.0.me.store && original != segment.position {
+                let is_before_loss = original.incarnation.wall() <= gaps.until;
+                gaps.ends
+                    .retain(|end| original <= *end || !(is_before_loss || original.incarnation == end.incarnation));
+            }
         }
     }
 
@@ -173,8 +193,9 @@ impl History {
         self.0.gaps.lock().clone()
     }
 
-    fn set_gap_tracker(&self, tracker: GapTracker, stored: io::Result<()>) {
-        if let Err(error) = stored {
+    fn set_gap_tracker(&self, mut tracker: GapTracker, stored: io::Result<()>) {
+        let was_stored = std::mem::replace(&mut tracker.is_stored, stored.is_ok());
+        if was_stored && let Err(error) = stored {
             warn!(path = %tracker.dir.display(), err = %error, "cannot record the head or the gaps of the history");
         }
         *self.0.gaps.lock() = Some(tracker);

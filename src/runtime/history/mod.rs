@@ -3,6 +3,7 @@
 //! ```text
 //! tail-0, tail-1      unsealed segments: see `tail`
 //! copies-0, copies-1  replicas of the tails of other gateways
+//! unwritten           the own segments whose write has failed: see `unwritten`
 //! inventory           the segments in the own blocks, so that none is sealed twice
 //! watermarks          how far the copies reach
 //! filling             exists from an empty start until the history of the other gateways has arrived
@@ -42,6 +43,7 @@ mod simulated;
 mod sums;
 mod tail;
 mod unsealed;
+mod unwritten;
 mod write;
 mod written;
 #[cfg(test)]
@@ -70,6 +72,7 @@ pub use simulated::{BlockPart, SimulatedFolder};
 pub use sums::{SummaryQuery, part_records};
 use tail::Tail;
 pub use unsealed::Unsealed;
+use unwritten::Unwritten;
 
 /// Default size limit of a history.
 pub const SIZE_MAX: u64 = 1 << 30;
@@ -110,6 +113,7 @@ struct Inner {
 struct Tails {
     own: Tail<()>,
     copies: Tail<ChainId>,
+    unwritten: Unwritten,
 }
 
 /// A history's disk usage.
@@ -134,7 +138,11 @@ impl History {
     /// The cause and a hint. Some items may have been stored; storing them again does no harm.
     pub fn keep(&self, items: &[Keep]) -> Result<(), String> {
         let mut tails = self.0.tails.lock();
-        self.persist(&mut tails, items).map_err(|error| self.hint(&error))
+        self.persist(&mut tails, items).map_err(|error| {
+            let own = items.iter().filter_map(|item| if let Keep::Tail(new) = item { Some(new) } else { None });
+            tails.unwritten.on_failed(&self.0.folder, own.flatten());
+            self.hint(&error)
+        })
     }
 
     fn persist(&self, tails: &mut Tails, items: &[Keep]) -> io::Result<()> {
@@ -195,8 +203,9 @@ impl History {
         }
 
         let segments: Vec<_> = own.iter().map(|((), segment)| Arc::clone(segment)).collect();
-        if !own.is_empty() {
+        if let Some(newest) = segments.iter().map(|segment| segment.position).max() {
             let bytes = tails.own.write(&self.0.folder, own)?;
+            tails.unwritten.on_written(&self.0.folder, newest);
             self.index().written.add(bytes as u64);
         }
         self.update_gaps(&blocks, &segments);

@@ -147,7 +147,7 @@ impl Contents {
 
         contents.index.headers = state.valid_bytes;
         contents.index.retained_deleted_at = deleted::retained_deleted_at(folder);
-        contents.tails = Tails { own: Tail::open(folder), copies: Tail::open(folder) };
+        contents.tails = Tails { own: Tail::open(folder)?, copies: Tail::open(folder)?, ..Tails::default() };
         contents.verify(folder, size_max, &missing);
         Ok(contents)
     }

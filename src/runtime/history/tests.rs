@@ -4,6 +4,7 @@ mod batches;
 mod full;
 mod pruning;
 mod search;
+mod unwritten;
 
 use std::fs;
 use std::path::PathBuf;
@@ -19,7 +20,7 @@ use sensorctl_values::id::{Channel, Hash, NodeId, StoreId};
 
 const HOUR: u64 = 3_600_000;
 const LARGE: u64 = 1 << 30;
-const PAGE: usize = tail::PAGE_BYTES;
+const PAGE: usize = folder::PAGE_BYTES;
 
 fn store(node: &str) -> ChainId {
     ChainId { node: NodeId::new(node).unwrap(), store: StoreId(1) }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use crate::clock::Clock;
-use crate::history::tail::PAGE_BYTES;
+use crate::history::folder::PAGE_BYTES;
 
 const HOUR_MICROS: u64 = 3_600_000_000;
 
