@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use crate::data::hlc::Hlc;
 use crate::data::state::entry::{EntryRefusal, Key};
 use crate::data::system::Addr;
 use crate::interface::hard_state::Position;
 use crate::interface::message::agreement::Refusal;
-use sensorctl_values::id::{ClusterId, GroupId, Hash, LinkId, NodeId, StoreId, Term, Voter};
+use sensorctl_values::id::{Channel, ClusterId, GroupId, Hash, LinkId, NodeId, StoreId, Term, Voter};
 
 /// Something for the log.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,6 +34,8 @@ pub enum Notice {
     ClockBack,
     /// Our clock was so far ahead that everybody refused its stamps. It was reset.
     ClockReset,
+    /// No neighbour has answered since the start, so the readings of the tail have got these stamps of the past (S9).
+    TailRestored { stamps: Vec<(Channel, Hlc)> },
     /// Our wall clock was ahead and was set back. Entries of others that are now in the future were dropped.
     FutureDropped { entries: usize },
     /// This outpost has dropped entries whose signature was replaced, or is that of a removed key.

@@ -3,21 +3,30 @@
 //! The level `history` flushes the tail, and the store follows within its interval. So a start publishes each own channel's
 //! newest reading in the tail, and the store is written before a seal empties the tail (S9).
 //!
+//! A new stamp would overwrite newer readings that only a neighbour holds, so they are published after the first repair.
+//! If no neighbour answers, they are *restored* meanwhile: stamped with their own times, below any newer reading.
+//!
 //! Invariant: a start publishes no reading that is struck, forgotten, or older than its channel's entry.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
+use crate::data::hlc::Hlc;
 use crate::data::replica::Replica;
 use crate::data::state::entry::Key;
 use crate::data::system::Metering;
 use crate::interface::cx::Cx;
 use crate::interface::keeping::Segment;
+use crate::interface::notice::Notice;
 use crate::node::Node;
 use sensorctl_series::{Sample, Sealed};
 use sensorctl_values::id::{Channel, NodeId, PersistSeq};
 use sensorctl_values::reading::Reading;
-use sensorctl_values::time::{FAST_MAX, Wall};
+use sensorctl_values::time::{FAST_MAX, Mono, Wall};
+
+/// The readings are restored if no repair has ended this long after the start.
+const REPAIR_WAIT: Duration = Duration::from_secs(10);
 
 /// What the tail has and the store lacks.
 #[derive(Debug, Default)]
@@ -26,6 +35,10 @@ pub(super) struct TailReadings {
     segments: Vec<Arc<Segment>>,
     /// Those readings, as far as this gateway's disk tells.
     unpublished: BTreeMap<Channel, Reading>,
+    /// When they are restored; `None` once they are.
+    restore_due: Option<Mono>,
+    /// The stamps of the restored readings.
+    restored: BTreeMap<Channel, Hlc>,
     /// The gateways that were known before this start.
     last_seen: BTreeSet<NodeId>,
     /// Seals that wait for a write of the store.
@@ -45,7 +58,7 @@ impl TailReadings {
         if unpublished.is_empty() {
             return Self::default();
         }
-        Self { segments, unpublished, last_seen, seals: VecDeque::new() }
+        Self { segments, unpublished, last_seen, restore_due: Some(cx.now.mono + REPAIR_WAIT), ..Self::default() }
     }
 
     /// The time of a sensor's unpublished reading.
@@ -69,16 +82,46 @@ impl Node {
             return;
         }
         if !self.replication.is_filled() && self.may_others_hold_own_entries() {
+            if self.tail_readings.restore_due.is_some_and(|due| due <= cx.now.mono) {
+                self.restore_tail_readings(cx);
+            }
             return;
         }
 
         self.tail_readings.unpublished.clear();
         let segments = std::mem::take(&mut self.tail_readings.segments);
-        let readings = Vec::from_iter(newer_than_entries(cx, &self.me.node, self.replica(), &segments));
+        let restored = std::mem::take(&mut self.tail_readings.restored);
+        let newer = newer_than_entries(cx, &self.me.node, self.replica(), &segments);
+        let (mut readings, unchecked): (Vec<_>, Vec<_>) =
+            newer.into_iter().partition(|(it, _)| restored.contains_key(it));
+        self.check_tail_readings(cx, &unchecked);
+        readings.extend(unchecked);
 
-        self.alerting.on_tail_readings(&self.me.node, self.replication.replica(), &readings);
-        self.check_limits(cx, &readings);
+        // Nobody has a newer reading than a restored one that is still there.
+        for (channel, stamp) in restored {
+            let entry = self.replica().get(&Key::new(self.me.node.clone(), channel.clone()));
+            let reading = entry.filter(|entry| entry.stamp == stamp).and_then(|entry| entry.value.reading());
+            readings.extend(reading.map(|reading| (channel, reading)));
+        }
         self.replication.on_sensed(cx, readings);
+    }
+
+    fn restore_tail_readings(&mut self, cx: &mut Cx<'_>) {
+        let Some(stamp_max) = self.replication.issue(cx) else { return };
+        self.tail_readings.restore_due = None;
+        self.tail_readings.unpublished.clear();
+
+        let readings =
+            Vec::from_iter(newer_than_entries(cx, &self.me.node, self.replica(), &self.tail_readings.segments));
+        self.check_tail_readings(cx, &readings);
+        let stamps = self.replication.restore_readings(cx, readings, stamp_max);
+        self.tail_readings.restored = stamps.iter().cloned().collect();
+        cx.notice(Notice::TailRestored { stamps });
+    }
+
+    fn check_tail_readings(&mut self, cx: &mut Cx<'_>, readings: &[(Channel, Reading)]) {
+        self.alerting.on_tail_readings(&self.me.node, self.replication.replica(), readings);
+        self.check_limits(cx, readings);
     }
 
     fn may_others_hold_own_entries(&self) -> bool {

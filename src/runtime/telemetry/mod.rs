@@ -38,6 +38,9 @@ pub(crate) fn log_notice(notice: &Notice, metrics: &Metrics) {
         }
         Notice::ClockBack => info!("wall clock agrees with the neighbours again"),
         Notice::ClockReset => warn!("clock restarted because its watermark was too far in the future"),
+        Notice::TailRestored { stamps } => {
+            info!(readings = stamps.len(), "no neighbour answers; the latest readings are restored from the history")
+        }
         Notice::FutureDropped { entries } => {
             warn!(entries, "the wall clock had been ahead: entries from what is now the future were dropped")
         }

@@ -148,6 +148,7 @@ impl Cluster {
             Notice::Died { node } => self.on_death_reported(m, node),
             Notice::FutureDropped { .. } => self.oracles.merges.reborn(m),
             Notice::RevokedDropped { origin } => self.oracles.merges.dropped(m, origin),
+            Notice::TailRestored { stamps } => self.oracles.stamps.restored(&self.members[m].id, stamps),
             Notice::ClockReset => {
                 // The gateway writes its entries again with lower stamps, since others refused those from the future.
                 self.oracles.stamps.excuse(&member.id);

@@ -1,5 +1,6 @@
 //! Stamps: no origin uses one twice, not even after a restart, and a later write of a client gets a later stamp. Only a
-//! reading that is older than the newest of its channel gets the stamp of that one.
+//! reading that is older than the newest of its channel gets the stamp of that one. A restored reading is
+//! stamped by its own time, which readings of other channels may have too (S9).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +23,8 @@ pub(crate) struct Stamps {
     open: BTreeMap<u64, OpenWrite>,
     /// Origins that may use a stamp twice.
     excused: BTreeSet<NodeId>,
+    /// The stamps of restored readings, which the clock has not issued.
+    restored: BTreeMap<(NodeId, Channel), BTreeSet<Hlc>>,
 }
 
 /// An unanswered write.
@@ -43,12 +46,20 @@ impl Stamps {
         self.open.retain(|_, write| write.node != *origin);
     }
 
+    /// An origin has restored readings from its tail.
+    pub(crate) fn restored(&mut self, origin: &NodeId, stamps: &[(Channel, Hlc)]) {
+        for (channel, stamp) in stamps {
+            self.restored.entry((origin.clone(), channel.clone())).or_default().insert(*stamp);
+        }
+    }
+
     /// An origin has written an entry.
     ///
     /// # Errors
     /// If the origin has used the same stamp for another entry.
     pub(crate) fn written(&mut self, entry: &KeyedEntry) -> OracleResult {
-        if self.excused.contains(&entry.origin) {
+        let restored = self.restored.get(&(entry.origin.clone(), entry.channel.clone()));
+        if self.excused.contains(&entry.origin) || restored.is_some_and(|stamps| stamps.contains(&entry.stamp)) {
             return Ok(());
         }
         let what = xxh3_64(entry.channel.as_str().as_bytes()) ^ xxh3_64(entry.value.as_str().as_bytes()).rotate_left(1);
@@ -126,6 +137,9 @@ mod tests {
         assert_eq!(stamps.written(&entry("t", 1, "x")), Ok(()), "the same write again");
         assert!(stamps.written(&entry("t", 1, "y")).is_err());
         assert!(stamps.written(&entry("u", 1, "x")).is_err());
+        stamps.restored(&NodeId::new("a").unwrap(), &[(Channel::new("v").unwrap(), Hlc::from_bits(1))]);
+        assert_eq!(stamps.written(&entry("v", 1, "x")), Ok(()));
+        assert!(stamps.written(&entry("u", 1, "x")).is_err(), "only the restored reading shares the stamp");
         stamps.excuse(&NodeId::new("a").unwrap());
         assert_eq!(stamps.written(&entry("u", 1, "z")), Ok(()));
     }

@@ -171,6 +171,12 @@ impl Replica {
         Some(hidden.time.unwrap_or(hidden.up_to.wall()))
     }
 
+    /// The stamp above which an entry of this key is shown: that of the held entry, or of a forgotten one.
+    pub(crate) fn newest_stamp(&self, key: &Key) -> Hlc {
+        let forgotten = self.hidden.get(&key.origin).and_then(|channels| channels.get(&key.channel)).map(|it| it.up_to);
+        self.held(key).map(|entry| entry.stamp).max(forgotten).unwrap_or_default()
+    }
+
     /// A key's entries that two nodes compare: the newest and, if that is region-scoped, also the newest global one.
     pub(crate) fn shared_entries(&self, key: &Key, share: Share) -> impl Iterator<Item = &Entry> {
         let newest = self.held(key).filter(|entry| share.includes(entry.scope));

@@ -119,6 +119,27 @@ impl Replication {
         }
     }
 
+    /// Restores own readings that a crash has taken from the store. Each is stamped with its own time, but above the
+    /// entry that it replaces. `stamp_max` has just been issued. Repairs spread them.
+    pub(crate) fn restore_readings(
+        &mut self,
+        cx: &mut Cx<'_>,
+        readings: Vec<(Channel, Reading)>,
+        stamp_max: Hlc,
+    ) -> Stamped {
+        let mut batch = Batch::with_capacity(readings.len());
+        for (channel, mut reading) in readings.into_iter().filter(|(_, reading)| reading.check().is_ok()) {
+            reading.time = published_time(cx, reading.time);
+            let replaced = self.replica.newest_stamp(&Key::new(self.me.node.clone(), channel.clone()));
+            let stamp = Hlc::new(reading.time, 0).max(replaced.next()).min(stamp_max);
+            batch.add(channel, &reading, stamp, self.params.scope);
+        }
+
+        let stamped = batch.entries.iter().map(|(channel, entry)| (channel.clone(), entry.stamp)).collect();
+        self.insert_own(cx, batch.entries, &mut Vec::new());
+        stamped
+    }
+
     /// A write is durable. Returns the first stamp after the start, once, as soon as it can be issued.
     pub(crate) fn on_persisted(&mut self, cx: &mut Cx<'_>, part: Part) -> Option<Hlc> {
         self.clock.on_persisted(cx);

@@ -3,6 +3,7 @@
 use super::*;
 use crate::data::alarm::rule::Rule;
 use crate::data::alarm::state::State;
+use crate::data::hlc::Hlc;
 use crate::interface::params::AlarmParams;
 use sensorctl_series::Sample;
 use sensorctl_values::reading::Quality;
@@ -62,6 +63,27 @@ impl Site {
         self.world.pass(downtime);
         self.start("gw-1");
         self.world.pass(SECONDS(10));
+    }
+
+    /// gw-1 restarts, and reaches nobody for longer than it waits for a repair.
+    fn crash_behind_dead_router(&mut self) {
+        for other in &self.names[1..] {
+            self.world
+                .undialable
+                .extend([("gw-1", *other), (*other, "gw-1")].map(|(from, to)| (from.into(), to.into())));
+        }
+        self.crash(SECONDS(5));
+        self.world.pass(SECONDS(5));
+    }
+
+    fn repair_router(&mut self) {
+        self.world.undialable.clear();
+        self.world.tamper = Box::new(|_, _, message| Some(message));
+        self.world.pass(SECONDS(40));
+    }
+
+    fn stamp_at(&self, node: &str) -> Hlc {
+        self.world.nodes[node].replica().get(&key()).unwrap().stamp
     }
 
     fn latest_at(&self, node: &str) -> Option<Reading> {
@@ -147,20 +169,76 @@ fn a_newer_value_that_only_the_others_hold_stays() {
 }
 
 #[test]
-fn a_gateway_of_several_publishes_after_its_first_repair_and_tells_its_sources_before() {
+fn without_neighbours_the_tail_is_restored_after_ten_seconds_and_its_sources_know_it_before() {
     let mut site = Site::new(&THREE);
     site.put(1.0, Ack::Disk);
-    site.put(2.0, Ack::History);
-    site.world.kill("gw-2");
-    site.world.kill("gw-3");
+    site.put(9.0, Ack::History);
+    let measured = site.world.now.wall;
+    THREE.into_iter().for_each(|node| site.world.kill(node));
 
-    site.crash(SECONDS(5));
+    site.start("gw-1");
+    site.world.pass(SECONDS(8));
     assert_eq!(site.value(), Some(1.0));
-    assert_eq!(site.world.nodes["gw-1"].own_reading(&key().channel).unwrap().value, Some(2.0));
+    assert_eq!(site.world.nodes["gw-1"].own_reading(&key().channel).unwrap().value, Some(9.0));
+
+    site.world.pass(SECONDS(4));
+    assert_eq!((site.value(), site.stamp_at("gw-1").wall()), (Some(9.0), measured));
+    assert_eq!(site.notified(), [State::Ringing]);
 
     site.start("gw-2");
     site.world.pass(SECONDS(20));
-    assert_eq!(site.latest_at("gw-2").unwrap().value, Some(2.0));
+    assert_eq!(site.latest_at("gw-2").unwrap().value, Some(9.0));
+    assert!(site.stamp_at("gw-2").wall() > measured + SECONDS(10), "it is published after the first repair");
+    assert!(!site.notified().contains(&State::Over));
+}
+
+#[test]
+fn a_restored_reading_replaces_no_newer_one_that_only_the_others_hold() {
+    let mut site = Site::new(&THREE);
+    site.put(1.0, Ack::Disk);
+    site.put(2.0, Ack::History);
+    site.put(3.0, Ack::Memory);
+    site.world.pass(Duration::from_millis(100));
+
+    site.crash_behind_dead_router();
+    assert_eq!(site.value(), Some(2.0));
+
+    site.repair_router();
+    assert_eq!(THREE.map(|node| site.latest_at(node).unwrap().value), [Some(3.0); 3]);
+}
+
+#[test]
+fn a_restored_upload_replaces_older_readings_with_later_stamps() {
+    for earlier in [Ack::Disk, Ack::Memory] {
+        let mut site = Site::new(&THREE);
+        let now = site.world.now.wall;
+        site.put_reading(Reading::new(1.0, now - SECONDS(20)), earlier);
+        site.world.pass(SECONDS(1));
+        site.world.tamper = Box::new(|_, _, _| None);
+        site.put_reading(Reading::new(2.0, now - SECONDS(10)), Ack::History);
+
+        site.crash_behind_dead_router();
+        assert_eq!(site.value(), Some(2.0), "{earlier:?}");
+
+        site.repair_router();
+        assert_eq!(THREE.map(|node| site.latest_at(node).unwrap().value), [Some(2.0); 3], "{earlier:?}");
+    }
+}
+
+#[test]
+fn a_reading_that_is_written_or_forgotten_after_the_restore_stays_so() {
+    for written in [None, Some(3.0)] {
+        let mut site = Site::new(&THREE);
+        site.put(2.0, Ack::History);
+        site.crash_behind_dead_router();
+
+        match written {
+            Some(value) => site.put(value, Ack::Memory),
+            None => site.forget_at("gw-1"),
+        }
+        site.repair_router();
+        assert_eq!(THREE.map(|node| site.latest_at(node).and_then(|reading| reading.value)), [written; 3]);
+    }
 }
 
 #[test]
@@ -195,7 +273,9 @@ fn a_channel_that_is_forgotten_before_the_first_repair_stays_away_unless_it_is_w
         site.put(2.0, Ack::History);
         site.world.kill("gw-2");
         site.world.kill("gw-3");
-        site.crash(SECONDS(5));
+        site.world.kill("gw-1");
+        site.start("gw-1");
+        site.world.pass(SECONDS(5));
 
         site.forget_at("gw-1");
         if let Some(value) = written {
