@@ -1,62 +1,21 @@
-//! The level `history` on disks that are slow, full or hang, over HTTP and MQTT.
+//! The level `history` on disks that are slow, fail or hang, over HTTP and MQTT.
 
 #![allow(clippy::disallowed_methods, reason = "a queue has to be taken within a real minute")]
 
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::io::Write;
+use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
 use crate::faulty_disk::{Fault, FaultyDisk};
-use crate::harness::{Cluster, TIMEOUT, free};
+use crate::harness::{Cluster, free};
+use crate::mqtt_peer::{Mqtt, PINGREQ, PINGRESP, PUBACK, PUBREC};
 use crate::single_gateway::ask;
 use crate::uploads::{post, readings};
 
-const CONNECT: u8 = 0x10;
-const CONNACK: u8 = 0x20;
-const PUBLISH: u8 = 0x30;
-const PUBACK: u8 = 0x40;
-const PUBREC: u8 = 0x50;
-const PINGREQ: u8 = 0xC0;
-const PINGRESP: u8 = 0xD0;
-
-/// The other end of an MQTT connection, for packets of up to 127 bytes.
-struct Mqtt(TcpStream);
-
-impl Mqtt {
-    fn new(stream: TcpStream) -> Self {
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        stream.set_nodelay(true).unwrap();
-        Self(stream)
-    }
-
-    fn connect(c: &Cluster, addr: &str) -> Self {
-        let mut device = Self::new(c.until("the listener is open", || TcpStream::connect(addr).ok()));
-        device.send(CONNECT, b"\0\x04MQTT\x04\x02\0\0\0\x01d");
-        assert_eq!(device.next().0, CONNACK);
-        device
-    }
-
-    fn send(&mut self, head: u8, body: &[u8]) {
-        assert!(body.len() < 128);
-        self.0.write_all(&[&[head, body.len() as u8], body].concat()).unwrap();
-    }
-
-    fn publish(&mut self, qos: u8, id: u16, topic: &str, payload: &Value) {
-        let (length, payload) = ((topic.len() as u16).to_be_bytes(), payload.to_string());
-        self.send(PUBLISH | qos << 1, &[&length, topic.as_bytes(), &id.to_be_bytes(), payload.as_bytes()].concat());
-    }
-
-    fn next(&mut self) -> (u8, Vec<u8>) {
-        let mut head = [0; 2];
-        self.0.read_exact(&mut head).unwrap();
-        assert!(head[1] < 128);
-        let mut body = vec![0; head[1].into()];
-        self.0.read_exact(&mut body).unwrap();
-        (head[0], body)
-    }
-}
+/// Mosquitto's default for the messages that are not acknowledged yet.
+const WINDOW: u16 = 20;
 
 fn lone_with(source: &str) -> Cluster {
     let c = Cluster::of(1);
@@ -120,8 +79,8 @@ fn what_a_listener_has_acknowledged_survives_a_crash() {
 
 #[test]
 #[ignore = "long"]
-fn a_disk_that_is_slow_full_or_hangs_stops_no_live_reading_and_no_alarm() {
-    for fault in [Fault::SlowByMs(1500), Fault::HistoryFull, Fault::Hangs] {
+fn a_disk_that_is_slow_fails_or_hangs_stops_no_live_reading_and_no_alarm() {
+    for fault in [Fault::SlowByMs(1500), Fault::HistoryFails, Fault::Hangs] {
         let (c, addr) = with_listener();
         let lines = c.home.path().join("lines");
         let settings = format!(
@@ -157,46 +116,96 @@ fn a_disk_that_is_slow_full_or_hangs_stops_no_live_reading_and_no_alarm() {
     }
 }
 
+/// A gateway whose flushes take so long, and the connection of a broker that has a queue for it.
+fn with_queue(flush_ms: i32, is_bridge: bool) -> (Cluster, FaultyDisk, Mqtt) {
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (c, listener) = if is_bridge {
+        with_listener()
+    } else {
+        let source = format!("kind = 'mqtt'\nserver = '{}'\ntopics = ['store']", server.local_addr().unwrap());
+        (lone_with(&source), String::new())
+    };
+    let disk = FaultyDisk::start(&c);
+    disk.set(Fault::SlowByMs(flush_ms));
+    let broker = if is_bridge { Mqtt::bridge(&c, &listener) } else { Mqtt::resume(&server) };
+    (c, disk, broker)
+}
+
+/// The rows of the history that the messages of `Mqtt::hand_over` have made.
+fn stored(c: &Cluster) -> Vec<Value> {
+    let output = c.run(&["get", "store/temp", "--since", "6h", "-o", "ndjson"]).stdout;
+    serde_json::Deserializer::from_slice(&output).into_iter().map(Result::unwrap).collect()
+}
+
 #[test]
 #[ignore = "long"]
-fn with_the_flushes_of_a_card_a_long_queue_is_taken_within_a_minute_and_survives_a_crash() {
-    const MESSAGES: u16 = 10_000;
-    /// Mosquitto's default for the messages that are not acknowledged yet.
-    const WINDOW: u16 = 20;
+fn with_the_flushes_of_a_card_a_crash_within_a_queue_loses_nothing() {
+    for (is_bridge, acknowledged) in [(false, 30), (false, 1000), (true, 333), (true, 1000)] {
+        let (c, _disk, mut broker) = with_queue(20, is_bridge);
+        broker.hand_over((1000, WINDOW, acknowledged), |id| json!({"temp": id}));
+        c.ok(&["cluster", "kill", "gw-1"]);
+        c.run(&["cluster", "restart", "gw-1"]);
 
-    let server = TcpListener::bind("127.0.0.1:0").unwrap();
-    let c = lone_with(&format!("kind = 'mqtt'\nserver = '{}'\ntopics = ['store']", server.local_addr().unwrap()));
-    let disk = FaultyDisk::start(&c);
-    disk.set(Fault::SlowByMs(20));
-    let mut broker = Mqtt::new(server.accept().unwrap().0);
-    assert_eq!(broker.next().0, CONNECT);
-    broker.send(CONNACK, &[1, 0]);
+        let rows = stored(&c);
+        assert!(rows.len() >= acknowledged.into(), "{} of {acknowledged}", rows.len());
+        assert!(!is_bridge || rows.iter().all(|row| row["quality"] == "good"), "{:?}", rows[0]);
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn with_the_flushes_of_a_card_a_long_queue_is_stored_within_a_minute() {
+    const MESSAGES: u16 = 10_000;
+    let (c, _disk, mut broker) = with_queue(20, false);
 
     let began = Instant::now();
     let first = jiff::Timestamp::now() - Duration::from_secs(20_000);
-    let publish = |broker: &mut Mqtt, id: u16| {
-        let time = first + Duration::from_secs(id.into());
-        broker.publish(1, id, "store", &json!({"temp": id % 7, "time": time.to_string()}));
-    };
-    for id in 1..=WINDOW {
-        publish(&mut broker, id);
-    }
-    for id in 1..=MESSAGES {
-        let (_, acknowledged) = std::iter::repeat_with(|| broker.next()).find(|(head, _)| *head == PUBACK).unwrap();
-        assert_eq!(acknowledged, id.to_be_bytes());
-        if id + WINDOW <= MESSAGES {
-            publish(&mut broker, id + WINDOW);
-        }
-    }
+    let message = |id: u16| json!({"temp": id % 7, "time": (first + Duration::from_secs(id.into())).to_string()});
+    broker.hand_over((MESSAGES, WINDOW, MESSAGES), message);
+    // This write waits for the flush of all before it.
+    post(&c, "/v1/readings?ack=history", r#"{"channel": "live", "value": 1}"#);
     assert!(began.elapsed() < Duration::from_secs(60), "{:?}", began.elapsed());
 
     c.ok(&["cluster", "kill", "gw-1"]);
-    drop((broker, server));
     c.run(&["cluster", "restart", "gw-1"]);
-    let stored = || c.run(&["get", "store/temp", "--since", "6h", "-o", "ndjson"]).stdout;
-    c.until("all are stored", || {
-        (String::from_utf8_lossy(&stored()).lines().count() == usize::from(MESSAGES)).then_some(())
-    });
+    assert_eq!(stored(&c).len(), usize::from(MESSAGES));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_queue_waits_for_its_flushes_only_at_first_also_with_a_window_of_one() {
+    for is_bridge in [false, true] {
+        let (_c, _disk, mut broker) = with_queue(300, is_bridge);
+        let began = Instant::now();
+        // Outside its queue, a bridge with a small window waits for flushes.
+        let window = if is_bridge { 10 } else { 1 };
+        broker.hand_over((1000, window, 1000), an_hour_old);
+        assert!((4..30).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+    }
+}
+
+#[test]
+fn a_devices_burst_of_live_messages_waits_for_no_flush_and_its_old_readings_do() {
+    let (c, addr) = with_listener();
+    let disk = FaultyDisk::start(&c);
+    let mut device = Mqtt::connect(&c, &addr);
+
+    disk.set(Fault::Hangs);
+    for id in 1..=WINDOW {
+        device.publish(1, id, "store", &an_hour_old(id));
+    }
+    await_value(&c, "store/temp", WINDOW.into());
+    device.send(PINGREQ, &[]);
+    assert_eq!(device.next().0, PINGRESP);
+
+    disk.set(Fault::None);
+    assert!((1..=WINDOW).all(|id| device.next() == (PUBACK, id.to_be_bytes().into())));
+
+    // A flush for each window would take 25 s.
+    disk.set(Fault::SlowByMs(400));
+    let began = Instant::now();
+    device.hand_over((1250, WINDOW, 1250), |id| json!({"temp": id}));
+    assert!(began.elapsed() < Duration::from_secs(20), "{:?}", began.elapsed());
 }
 
 #[test]
