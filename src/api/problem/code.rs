@@ -134,7 +134,7 @@ codes! {
             "The disk does not answer.",
             "Check or replace the disk.";
         DiskFull = "disk_full", "gateway",
-            "The disk is full, and the gateway will stop at its next write.",
+            "The disk is full, and the gateway will stop once its store has to grow.",
             "Free space on it.";
         Stopped = "stopped", "gateway",
             "The gateway has stopped, since it cannot write its store.",
