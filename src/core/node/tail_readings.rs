@@ -4,7 +4,7 @@
 //! newest reading in the tail, and the store is written before a seal empties the tail (S9).
 //!
 //! A new stamp would overwrite newer readings that only a neighbour holds, so they are published after the first repair.
-//! If no neighbour answers, they are *restored* meanwhile: stamped with their own times, below any newer reading.
+//! If no neighbour answers, they are *restored* meanwhile: stamped by their own times, below any newer reading.
 //!
 //! Invariant: a start publishes no reading that is struck, forgotten, or older than its channel's entry.
 
@@ -31,12 +31,12 @@ const REPAIR_WAIT: Duration = Duration::from_secs(10);
 /// What the tail has and the store lacks.
 #[derive(Debug, Default)]
 pub(super) struct TailReadings {
-    /// The tail as it was found, until its readings are published. Empty if the store has them all.
+    /// The tail as it was found, until its readings are published.
     segments: Vec<Arc<Segment>>,
     /// Those readings, as far as this gateway's disk tells.
     unpublished: BTreeMap<Channel, Reading>,
-    /// When they are restored; `None` once they are.
-    restore_due: Option<Mono>,
+    /// When they are restored.
+    restore_due: Mono,
     /// The stamps of the restored readings.
     restored: BTreeMap<Channel, Hlc>,
     /// The gateways that were known before this start.
@@ -55,10 +55,11 @@ impl TailReadings {
         last_seen: BTreeSet<NodeId>,
     ) -> Self {
         let unpublished = newer_than_entries(cx, me, replica, &segments);
-        if unpublished.is_empty() {
+        // The store may have a restored reading of the last run, which the first repair replaces by an older one.
+        if unpublished.is_empty() && last_seen.is_empty() {
             return Self::default();
         }
-        Self { segments, unpublished, last_seen, restore_due: Some(cx.now.mono + REPAIR_WAIT), ..Self::default() }
+        Self { segments, unpublished, last_seen, restore_due: cx.now.mono + REPAIR_WAIT, ..Self::default() }
     }
 
     /// The time of a sensor's unpublished reading.
@@ -82,7 +83,7 @@ impl Node {
             return;
         }
         if !self.replication.is_filled() && self.may_others_hold_own_entries() {
-            if self.tail_readings.restore_due.is_some_and(|due| due <= cx.now.mono) {
+            if self.tail_readings.restore_due <= cx.now.mono {
                 self.restore_tail_readings(cx);
             }
             return;
@@ -107,8 +108,10 @@ impl Node {
     }
 
     fn restore_tail_readings(&mut self, cx: &mut Cx<'_>) {
+        if self.tail_readings.unpublished.is_empty() {
+            return;
+        }
         let Some(stamp_max) = self.replication.issue(cx) else { return };
-        self.tail_readings.restore_due = None;
         self.tail_readings.unpublished.clear();
 
         let readings =

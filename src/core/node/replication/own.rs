@@ -42,6 +42,8 @@ pub(super) struct Own {
     unstamped_readings: BTreeMap<Channel, Reading>,
     /// Stamps of retracted entries that an outpost may have accepted, with their channels (G7).
     retracted: BTreeMap<Hlc, Channel>,
+    /// Entries up to this stamp may be restored ones.
+    restored_until: Hlc,
 }
 
 impl Default for Own {
@@ -55,6 +57,7 @@ impl Default for Own {
             unstamped: BTreeMap::new(),
             unstamped_readings: BTreeMap::new(),
             retracted: BTreeMap::new(),
+            restored_until: Hlc::ZERO,
         }
     }
 }
@@ -119,8 +122,10 @@ impl Replication {
         }
     }
 
-    /// Restores own readings that a crash has taken from the store. Each is stamped with its own time, but above the
-    /// entry that it replaces. `stamp_max` has just been issued. Repairs spread them.
+    /// Restores own readings that a crash has taken from the store. Repairs spread them.
+    ///
+    /// Each is stamped with the earliest time at which it can have arrived, since its sensor's clock may be fast, but
+    /// above the entry that it replaces. `stamp_max` has just been issued.
     pub(crate) fn restore_readings(
         &mut self,
         cx: &mut Cx<'_>,
@@ -131,11 +136,12 @@ impl Replication {
         for (channel, mut reading) in readings.into_iter().filter(|(_, reading)| reading.check().is_ok()) {
             reading.time = published_time(cx, reading.time);
             let replaced = self.replica.newest_stamp(&Key::new(self.me.node.clone(), channel.clone()));
-            let stamp = Hlc::new(reading.time, 0).max(replaced.next()).min(stamp_max);
+            let stamp = Hlc::new(reading.time - FAST_MAX, 0).max(replaced.next()).min(stamp_max);
             batch.add(channel, &reading, stamp, self.params.scope);
         }
 
         let stamped = batch.entries.iter().map(|(channel, entry)| (channel.clone(), entry.stamp)).collect();
+        self.own.restored_until = stamp_max;
         self.insert_own(cx, batch.entries, &mut Vec::new());
         stamped
     }
@@ -485,8 +491,9 @@ impl Replication {
             return is_late(cx, reading.time, *time).then_some(*stamp);
         }
         let stored = self.replica.get(&Key::new(self.me.node.clone(), channel.clone()))?;
-        // No reading is later than its stamp, so most need not be decoded.
-        let is_older = reading.time < stored.stamp.wall() && is_late(cx, reading.time, stored.value.reading()?.time);
+        // Only a restored reading is later than its stamp, so most need not be decoded.
+        let may_be_older = reading.time < stored.stamp.wall() || stored.stamp <= self.own.restored_until;
+        let is_older = may_be_older && is_late(cx, reading.time, stored.value.reading()?.time);
         is_older.then_some(stored.stamp)
     }
 

@@ -8,6 +8,7 @@ use crate::interface::params::AlarmParams;
 use sensorctl_series::Sample;
 use sensorctl_values::reading::Quality;
 use sensorctl_values::reading::note::CACHED;
+use sensorctl_values::time::FAST_MAX;
 
 const ALONE: &[&str] = &["gw-1"];
 
@@ -172,6 +173,7 @@ fn a_newer_value_that_only_the_others_hold_stays() {
 fn without_neighbours_the_tail_is_restored_after_ten_seconds_and_its_sources_know_it_before() {
     let mut site = Site::new(&THREE);
     site.put(1.0, Ack::Disk);
+    site.world.pass(SECONDS(20));
     site.put(9.0, Ack::History);
     let measured = site.world.now.wall;
     THREE.into_iter().for_each(|node| site.world.kill(node));
@@ -182,8 +184,9 @@ fn without_neighbours_the_tail_is_restored_after_ten_seconds_and_its_sources_kno
     assert_eq!(site.world.nodes["gw-1"].own_reading(&key().channel).unwrap().value, Some(9.0));
 
     site.world.pass(SECONDS(4));
-    assert_eq!((site.value(), site.stamp_at("gw-1").wall()), (Some(9.0), measured));
-    assert_eq!(site.notified(), [State::Ringing]);
+    assert_eq!((site.value(), site.stamp_at("gw-1").wall()), (Some(9.0), measured - FAST_MAX));
+    site.put_reading(Reading::new(2.0, measured - SECONDS(1)), Ack::Memory);
+    assert_eq!((site.value(), site.notified()), (Some(9.0), vec![State::Ringing]));
 
     site.start("gw-2");
     site.world.pass(SECONDS(20));
@@ -194,34 +197,43 @@ fn without_neighbours_the_tail_is_restored_after_ten_seconds_and_its_sources_kno
 
 #[test]
 fn a_restored_reading_replaces_no_newer_one_that_only_the_others_hold() {
-    let mut site = Site::new(&THREE);
-    site.put(1.0, Ack::Disk);
-    site.put(2.0, Ack::History);
-    site.put(3.0, Ack::Memory);
-    site.world.pass(Duration::from_millis(100));
+    for clock_ahead in [0, 4].map(SECONDS) {
+        let mut site = Site::new(&THREE);
+        site.put(1.0, Ack::Disk);
+        for (value, ack) in [(2.0, Ack::History), (3.0, Ack::Memory)] {
+            site.world.pass(SECONDS(2));
+            site.put_reading(Reading::new(value, site.world.now.wall + clock_ahead), ack);
+        }
+        site.world.pass(Duration::from_millis(100));
 
-    site.crash_behind_dead_router();
-    assert_eq!(site.value(), Some(2.0));
+        site.crash_behind_dead_router();
+        assert_eq!(site.value(), Some(2.0), "{clock_ahead:?}");
 
-    site.repair_router();
-    assert_eq!(THREE.map(|node| site.latest_at(node).unwrap().value), [Some(3.0); 3]);
+        site.repair_router();
+        assert_eq!(THREE.map(|node| site.latest_at(node).unwrap().value), [Some(3.0); 3], "{clock_ahead:?}");
+    }
 }
 
 #[test]
-fn a_restored_upload_replaces_older_readings_with_later_stamps() {
-    for earlier in [Ack::Disk, Ack::Memory] {
+#[ignore = "long"]
+fn a_restored_reading_outlasts_older_ones_with_later_stamps_and_they_end_no_alarm() {
+    for (earlier, starts) in [(Ack::Disk, 1), (Ack::Memory, 1), (Ack::Memory, 2)] {
         let mut site = Site::new(&THREE);
         let now = site.world.now.wall;
-        site.put_reading(Reading::new(1.0, now - SECONDS(20)), earlier);
+        site.put_reading(Reading::new(1.0, now - SECONDS(5)), earlier);
         site.world.pass(SECONDS(1));
         site.world.tamper = Box::new(|_, _, _| None);
-        site.put_reading(Reading::new(2.0, now - SECONDS(10)), Ack::History);
+        site.put_reading(Reading::new(9.0, now - SECONDS(2)), Ack::History);
 
-        site.crash_behind_dead_router();
-        assert_eq!(site.value(), Some(2.0), "{earlier:?}");
+        for _ in 0..starts {
+            site.crash_behind_dead_router();
+            assert_eq!((site.value(), site.notified().contains(&State::Over)), (Some(9.0), false));
+            site.world.ask("gw-1", Command::Put { readings: Vec::new(), ack: Ack::Disk });
+        }
 
         site.repair_router();
-        assert_eq!(THREE.map(|node| site.latest_at(node).unwrap().value), [Some(2.0); 3], "{earlier:?}");
+        assert_eq!(THREE.map(|node| site.latest_at(node).unwrap().value), [Some(9.0); 3], "{earlier:?} {starts}");
+        assert!(!site.notified().contains(&State::Over), "{earlier:?} {starts}");
     }
 }
 
