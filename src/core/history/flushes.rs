@@ -141,6 +141,11 @@ impl History {
         self.disk_error().is_some() || self.flushes.has_run_for(now, HUNG_AFTER)
     }
 
+    /// For how long the present flush has run.
+    pub(crate) fn flush_wait(&self, now: Mono) -> Duration {
+        self.flushes.running.map_or(Duration::ZERO, |flush| now.since(flush.began))
+    }
+
     /// Reports by [`Fact::Flushed`] when all samples taken so far are on disk, or when `wait` allows no further
     /// waiting.
     pub(crate) fn await_flush(&mut self, cx: &mut Cx<'_>, request: RequestId, wait: FlushWait) {

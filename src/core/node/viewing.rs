@@ -1,6 +1,7 @@
 //! Makes the [`View`] of a node: what it shows of itself and of the others.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::cluster::consensus::Group;
 use crate::data::ledger::document::Document;
@@ -17,6 +18,9 @@ use crate::node::{Node, new_disks, rules};
 use sensorctl_values::id::{GroupId, NodeId, RegionId, Term, Voter};
 use sensorctl_values::spelling::check_label;
 use sensorctl_values::time::Now;
+
+/// A flush of the history that takes longer shows that the disk hangs, unless the disk is known to be slow.
+const HISTORY_FLUSH_MAX: Duration = Duration::from_secs(10);
 
 impl Node {
     /// A plain copy of what this node knows, as of now.
@@ -52,7 +56,7 @@ impl Node {
             votes: self.group().is_some_and(Group::is_voter),
             clock_offset_ms,
             clock_unused,
-            disk_wait: self.writes.oldest_wait(now.mono),
+            disk_wait: self.disk_wait(now),
             disk_wait_expected: self.writes.step_time(),
             usual_flush: self.writes.usual_flush(),
             refused_entries: self.replication.refusals(),
@@ -67,6 +71,14 @@ impl Node {
             history_dropped: self.history.as_ref().map_or(0, |history| history.dropped_readings(now.mono)),
             history: self.history.as_ref().and_then(|history| history.disk_error().map(str::to_owned)),
         }
+    }
+
+    /// How long the disk has not answered. The store may be written only once a minute, so the history counts too.
+    fn disk_wait(&self, now: Now) -> Duration {
+        // A flush of the tail may wait for those of a seal, or of fetched blocks.
+        let usual_max = HISTORY_FLUSH_MAX.max(4 * self.writes.step_time());
+        let of_history = self.history.as_ref().map(|history| history.flush_wait(now.mono));
+        self.writes.oldest_wait(now.mono).max(of_history.filter(|wait| *wait > usual_max).unwrap_or_default())
     }
 
     /// The state of another node; `None` if it is not known.

@@ -195,6 +195,20 @@ fn live_writes_wait_half_a_second_for_a_slow_disk_and_then_not_until_it_is_fast(
 }
 
 #[test]
+fn a_flush_that_hangs_shows_after_ten_seconds_although_the_store_is_not_written() {
+    let mut world = with_manual_disk();
+    let disk_wait = |world: &World| world.nodes["gw-1"].condition(world.now).disk_wait;
+    put(&mut world, LIVE, Ack::Default);
+    advance(&mut world, SECONDS(9));
+    assert_eq!(disk_wait(&world), Duration::ZERO);
+    advance(&mut world, SECONDS(2));
+    assert!(disk_wait(&world) > SECONDS(10));
+
+    world.end_history_writes();
+    assert_eq!(disk_wait(&world), Duration::ZERO);
+}
+
+#[test]
 fn past_readings_wait_for_a_slow_disk() {
     let mut world = with_manual_disk();
     let waiting = [put(&mut world, PAST, Ack::Default), sense(&mut world, LIVE, true)];
