@@ -1,4 +1,4 @@
-//! `sensorctl upgrade finish`: from then on stores have the newest layout, and no gateway can be downgraded.
+//! `sensorctl upgrade finish`: gives the newest layout to the stores of gateways that do not migrate them at their start.
 
 use std::time::Duration;
 

@@ -169,8 +169,8 @@ impl<O: Owner> Tail<O> {
             FoundEnd::Unreadable
         } else if !other.unreadable.contains(&0) {
             FoundEnd::Readable
-        } else if other.unreadable.contains(&PAGE_BYTES) || tail.is_full(end) {
-            // A start switches files too. Its first record has no confirmed readings as a rule, but the second has.
+        } else if other.unreadable.contains(&PAGE_BYTES) || tail.is_full(end) || end >= current.bytes.len() {
+            // A file that cannot grow is left too. So is any at a start, whose second record may have confirmed readings.
             FoundEnd::Unreadable
         } else {
             oldest_of_round.map_or(FoundEnd::Unreadable, FoundEnd::UnreadableIfCovered)

@@ -100,3 +100,13 @@ fn after_a_seal_the_next_record_would_have_begun_the_other_file() {
     let (tail, found) = open_without(&folder, &[(1, 0)]);
     assert_eq!((found, tail.is_end_unreadable(at(1))), (vec![2], false), "the older round is sealed");
 }
+
+#[test]
+fn after_the_last_page_the_next_record_may_have_begun_the_other_file() {
+    let folder = in_memory();
+    let mut tail = Tail::<()>::default();
+    for number in 1..=16 {
+        tail.write(&folder, segment(number, 1)).unwrap();
+        assert_eq!(open_without(&folder, &[(0, 0)]).0.is_end_unreadable(at(0)), number == 16);
+    }
+}
