@@ -35,6 +35,8 @@ pub(super) use backlog::Backlog;
 const PARTIAL_RETAINED: Duration = Duration::from_secs(3600);
 /// A mail of this age is dropped if its address still gets a reply of 5xx.
 const REFUSED_RETAINED: Duration = Duration::from_hours(48);
+/// A backlog is sent for this long at a time, since new mail to other addresses waits meanwhile.
+const TURN_MAX: Duration = Duration::from_secs(5);
 
 /// The mail of one receiver.
 pub(super) struct Mailer {
@@ -157,7 +159,7 @@ impl Mailer {
     /// Sends an address its backlog and then the `new` mail. After a refusal, it notes when to try again, and drops the
     /// mails that have been refused for too long.
     async fn deliver(&self, send: &SendConfig, to: &str, new: Option<&Mail>, now: Instant) -> Result<(), Failure> {
-        let Err(failure) = self.submit_in_order(send, to, new).await else { return Ok(()) };
+        let Err(failure) = self.submit_in_order(send, to, new, now + TURN_MAX).await else { return Ok(()) };
         let Refusal { why, is_permanent, .. } = failure.refusal();
         self.backlog.set_refusal(&send.name, to, why.clone()).await;
 
@@ -178,8 +180,19 @@ impl Mailer {
         Err(failure)
     }
 
-    async fn submit_in_order(&self, send: &SendConfig, to: &str, new: Option<&Mail>) -> Result<(), Failure> {
+    /// After `turn_end`, it submits only one mail of the backlog.
+    async fn submit_in_order(
+        &self,
+        send: &SendConfig,
+        to: &str,
+        new: Option<&Mail>,
+        turn_end: Instant,
+    ) -> Result<(), Failure> {
+        let mut is_first = true;
         while let Some(oldest) = self.backlog.front(&send.name, to).await {
+            if !std::mem::take(&mut is_first) && turn_end <= Instant::now() {
+                return Err(Failure::Address("its earlier mails are still being sent".to_owned().into()));
+            }
             match self.submit(send, to, &oldest).await {
                 Ok(()) => self.backlog.remove(&send.name, to, &oldest).await,
                 Err(Failure::Content(refusal)) if refusal.is_permanent => {

@@ -155,6 +155,23 @@ async fn a_mistyped_address_is_tried_last_and_seldom_and_is_forgotten_once_it_is
 }
 
 #[tokio::test]
+async fn a_backlog_whose_turn_is_over_lets_new_mail_pass_and_goes_on_in_order() {
+    let greylists: Policy = |step| (step.name == "RCPT" && step.to == "first").then_some("450 later");
+    let (server, dir) = (Server::start(greylists).await, tempfile::tempdir().unwrap());
+    let notifier = server.notifier(dir.path(), &[FIRST, SECOND]);
+    send_all(&notifier, &["warm", "cold", "wet"]).await;
+
+    *server.policy.lock() = accepts_all;
+    let receiver = notifier.receiver("duty").unwrap();
+    receiver.mailer.send_deferred(&receiver.send, Instant::now() - Duration::from_secs(6)).await;
+    assert_eq!(server.taken_by_first(), ["warm"]);
+
+    retry_after(&notifier, 1).await;
+    assert_eq!(server.taken_by_first(), ["warm", "cold", "wet"]);
+    assert_eq!(refused(&notifier).await, None);
+}
+
+#[tokio::test]
 async fn an_address_that_the_server_cannot_spell_holds_up_no_other() {
     let (server, dir) = (Server::start(accepts_all).await, tempfile::tempdir().unwrap());
     let notifier = server.notifier(dir.path(), &["jörg@example.org", FIRST]);
