@@ -143,7 +143,7 @@ pub(super) struct Convergence {
     pub to_all: Latency,
     /// Time from when a reading was due until the first gateway showed it.
     pub to_first: Latency,
-    /// Those of `unseen` that were written at a metered site.
+    /// Those of `unseen` that were written at a metered site, or that only such sites lack.
     #[serde(skip_serializing_if = "is_zero")]
     pub unseen_metered: u64,
     /// The positions of the watched gateways that lack a reading of a site that is not metered.
@@ -164,7 +164,7 @@ impl Convergence {
     pub(super) fn of(
         acked: &[Acked],
         seen: &[Seen],
-        (targets, channels): (&[Target], &Channels),
+        (targets, watched, channels): (&[Target], &[Target], &Channels),
         begun_us: u64,
         mut on_arrival: impl FnMut(u64, u64),
     ) -> Self {
@@ -179,10 +179,11 @@ impl Convergence {
             for (channel, stamp) in write.readings(channels) {
                 let Some((first_us, last_us)) = first_and_last_arrival(seen, channel, stamp) else {
                     unseen += 1;
-                    if targets[write.op.target].is_metered {
+                    let lacks = |at: &usize| !watched[*at].is_metered && seen[*at].arrival(channel, stamp).is_none();
+                    if targets[write.op.target].is_metered || !(0..seen.len()).any(|at| lacks(&at)) {
                         unseen_metered += 1;
                     } else {
-                        lacking.extend((0..seen.len()).filter(|at| seen[*at].arrival(channel, stamp).is_none()));
+                        lacking.extend((0..seen.len()).filter(lacks));
                     }
                     continue;
                 };
@@ -230,8 +231,9 @@ mod tests {
     }
 
     /// Each write is a target and a stamp, and all are due at once. Each watcher has shown targets and stamps, one
-    /// every 100 µs. Every target has one channel.
+    /// every 100 µs. Every target has one channel. A third watcher is at the metered site.
     fn convergence(writes: &[(usize, u64)], watchers: &[&[(u64, u64)]]) -> Convergence {
+        let watched = targets(&["hub", "other", "site"]);
         let targets = targets(&["hub", "site"]);
         let acked = (0..).zip(writes).map(|(first, &(target, stamp))| Acked {
             op: Op { due_us: 0, kind: Kind::Put, target, first, batch: 1 },
@@ -245,7 +247,7 @@ mod tests {
             seen
         });
         let channels = Channels::new(&targets, 1, true);
-        Convergence::of(&Vec::from_iter(acked), &Vec::from_iter(seen), (&targets, &channels), 0, |_, _| {})
+        Convergence::of(&Vec::from_iter(acked), &Vec::from_iter(seen), (&targets, &watched, &channels), 0, |_, _| {})
     }
 
     #[test]
@@ -266,6 +268,12 @@ mod tests {
     fn unseen_readings_of_a_metered_site_are_also_counted_apart() {
         let c = convergence(&[(0, 5), (1, 5), (1, 6)], &[&[(0, 5), (1, 6)], &[]]);
         assert_eq!((c.unseen, c.unseen_metered), (3, 2));
+    }
+
+    #[test]
+    fn a_reading_that_only_a_metered_site_lacks_is_counted_apart_too() {
+        let c = convergence(&[(0, 5), (0, 6)], &[&[(0, 6)], &[(0, 5)], &[]]);
+        assert_eq!((c.unseen, c.unseen_metered, c.lacking), (2, 1, [1].into()));
     }
 
     #[test]

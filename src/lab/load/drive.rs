@@ -144,8 +144,8 @@ pub(super) async fn run(job: &Job, live: &Arc<Live>, stop: &Arc<AtomicBool>) -> 
 
     let seen = finish_watchers(watchers, &acked, &job.channels).await;
     let on_arrival = |due_us, to_all_us| timeline.add_arrival(due_us, to_all_us);
-    let convergence =
-        (!seen.is_empty()).then(|| Convergence::of(&acked, &seen, (&job.targets, &job.channels), begun_us, on_arrival));
+    let convergence = (!seen.is_empty())
+        .then(|| Convergence::of(&acked, &seen, (&job.targets, &job.watched, &job.channels), begun_us, on_arrival));
     Ok(RunResult { stats, convergence, timeline })
 }
 

@@ -99,7 +99,7 @@ fn headline(report: &Report, verdict: &Verdict) -> String {
         if convergence.unseen > convergence.unseen_metered {
             parts.push(format!("{unseen} did not reach every {gateways} in time"));
         } else if convergence.unseen > 0 {
-            parts.push(format!("only {unseen} of metered sites had not yet reached every {gateways}"));
+            parts.push(format!("only {unseen} from or to metered sites had not yet reached every {gateways}"));
         } else if report.to_all().is_some() {
             let time = render(report, "convergence_p99");
             parts.push(format!("99% of the readings reached every {gateways} within {time}"));

@@ -79,7 +79,7 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
             ));
         }
         if unseen_metered > 0 {
-            notes.push(format!("{unseen_metered} of them were written at a metered site, and may take 48 s"));
+            notes.push(format!("{unseen_metered} of them cross a metered uplink, and may take 48 s"));
         }
     }
 
