@@ -201,3 +201,18 @@ fn the_token_for_the_first_site_saves_an_alarm_for_lost_sites_unless_there_is_on
     hub.machine.ok(&["token", "gateway", "--region", "shop"]);
     assert_eq!(alarms(&hub), ["Filiale fällt aus"]);
 }
+
+#[test]
+#[ignore = "long"]
+fn after_a_restart_of_the_hub_events_miss_a_filtered_site_that_is_off_and_no_metered_one() {
+    let hub = Site::hub();
+    let sites = [hub.admit("shop-1", "shop", &["--filtered"]), hub.admit("barn-1", "barn", &["--metered"])];
+    until("the fleet is healthy", || hub.machine.run(&["status"]).status.success());
+    for site in &sites {
+        site.machine.ok(&["cluster", "stop"]);
+    }
+
+    hub.machine.ok(&["cluster", "stop"]);
+    hub.machine.run(&["cluster", "start", "--detach"]);
+    until("only the shop is silent", || hub.get("/v1/events?cluster=true")["silent_regions"] == json!(["shop"]));
+}

@@ -21,6 +21,7 @@ use crate::status::members;
 use sensorctl_api::events::{Event, EventList};
 use sensorctl_api::text::first_few;
 use sensorctl_api::{endpoints, rfc3339};
+use sensorctl_core::data::roster::Setting;
 use sensorctl_core::interface::view::{Liveness, MemberView, View};
 use sensorctl_core::node::Node;
 use sensorctl_values::id::{NodeId, RegionId};
@@ -151,6 +152,9 @@ pub(super) async fn add_others(api: &Api, own: EventList, filter: &Filter) -> Re
     let outposts: Vec<NodeId> = roster.outposts().cloned().collect();
     let mut plan = Plan::new(&view, &params.node, &params.region, &outposts);
     plan.unknown.extend(absent.into_keys());
+    // A metered site would not be asked, whether or not one of its gateways is known.
+    let metered = plan.unknown.extract_if(.., |region| roster.setting(Setting::Metered(region)) == Some(true));
+    plan.metered.extend(metered.map(|region| region.to_string()));
 
     let sites = &sites;
     let requests = stream::iter(plan.sources.clone()).map(|source: Source| async move {
