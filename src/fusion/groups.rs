@@ -29,7 +29,7 @@ pub use crate::grouping::{GLOBAL, GroupKey, is_meant, quantity};
 pub use crate::groups::left_out::LeftOut;
 pub use crate::groups::pair::contradict;
 pub use crate::groups::steady::{Steady, SteadyCache};
-pub use crate::groups::stops::{Stop, Stops};
+pub use crate::groups::stops::{Stop, Stops, expire_stopped};
 
 /// All groups, with the newest reading of each of their sensors.
 #[derive(Clone, Debug)]
@@ -46,9 +46,8 @@ pub struct Groups {
     revision: u64,
     /// Whether each sensor is also in the group of its channel, which no rule makes.
     has_automatic: bool,
-    /// The gateways whose readings have stopped: in all groups, and in single ones.
+    /// The gateways whose readings have stopped.
     stops: Stops,
-    withheld: BTreeMap<GroupKey, Stops>,
 }
 
 /// The groups of one sensor.
@@ -80,7 +79,6 @@ impl Groups {
             revision: 0,
             has_automatic: true,
             stops: Stops::new(),
-            withheld: BTreeMap::new(),
         }
     }
 
@@ -257,7 +255,7 @@ impl Groups {
             let all = sensors.iter().chain(self.unitless_failures(key, of).flat_map(Members::iter));
             let mut members: Vec<Member> = all.map(|current| current.in_unit(unit.as_deref())).collect();
             members.sort_by(|a, b| a.sensor.cmp(&b.sensor));
-            self.mark_stopped(key, &mut members, &terms, at);
+            stops::mark_stopped(&mut members, &self.stops, &terms, at);
             partial.merge(&Partial::of(of.clone(), Share::new(members, EXACT_MAX, &terms, at)));
         }
         (partial, unit, terms)

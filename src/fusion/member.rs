@@ -69,7 +69,7 @@ pub struct Member {
     /// How much higher its corrected value would be if the scale had no upper end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clipped: Option<f64>,
-    /// Whether it is stale whatever its age, since its gateway is lost. Documents never have such a member.
+    /// Whether it is stale whatever its age, since its gateway is or was lost. Documents never have such a member.
     #[serde(skip)]
     pub has_stopped: bool,
 }

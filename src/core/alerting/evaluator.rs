@@ -19,9 +19,11 @@ use crate::alerting::intake::Intake;
 use crate::alerting::other_readers::SupersededQueues;
 use crate::alerting::presence::Presence;
 use crate::alerting::replay::{RecentReadings, ReplayedEpisodes};
+use crate::alerting::stops::StopRecorder;
 use crate::alerting::{Fact, Inputs, Leadership};
 use crate::data::alarm::cache::Cache;
 use crate::data::alarm::carried;
+use crate::data::alarm::losses::Losses;
 use crate::data::alarm::receipt::{Receipt, Receipts};
 use crate::data::alarm::rule::{CheckedRule, When, position_of};
 use crate::data::alarm::selection::AlarmedSubjects;
@@ -69,6 +71,7 @@ pub(super) struct Evaluator {
     is_running: bool,
     is_outdated: bool,
     presence: Presence,
+    pub stops: StopRecorder,
     readings: Readings,
     /// `None` while a running evaluation has the cache.
     cache: Option<Box<Cache>>,
@@ -157,6 +160,12 @@ impl Evaluator {
         self.recent.expire(cx.now.mono);
 
         inputs.update_configs(alarms);
+        let losses = if inputs.leadership == Leadership::Own {
+            self.stops.lead(cx.now, inputs, &mut alarms.stops, facts)
+        } else {
+            self.stops.follow(cx.now, inputs, &mut alarms.stops)
+        };
+
         let before_merge = alarms.last;
         merge(alarms, inputs, incidents, cx.now.wall);
         let rules = rules_here(inputs, alarms);
@@ -174,7 +183,7 @@ impl Evaluator {
         }
         note_departing(alarms, inputs, cx.now.wall);
         let alarmed = alarms.active().into_iter().collect();
-        self.start(cx, inputs, superseded, rules, alarmed);
+        self.start(cx, inputs, superseded, rules, alarmed, losses);
     }
 
     fn follow_leadership(&mut self, now: Mono, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
@@ -225,6 +234,7 @@ impl Evaluator {
         superseded: &SupersededQueues,
         rules: Vec<CheckedRule>,
         alarmed: AlarmedSubjects,
+        losses: Losses,
     ) {
         let mut entries = Vec::new();
         if rules.iter().any(|rule| !rule.watches_gateways()) {
@@ -258,7 +268,7 @@ impl Evaluator {
             expired: readings.expired[evaluated..].iter().filter(|expired| is_local(expired)).cloned().collect(),
             gateways: self.presence.lost_gateways(),
             regions: self.presence.lost_regions(),
-            losses: self.presence.losses(),
+            losses,
             finders: inputs.local_members().cloned().collect(),
             rules: rules.into(),
             cache: self.cache.take().unwrap_or_default(),

@@ -65,6 +65,8 @@ pub(crate) trait Cluster {
     fn liveness(&self, node: &NodeId) -> Option<Liveness>;
     /// The loss of a gateway of this region, once its readings have stopped.
     fn loss_of(&self, node: &NodeId, now: Now) -> Option<Loss>;
+    /// When a gateway has last started, as far as this one knows.
+    fn start_of(&self, node: &NodeId) -> Option<Wall>;
     /// Whether a gateway is known to be of another region.
     fn is_remote(&self, node: &NodeId) -> bool;
     /// The region of a gateway, also after its entries have expired.

@@ -122,7 +122,7 @@ impl<'a> Intake<'a> {
                 // The alarm has lacked a value, and the upload may show that the value was good meanwhile.
                 let finding = evaluation.found.get_mut(&subject);
                 if let Some(finding) = finding.filter(|it| is_being_checked && it.observation.is_beyond_limit()) {
-                    finding.held_until = finding.held_until.max(Some(now + UPLOAD_GRACE));
+                    finding.delayed_until = Some(now + UPLOAD_GRACE);
                 }
                 continue;
             }

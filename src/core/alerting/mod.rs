@@ -52,6 +52,7 @@
 //! - [`intake`]: adopts the listed episodes.
 //! - [`replay`]: the readings that the previous evaluator may not have seen.
 //! - [`presence`]: which gateways and regions should exist, and whether they are lost.
+//! - [`stops`]: records the losses that have stopped readings.
 //! - [`branch`]: the table of a gateway without a leader.
 //! - [`shared_backlog`]: resolutions that both sides of a split may send.
 //!
@@ -98,6 +99,7 @@ mod intake;
 mod replay;
 mod other_reporters;
 mod presence;
+mod stops;
 mod branch;
 mod shared_backlog;
 
@@ -110,6 +112,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::data::alarm::config::AlarmConfig;
 use crate::data::alarm::incident::Incident;
+use crate::data::alarm::losses::{ListedStops, StopRecords};
 use crate::data::alarm::notification::{Notification, ReceiverStates};
 use crate::data::alarm::state::{Alarm, Alarms};
 use crate::data::ledger::rules_report::RuleWarnings;
@@ -131,6 +134,7 @@ use reread::RereadFilter;
 
 pub(crate) use episode_log::ByteBudget;
 pub(crate) use inputs::{Cluster, Inputs, Leadership, RegionState};
+pub(crate) use stops::listed_stops;
 
 /// Something that the node has to act on.
 #[derive(Debug, PartialEq)]
@@ -173,6 +177,7 @@ impl Alerting {
         self.list_episodes(cx.now, inputs, false);
         self.evaluator.recent.follow(self.finder.limits.as_ref());
         self.incidents.tick(cx.now, inputs, &mut self.facts);
+        self.evaluator.stops.tick(cx.now, inputs, &mut self.facts);
         self.evaluator.tick(cx, inputs, &self.finder.superseded, &self.incidents, &mut self.facts);
         self.dispatch(cx, inputs);
     }
@@ -247,8 +252,9 @@ impl Alerting {
         self.dispatcher.on_sent(now, notification, outcome, &mut self.facts);
     }
 
-    /// The leader has changed, or this node was re-elected.
-    pub(crate) fn on_leadership_changed(&mut self) {
+    /// The leader has changed, or this node was re-elected. Its newest document was taken at this time.
+    pub(crate) fn on_leadership_changed(&mut self, newest_document: Wall) {
+        self.evaluator.stops.on_leadership_changed(newest_document);
         self.evaluator.on_leadership_changed();
     }
 
@@ -299,6 +305,7 @@ impl Alerting {
         match channel.as_str() {
             system::RECEIPTS => self.dispatcher.recall(value.read().unwrap_or_default()),
             system::INCIDENTS => self.incidents.recall(value.read().unwrap_or_default()),
+            system::STOPS => self.evaluator.stops.recall(value.read().unwrap_or_default()),
             system::MISSED => self.episode_log.recall(value.read().unwrap_or_default(), &mut self.finder),
             _ => {}
         }
@@ -374,6 +381,11 @@ impl Alerting {
     /// lost regions did not fit.
     pub(crate) fn listed_incidents(&self, bytes: usize) -> (Vec<Incident>, u64) {
         self.incidents.listed(bytes)
+    }
+
+    /// What this gateway lists of stopped readings, given the records that it is to pass on.
+    pub(crate) fn listed_stops(&self, records: Option<&StopRecords>) -> ListedStops {
+        self.evaluator.stops.listed(records)
     }
 
     /// The alarms as this gateway has evaluated them since it leads.

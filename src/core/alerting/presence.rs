@@ -21,14 +21,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::alerting::other_reporters::OtherReporters;
+use crate::alerting::stops::has_readings;
 use crate::alerting::{Fact, Inputs, Leadership, RegionState};
 use crate::data::alarm::about::{About, Cause, DETAIL_CHARS_MAX, Observation};
 use crate::data::alarm::finding::{Finding, Findings, ProblemId, Verdict};
 use crate::data::alarm::gap;
-use crate::data::alarm::losses::Losses;
 use crate::data::alarm::notification::ReceiverStates;
 use crate::data::alarm::rule::{CheckedRule, When};
-use crate::data::alarm::state::outages::GatewayState;
 use crate::data::alarm::state::{Alarm, Alarms};
 use crate::data::ledger::rules_report::RulesReport;
 use crate::data::system::{Problem, UplinkReport, text_hash};
@@ -94,8 +93,6 @@ pub(super) struct Presence {
     newest_remote_loss: Option<Wall>,
     /// The alarms that other regions fire, and that this one must not begin too.
     other_reporters: OtherReporters,
-    /// The gateways whose readings have stopped, if a rule needs values.
-    losses: Losses,
     timers: BTreeMap<Timer, Mono>,
 }
 
@@ -140,9 +137,6 @@ impl Presence {
         let members = std::mem::take(&mut alarms.members);
         let watches_gateways = rules.iter().any(CheckedRule::watches_gateways);
         let needs_values = rules.iter().any(|rule| rule.watches_groups() || rule.has_limit());
-        if !needs_values {
-            alarms.outages.clear();
-        }
         if !watches_gateways && !needs_values {
             return;
         }
@@ -152,7 +146,7 @@ impl Presence {
         let peers = inputs.cluster.peers();
         let mut survey = Survey { now, inputs, peers, lost_since, timers, facts, result: self };
         if needs_values {
-            survey.losses(alarms);
+            survey.challenge_readers();
         }
         if !watches_gateways {
             return;
@@ -183,10 +177,6 @@ impl Presence {
 
     pub(crate) fn lost_gateways(&self) -> BTreeMap<NodeId, bool> {
         self.gateways.iter().map(|(node, (status, _))| (node.clone(), *status == Status::Lost)).collect()
-    }
-
-    pub(super) fn losses(&self) -> Losses {
-        self.losses.clone()
     }
 
     pub(crate) fn lost_regions(&self) -> BTreeMap<RegionId, bool> {
@@ -320,21 +310,13 @@ impl Survey<'_> {
         members
     }
 
-    /// Surveys the gateways of this region that have readings.
-    fn losses(&mut self, alarms: &mut Alarms) {
+    /// Challenges the gateways of this region that have readings, and have not shown that they run. After a power cut,
+    /// nobody may have suspected one that has stayed off.
+    fn challenge_readers(&mut self) {
         let inputs = self.inputs;
-        let has_readings = |node: &NodeId| inputs.replica.of_origin(node).any(|(key, _)| !key.channel.is_system());
-
-        let mut gateways = Vec::new();
-        for node in inputs.replica.origins().filter(|node| !inputs.cluster.is_remote(node) && has_readings(node)) {
-            // After a power cut, nobody may have suspected a gateway that has stayed off. The call challenges such a
-            // gateway.
-            let is_present = self.gateway(node, Some(inputs.started), None) == Status::Present;
-            gateways.push(GatewayState { node, loss: inputs.cluster.loss_of(node, self.now), is_present });
+        for node in inputs.replica.origins().filter(|node| !inputs.cluster.is_remote(node) && has_readings(inputs, node)) {
+            self.gateway(node, Some(inputs.started), None);
         }
-
-        let newest_of = |node: &NodeId| inputs.replica.newest_of(node).map(|stamp| stamp.wall()).unwrap_or_default();
-        self.result.losses = alarms.follow_outages(gateways, newest_of, self.now.wall);
     }
 
     /// Whether a gateway has shown after this time that it runs.

@@ -21,6 +21,7 @@ use crate::data::ledger::difference;
 use crate::data::ledger::document::Counts;
 use crate::data::state::entry::{Entry, Key};
 use crate::interface::keeping::Segment;
+use sensorctl_fusion::groups::Stops;
 use sensorctl_fusion::params::Rules;
 use sensorctl_series::Sealed;
 use sensorctl_values::id::{Channel, Hash, Index, NodeId, RegionId};
@@ -62,6 +63,8 @@ pub struct Readings {
     pub region: RegionId,
     /// The rules for estimates; `None` if the checkpoint has none.
     pub rules: Option<Rules>,
+    /// The readings that the estimates leave out, since their gateway is or was lost.
+    pub stops: Stops,
     /// True if a summary for other regions is needed.
     pub summarized: bool,
 }
@@ -276,7 +279,7 @@ impl Readings {
         let readings = || self.entries.iter().map(|(key, entry)| (key.borrowed(), entry));
         let (body, counts) = Body::of(readings());
         let taken = self.taken_at.wall();
-        let chosen = self.rules.as_ref().map(|rules| Chosen::of(readings(), &self.region, rules));
+        let chosen = self.rules.as_ref().map(|rules| Chosen::of(readings(), &self.region, rules).with_stops(self.stops.clone()));
         let summarized = if self.summarized { chosen.as_ref() } else { None };
         let summary = summarized.map(|chosen| summarize(chosen, self.index, taken));
         let fused = chosen.as_ref().map(|chosen| Box::new(fuse_region(chosen, taken)));
@@ -308,6 +311,7 @@ mod tests {
             entries: (0..entries).map(|n| (name(n), entry.clone())).collect(),
             region: RegionId::new("main").unwrap(),
             rules,
+            stops: Stops::new(),
             summarized: false,
         }))
     }

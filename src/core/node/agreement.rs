@@ -175,7 +175,8 @@ impl Node {
         let top = self.top_level();
         let rules = self.rule_state.rules_for_document(topology!(self), &self.archive, false);
         self.pace.on_checkpoint_begun(top);
-        self.region.make_checkpoint(cx, &mut self.replication, top, rules);
+        let stops = self.stops_for_next_document();
+        self.region.make_checkpoint(cx, &mut self.replication, top, rules, stops);
     }
 
     #[inline(never)]
@@ -247,7 +248,8 @@ impl Node {
     }
 
     fn on_leadership_changed(&mut self, cx: &mut Cx<'_>) {
-        self.alerting.on_leadership_changed();
+        let newest_document = self.group().map(|group| group.accepted().header().taken_at.time.wall());
+        self.alerting.on_leadership_changed(newest_document.unwrap_or_default());
         self.tick_rules(cx);
         self.reports.outbox = Outbox::default();
         self.region.on_leadership_changed(cx.now.mono);

@@ -4,6 +4,6 @@
 //! - [`queries`]: the current alarms and rules, and the heartbeat.
 //! - [`commands`]: the events and commands that change alarms.
 
-mod inputs;
+pub(super) mod inputs;
 pub(super) mod queries;
 mod commands;

@@ -1,11 +1,13 @@
-//! Says which gateways are lost, so that their readings have stopped (W17).
+//! Says which readings have stopped, since their gateway is or was lost (W17).
 //!
-//! Invariant: the times are those of this gateway's failure detector, so a new leader does not count again.
+//! Invariant: during a loss the times are those of this gateway's failure detector, so a new leader does not count again.
 
-use crate::data::alarm::losses::{Loss, Losses};
+use crate::alerting::listed_stops;
+use crate::data::alarm::losses::{Loss, Losses, StopRecords, keep_newest};
 use crate::interface::view::Liveness;
 use crate::node::Node;
 use crate::node::topology::Topology;
+use sensorctl_fusion::groups::{Stop, Stops};
 use sensorctl_values::id::NodeId;
 use sensorctl_values::time::{Now, Wall};
 
@@ -15,7 +17,7 @@ impl Node {
         let topology = self.topology();
         let cut_off_since = self.cut_off_since(now);
 
-        let losses = self.replica().origins().filter_map(|node| {
+        let detected = self.replica().origins().filter_map(|node| {
             // A site keeps the readings of other regions from before it had an uplink.
             if !self.gets_readings_of(node) {
                 return Some((node.clone(), Loss::lost(Wall::default())));
@@ -23,7 +25,36 @@ impl Node {
             let cut_off_since = cut_off_since.filter(|_| self.replication.is_remote(node));
             Some((node.clone(), loss_of(topology, node, cut_off_since, now)?))
         });
-        losses.collect()
+        let recorded = self.stop_records().into_iter().map(|(node, record)| (node, Loss::from(record)));
+        recorded.chain(detected).collect()
+    }
+
+    /// The records of all regions, and the unconfirmed losses that their next leaders are about to adopt.
+    fn stop_records(&self) -> StopRecords {
+        let topology = self.topology();
+        let own = self.alerting.leading().or(topology.committed_alarms());
+        let mut records = own.map(|alarms| alarms.stops.clone()).unwrap_or_default();
+
+        for (writer, listed) in listed_stops(self.replica()) {
+            let Some(region) = self.replication.info_of(writer).map(|info| &info.region) else { continue };
+            let is_running = *writer == self.me.node || topology.is_running(writer);
+            let unconfirmed = listed.unconfirmed_stops.into_iter();
+            let confirmed = unconfirmed.filter(|(node, stop)| is_running && stop.is_confirmed_by(start_of(topology, node)));
+
+            for (node, record) in confirmed.map(|(node, stop)| (node, stop.to_record(true))).chain(listed.stops) {
+                if self.replication.info_of(&node).is_some_and(|info| info.region == *region) {
+                    keep_newest(&mut records, &node, record);
+                }
+            }
+        }
+        records
+    }
+
+    /// The readings that the estimates of the next document leave out.
+    pub(super) fn stops_for_next_document(&self) -> Stops {
+        let alarms = self.alerting.leading().or(self.topology().accepted_alarms());
+        let records = alarms.into_iter().flat_map(|alarms| &alarms.stops);
+        records.map(|(node, record)| (node.clone(), Stop::UpTo(record.began))).collect()
     }
 
     /// Since when this region has reached no other: the first death that followed the last entry from outside. A later
@@ -56,6 +87,13 @@ pub(super) fn loss_of(topology: Topology<'_>, node: &NodeId, cut_off_since: Opti
         None => Loss::lost(topology.replica().newest_of(node)?.wall().max(topology.replication.began()?)),
     };
     (loss.stopped <= now.wall).then_some(loss)
+}
+
+/// When a gateway has last started. A link tells that before its `@node` does.
+pub(super) fn start_of(topology: Topology<'_>, node: &NodeId) -> Option<Wall> {
+    let peer = topology.any_link_of(node).and_then(|link| topology.sessions.peer_on(link));
+    let announced = topology.replication.info_of(node).map(|info| info.start);
+    Some(announced.max(peer.map(|peer| peer.start))?.wall())
 }
 
 fn in_state_since(topology: Topology<'_>, node: &NodeId, now: Now) -> Option<Wall> {

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::alerting::{Alerting, ByteBudget};
+use crate::alerting::{Alerting, ByteBudget, Leadership};
 use crate::cluster::archive::Archive;
 use crate::cluster::consensus::Group;
 use crate::cluster::hierarchy::Hierarchy;
@@ -27,6 +27,7 @@ use crate::interface::cx::Cx;
 use crate::interface::event::{RefusedCommand, Reply};
 use crate::interface::params::Params;
 use crate::node::Node;
+use crate::node::alarms::inputs::leadership;
 use crate::node::region::{DocumentRules, Recorded, Region};
 use crate::node::topology::{Topology, topology};
 use sensorctl_fusion::params::Rules;
@@ -270,6 +271,9 @@ impl RuleState {
         let ringing = firing_by_rule(firing(), rules_report::FIRING_BYTES_MAX);
         let silenced = firing_by_rule(firing().filter(|alarm| alarm.silenced), rules_report::SILENCED_BYTES_MAX);
 
+        let has_other_leader = matches!(leadership(topology), Leadership::Other(_));
+        let recorded = topology.committed_alarms().filter(|_| !has_other_leader).map(|alarms| &alarms.stops);
+
         let mut report = RulesReport {
             number: self.set.number,
             refused: self.refused.as_ref().map(|(_, why)| why.clone()),
@@ -286,6 +290,7 @@ impl RuleState {
             omitted_incidents: 0,
             resumed: led.map(|alarms| alarms.resumed.clone()).unwrap_or_default(),
             degraded: alerting.stops_heartbeat(),
+            stops: alerting.listed_stops(recorded),
         };
 
         let used = Value::of(&report).as_str().len() + r#","incidents":[],"omitted_incidents":9999"#.len();

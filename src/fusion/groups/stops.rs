@@ -1,117 +1,91 @@
-//! Readings that count as expired before their `ttl` is over, since their gateway is lost.
+//! Readings that count as expired before their `ttl` is over, since their gateway is or was lost.
 //!
-//! Invariant: only live estimates have stops. Anybody must be able to recompute those of checkpoints and of the history.
+//! Invariant: the history's estimates have no stops, and a checkpoint records those of its estimates. So anybody can
+//! recompute both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::groups::{GroupKey, Groups};
-use crate::kind::Kind;
 use crate::member::{Member, Terms};
 use sensorctl_values::id::NodeId;
 use sensorctl_values::time::Wall;
 
-/// The time of a stop is derived from a monotonic clock, so it varies by less than this without a change.
-const JITTER_MS: u64 = 1000;
-
 /// The end of a gateway's readings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stop {
-    /// From this time on, they count as expired.
-    pub at: Wall,
-    /// Whether the gateway has returned, so that its readings from then on count.
-    pub is_back: bool,
+pub enum Stop {
+    /// None of them counts.
+    All,
+    /// Only those count that were measured after this time.
+    UpTo(Wall),
 }
 
 /// The stops by gateway.
 pub type Stops = BTreeMap<NodeId, Stop>;
 
 impl Stop {
-    /// Whether a reading of this `time` has stopped as of `now`.
-    pub fn applies(self, time: Wall, now: Wall) -> bool {
-        self.at <= now && (!self.is_back || time < self.at)
-    }
-
-    fn is_like(self, other: Self) -> bool {
-        self.is_back == other.is_back && self.at.millis_after(other.at).unsigned_abs() < JITTER_MS
+    /// Whether a reading of this `time` has stopped.
+    pub fn applies(self, time: Wall) -> bool {
+        match self {
+            Self::All => true,
+            Self::UpTo(last) => time <= last,
+        }
     }
 }
 
 impl Groups {
     /// Lets the readings of these gateways be stale, unless another gateway reads their device for the same group.
-    pub fn set_stops(&mut self, mut stops: Stops) {
-        for (node, stop) in &mut stops {
-            *stop = self.stops.get(node).copied().filter(|former| former.is_like(*stop)).unwrap_or(*stop);
-        }
+    pub fn set_stops(&mut self, stops: Stops) {
         if stops == self.stops {
             return;
         }
 
         let changed = self.placements.iter().filter(|(it, _)| stops.get(&it.node) != self.stops.get(&it.node));
-        let changed = changed.flat_map(|(_, placement)| &placement.groups).map(|(key, _)| key.clone()).collect();
-        self.stops = stops;
-        self.mark_changed(changed);
-    }
-
-    /// Like [`Groups::set_stops`] for the means of which these subjects are made, and only while a mean has another
-    /// current sensor. So the old readings of a gateway that has returned outvote no live one.
-    pub fn withhold(&mut self, subjects: Vec<(GroupKey, Stops)>) {
-        let mut withheld: BTreeMap<GroupKey, Stops> = BTreeMap::new();
-        for (subject, stops) in &subjects {
-            let inputs = match self.derived(subject) {
-                Some(derived) => self.inputs(derived, subject, None).collect(),
-                None => vec![subject],
-            };
-            for key in inputs.into_iter().filter(|key| matches!(key.kind, Some(Kind::Amount | Kind::Direction))) {
-                withheld.entry(key.clone()).or_default().extend(stops.clone());
-            }
-        }
-
-        if withheld != self.withheld {
-            let changed = withheld.keys().chain(self.withheld.keys()).cloned().collect();
-            self.withheld = withheld;
-            self.mark_changed(changed);
-        }
-    }
-
-    fn mark_changed(&mut self, keys: BTreeSet<GroupKey>) {
+        let changed: BTreeSet<&GroupKey> =
+            changed.flat_map(|(_, placement)| &placement.groups).map(|(key, _)| key).collect();
         self.revision += 1;
-        for key in keys {
-            for members in self.groups.get_mut(&key).into_iter().flat_map(|regions| regions.values_mut()) {
+        for key in changed {
+            for members in self.groups.get_mut(key).into_iter().flat_map(|regions| regions.values_mut()) {
                 members.revision = self.revision;
             }
         }
-    }
-
-    /// Marks the members of a group whose readings have stopped as of `at`.
-    pub(super) fn mark_stopped(&self, key: &GroupKey, members: &mut [Member], terms: &Terms, at: Wall) {
-        if !self.stops.is_empty() {
-            mark(members, &self.stops, terms, at);
-        }
-        if let Some(stops) = self.withheld.get(key)
-            && members.iter().any(|member| is_live(member, stops, terms, at))
-        {
-            mark(members, stops, terms, at);
-        }
+        self.stops = stops;
     }
 }
 
-fn mark(members: &mut [Member], stops: &Stops, terms: &Terms, at: Wall) {
+/// Marks the members of a group whose readings have stopped.
+pub(super) fn mark_stopped(members: &mut [Member], stops: &Stops, terms: &Terms, at: Wall) {
+    for member in stopped(members, stops, terms, at) {
+        member.has_stopped = true;
+    }
+}
+
+/// Ends the `ttl` of the members whose readings have stopped. Unlike a mark, that is part of a share which is sent.
+pub fn expire_stopped(members: &mut [Member], stops: &Stops, terms: &Terms, at: Wall) {
+    for member in stopped(members, stops, terms, at) {
+        let last_valid_ms = at.millis_after(member.time).saturating_sub(1).max(0).unsigned_abs();
+        member.ttl_ms = Some(last_valid_ms.min(member.ttl_ms.unwrap_or(terms.ttl_ms)));
+    }
+}
+
+/// The members whose readings have stopped, and whose devices have no live reader.
+fn stopped<'a>(members: &'a mut [Member], stops: &Stops, terms: &Terms, at: Wall) -> Vec<&'a mut Member> {
+    if stops.is_empty() {
+        return Vec::new();
+    }
+
     let live = members.iter().filter(|member| is_live(member, stops, terms, at));
     let still_read: BTreeSet<Arc<str>> = live.filter_map(|member| member.device.clone()).collect();
-
-    for member in members {
-        let is_still_read = member.device.as_ref().is_some_and(|device| still_read.contains(device));
-        member.has_stopped |= is_stopped(member, stops, at) && !is_still_read;
-    }
+    let is_still_read = |member: &Member| member.device.as_ref().is_some_and(|device| still_read.contains(device));
+    members.iter_mut().filter(|member| is_stopped(member, stops) && !is_still_read(member)).collect()
 }
 
-fn is_stopped(member: &Member, stops: &Stops, at: Wall) -> bool {
-    stops.get(&member.sensor.node).is_some_and(|stop| stop.applies(member.time, at))
+fn is_stopped(member: &Member, stops: &Stops) -> bool {
+    stops.get(&member.sensor.node).is_some_and(|stop| stop.applies(member.time))
 }
 
 /// Whether a member has a current value that may be true.
 fn is_live(member: &Member, stops: &Stops, terms: &Terms, at: Wall) -> bool {
     let has_value = member.value.is_some() && (member.fault.is_none() || member.is_suspect());
-    has_value && !member.is_stale(terms, at) && !is_stopped(member, stops, at)
+    has_value && !member.is_stale(terms, at) && !is_stopped(member, stops)
 }

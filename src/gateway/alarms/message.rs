@@ -11,7 +11,6 @@ use crate::alarms::Names;
 use sensorctl_api::alarms::may_be_elsewhere;
 use sensorctl_api::{Time, rfc3339};
 use sensorctl_core::data::alarm::about::{About, Cause, Observation};
-use sensorctl_core::data::alarm::losses::RESTART_MAX;
 use sensorctl_core::data::alarm::notification::Notification;
 use sensorctl_core::data::alarm::rule::Severity;
 use sensorctl_core::data::alarm::state::{Alarm, Ending, State};
@@ -323,11 +322,12 @@ pub(crate) fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> 
     one_line(&format!("{}{why}; {}", headline(id, region, alarm, names), format!("{severity} alarm {id}").trim()))
 }
 
-/// For an all-clear that rests on a reading from before the alarm, as when a lost gateway is back: the age of that.
+/// For an all-clear that rests on a reading from before the alarm, as after a split: the age of that.
 fn age_of_old_value(alarm: &Alarm) -> Option<Duration> {
+    const AGE_MIN: Duration = Duration::from_secs(45);
     let read = alarm.evidence.filter(|time| *time < alarm.since && alarm.ended.is_none())?;
     let age = Duration::from_millis(alarm.ended_at?.millis_after(read).max(0).unsigned_abs());
-    (age >= RESTART_MAX).then_some(age)
+    (age >= AGE_MIN).then_some(age)
 }
 
 /// What a locked phone shows: `cold store too warm: cold-store temp, 5.31 °C (limit 5)`.

@@ -182,6 +182,7 @@ fn estimates(node: &NodeHandle, document: &Document) -> Result<(Vec<Estimate>, u
 /// The estimates that a document may lack.
 fn compute(fused: &Fused, rules: &Rules, readings: Vec<(Key, Entry)>, region: &RegionId, at: Wall) -> Vec<Estimate> {
     let mut groups = Groups::new(rules.clone());
+    groups.set_stops(fused.stops());
     let mut calibrated = BTreeSet::new();
     for (key, entry) in readings.into_iter().filter(|(key, _)| !key.channel.is_system()) {
         let Some(reading) = entry.value.reading() else { continue };

@@ -89,7 +89,7 @@ impl FreshnessInput {
 impl Freshness {
     /// As of a time at which the readings of these gateways had stopped.
     pub(crate) fn with_lost(view: &View, losses: Losses, rules: Arc<Rules>, at: Wall) -> Self {
-        let (gone, running): (Vec<_>, Vec<_>) = view.members.iter().partition(|member| losses.contains(&member.node));
+        let (gone, running): (Vec<_>, Vec<_>) = view.members.iter().partition(|member| losses.is_lost(&member.node));
         let running: BTreeSet<&RegionId> = running.into_iter().map(|member| &member.region).collect();
         let lost_regions =
             gone.into_iter().map(|member| &member.region).filter(|region| !running.contains(region)).cloned().collect();

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::data::alarm::evaluation::{GroupFindings, excursions, select_with_groups, set_stops, update_groups};
+use crate::data::alarm::evaluation::{GroupFindings, excursions, select_with_groups, update_groups};
 use crate::data::alarm::finding::Findings;
 use crate::data::alarm::index::IndexedRules;
 use crate::data::alarm::limit_units::NewUnits;
@@ -90,7 +90,7 @@ impl Cache {
         let replays_groups = rules.iter().any(|rule| rule.is_instant() && rule.watches_groups());
         let mut replay_into = if replays_groups { self.groups.as_mut() } else { None };
         if let Some(groups) = &mut replay_into {
-            set_stops(groups, scene);
+            groups.set_stops(scene.losses.stops());
             add_first_readings(groups, &self.readings, changes, scene);
         }
         let excursions = excursions(indexed, scene, replay_into, changes, finders);
@@ -98,7 +98,7 @@ impl Cache {
         if let Some(groups) = &mut self.groups {
             let replayed = if replays_groups { changes } else { &[] };
             follow_readings(groups, &self.readings, replayed, scene);
-            set_stops(groups, scene);
+            groups.set_stops(scene.losses.stops());
             update_groups(indexed, scene, groups, &mut self.findings);
         }
 

@@ -23,7 +23,7 @@ use sensorctl_fusion::units;
 use sensorctl_values::id::NodeId;
 use sensorctl_values::reading::{Quality, Reading};
 
-pub(super) use groups::{GroupFindings, of_groups_with, set_stops, update_groups, watching_rules};
+pub(super) use groups::{GroupFindings, of_groups_with, update_groups, watching_rules};
 pub(super) use one_member::of_member_with;
 
 /// Readings that are older than this when they are written are archives, and notify nobody.
@@ -276,9 +276,11 @@ fn of_limits(rule: &CheckedRule, key: &Key, reading: &Reading, scene: &Scene<'_>
 
     let is_urgent = is_current && shows_excursion(rule, key, reading, scene);
     let grace = if is_urgent { Duration::ZERO } else { gap::grace(reading.retry_s) };
-    let held_until = gap::held_until(rule, key, reading, scene);
-    let grace = if held_until.is_some() { gap::grace(None) } else { grace };
-    Finding { grace, held_until, ..compare(rule, gap::without_value(key, reading, scene), is_difference) }
+    let mut finding = Finding { grace, ..compare(rule, gap::without_value(key, reading, scene), is_difference) };
+    if let Some(time) = gap::held_until(key, reading, scene) {
+        finding.hold_until(time);
+    }
+    finding
 }
 
 /// Whether a sensor has measured a value beyond the limit, even if that is doubted.

@@ -59,8 +59,10 @@ pub struct Finding {
     pub(crate) recent_problems: Option<Vec<ProblemId>>,
     /// How long the violation has to last if its rule has no `for`.
     pub(crate) grace: Duration,
-    /// Set if the violation is due to the loss of a gateway: no alarm fires for it before this time.
+    /// Set if the violation is due to stopped readings: no alarm begins for it before this time. It needs no grace then.
     pub(crate) held_until: Option<Wall>,
+    /// Set while an upload may yet show that a pending alarm's value was good: it does not fire before this time.
+    pub(crate) delayed_until: Option<Wall>,
     /// Whether the grace is the wait for the next report after a failed one. Such a grace also applies to a rule with
     /// `for`.
     pub(crate) awaits_retry: bool,
@@ -105,6 +107,7 @@ impl Finding {
             recent_problems: None,
             grace: Duration::ZERO,
             held_until: None,
+            delayed_until: None,
             awaits_retry: false,
             failed_member: None,
             worst_excess: None,
@@ -133,6 +136,17 @@ impl Finding {
     /// The findings about the members of a group that have no value.
     pub fn of_missing_members(&self) -> impl Iterator<Item = &Self> {
         self.members.iter().flat_map(|members| members.without_value()).map(|member| &member.own)
+    }
+
+    /// Says that the violation is due to stopped readings, and begins no alarm before this time.
+    pub(super) fn hold_until(&mut self, time: Wall) {
+        self.held_until = Some(time);
+        self.grace = Duration::ZERO;
+    }
+
+    /// Whether the violation begins no alarm yet.
+    pub(crate) fn is_held_back(&self, now: Wall) -> bool {
+        self.held_until.is_some_and(|until| now < until)
     }
 
     /// Sets the evidence. With `must_be_new`, the reading that an alarm fired on does not resolve that alarm.
@@ -164,12 +178,12 @@ pub struct IgnoredProbe {
     pub text: String,
 }
 
-/// The sensors of a group whose gateways are lost.
+/// The sensors of a group whose readings have stopped.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct LostSensors {
     /// A description of the sensors: their names, gateways and last values.
     pub text: String,
-    /// The earliest time at which an alarm fires because all these sensors are missing.
+    /// The earliest time at which an alarm begins because all these sensors are missing.
     pub held_until: Wall,
 }
 

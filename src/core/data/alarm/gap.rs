@@ -38,15 +38,18 @@ pub(super) fn awaits_retries(rule: &CheckedRule) -> bool {
     rule.delay().is_zero() || rule.delay() >= DELAY_WITH_GRACE_MIN
 }
 
-/// If a reading's value is missing because of a loss: the earliest time at which a rule fires for that. Once the `ttl`
-/// has expired, the rule fires as it would without the loss.
-pub(super) fn held_until(rule: &CheckedRule, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Option<Wall> {
+/// If a reading's value is missing because of a loss: the earliest time at which an alarm begins for that. Once the `ttl`
+/// is over, an alarm that was held back begins as it would without the loss.
+pub(super) fn held_until(key: &Key, reading: &Reading, scene: &Scene<'_>) -> Option<Wall> {
     // A reading without a usable value would be missing without the loss too.
     reading.usable_value()?;
 
     let loss = scene.loss_of(key, reading)?;
-    let wait = if rule.delay().is_zero() { GRACE_MIN } else { rule.delay() };
-    Some(loss.alarms_from().min(scene.expiry(key, reading) + wait))
+    if loss.held_until <= scene.at {
+        return Some(loss.held_until);
+    }
+    let expiry = scene.expiry(key, reading);
+    (scene.at < expiry).then(|| loss.held_until.min(expiry))
 }
 
 /// The observation of a reading whose value does not count, with the reason.
@@ -65,9 +68,9 @@ pub(super) fn describe(key: &Key, reading: &Reading, scene: &Scene<'_>) -> Strin
     let value = value.trim_end();
     if let Some(loss) = scene.loss_of(key, reading) {
         let state = match loss.state {
-            LossState::Lost(_) => "is lost",
-            LossState::ShutDown(_) => "is shut down",
-            LossState::Returning | LossState::Back => "was lost",
+            LossState::Lost | LossState::Recorded => "is lost".to_owned(),
+            LossState::ShutDown => "is shut down".to_owned(),
+            LossState::Returned => format!("is back, but no reading since {}", utc_minute(reading.time)),
         };
         return format!("gateway {} {state}, last {value}", key.origin);
     }
@@ -89,8 +92,47 @@ pub(super) fn describe_all(sensors: &[&(Key, Reading)], scene: &Scene<'_>) -> Op
     described.reduce(|all, next| if all.len() < DETAIL_CHARS_MAX * 2 / 3 { format!("{all}; {next}") } else { all })
 }
 
+/// A time such as `2026-03-01 17:05 UTC`.
+fn utc_minute(time: Wall) -> String {
+    const DAYS_OF_400_YEARS: u64 = 146_097;
+    let minutes = time.as_millis() / 60_000;
+    let (days, minute) = (minutes / 1440, minutes % 1440);
+
+    let (mut year, mut month, mut day) = (1970 + 400 * (days / DAYS_OF_400_YEARS), 1, days % DAYS_OF_400_YEARS);
+    loop {
+        let is_leap_year = year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
+        let length = match month {
+            2 => 28 + u64::from(is_leap_year),
+            4 | 6 | 9 | 11 => 30,
+            _ => 31,
+        };
+        if day < length {
+            return format!("{year}-{month:02}-{:02} {:02}:{:02} UTC", day + 1, minute / 60, minute % 60);
+        }
+        day -= length;
+        (year, month) = if month == 12 { (year + 1, 1) } else { (year, month + 1) };
+    }
+}
+
 /// A mean to four digits, with its unit.
 pub(super) fn describe_mean(value: f64, unit: Option<&str>) -> String {
     let rounded = format!("{value:.3e}").parse().unwrap_or(value);
     format!("{rounded} {}", unit.unwrap_or_default()).trim_end().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_written_by_the_calendar() {
+        for (seconds, text) in [
+            (0, "1970-01-01 00:00 UTC"),
+            (951_868_799, "2000-02-29 23:59 UTC"),
+            (1_700_000_000, "2023-11-14 22:13 UTC"),
+            (4_107_542_400, "2100-03-01 00:00 UTC"),
+        ] {
+            assert_eq!(utc_minute(Wall::from_millis(seconds * 1000)), text);
+        }
+    }
 }

@@ -1,116 +1,174 @@
-//! The gateways whose readings have stopped, since they are lost or shut down. `node::losses` finds them.
+//! The gateways whose readings have stopped, since they are or were lost or shut down. `node::losses` finds them, and
+//! `alerting::stops` records them.
 //!
 //! # Rule
 //!
-//! - **W17** A reading has *stopped* if its `ttl` is over, or if its gateway or region has been lost or shut down for
-//!   45 s, and no other gateway reads its sensor. It then counts as expired. An alarm that lacks a value because of a
-//!   loss fires no sooner than 90 s after it, or five minutes after a shutdown. Documents record the loss. The old
-//!   readings of a gateway that has returned count after 45 s, and in a mean with an alarm only while it has no live
-//!   sensor.
+//! - **W17** A gateway's readings *stop* once it has been lost for 90 s, or shut down for five minutes. They then count
+//!   as expired, unless another gateway reads their sensor, and a rule without `for` fires at once. During the loss, each
+//!   gateway goes by its own failure detector. The region's documents record when the loss began, and from then on only
+//!   readings that were measured later count. After the return, no alarm begins for a stopped reading until its `ttl`
+//!   is over.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::data::alarm::about::About;
+use serde::{Deserialize, Serialize};
+
 use sensorctl_fusion::groups::{Stop, Stops};
 use sensorctl_values::id::NodeId;
 use sensorctl_values::time::Wall;
 
-/// A gateway that is away for less than this may be restarting, so its readings still count.
-pub const RESTART_MAX: Duration = Duration::from_secs(45);
-/// No alarm fires for a missing value until its gateway has been lost for this long.
-const ALARM_AFTER_LOSS: Duration = Duration::from_secs(90);
-/// Like [`ALARM_AFTER_LOSS`], after a clean shutdown, which is mostly a reboot.
-const ALARM_AFTER_SHUTDOWN: Duration = Duration::from_secs(300);
+/// A gateway's readings stop once it has been dead or out of reach for this long.
+pub const STOP_AFTER_LOSS: Duration = Duration::from_secs(90);
+/// Like [`STOP_AFTER_LOSS`], after a clean shutdown, which is mostly a reboot.
+const STOP_AFTER_SHUTDOWN: Duration = Duration::from_secs(300);
 
 /// For evaluations that go by the `ttl` alone.
-pub static NO_LOSSES: Losses = Losses { gateways: BTreeMap::new(), withheld: BTreeMap::new() };
+pub static NO_LOSSES: Losses = Losses(BTreeMap::new());
 
 /// The gateways whose readings have stopped.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Losses {
-    pub(crate) gateways: BTreeMap<NodeId, Loss>,
-    /// For each group with an alarm: the gateways that have returned during it.
-    pub(crate) withheld: BTreeMap<About, BTreeSet<NodeId>>,
-}
+pub struct Losses(BTreeMap<NodeId, Loss>);
 
 /// The loss of one gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// When the gateway's readings have stopped.
+    /// When the gateway was lost or shut down.
+    pub(crate) began: Wall,
+    /// When its readings have stopped.
     pub stopped: Wall,
-    pub state: LossState,
+    pub(crate) state: LossState,
+    /// Before this time, no alarm begins because of the loss.
+    pub(crate) held_until: Wall,
 }
 
 /// What has become of a gateway whose readings have stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LossState {
-    /// The gateway has been dead or out of reach since this time.
-    Lost(Wall),
-    /// The gateway was shut down at this time.
-    ShutDown(Wall),
-    /// The gateway is not known to have run for [`RESTART_MAX`] again. Its old readings are still stopped.
-    Returning,
-    /// The gateway's old readings count again, except where they are withheld.
-    Back,
+pub(crate) enum LossState {
+    /// It is dead or out of reach. None of its readings counts.
+    Lost,
+    /// It is shut down. None of its readings counts.
+    ShutDown,
+    /// Only a record says that it is lost, as after a start of this gateway. Its later readings count.
+    Recorded,
+    /// It has run again. Its later readings count.
+    Returned,
+}
+
+/// What is remembered of a loss that has stopped a gateway's readings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StopRecord {
+    /// When the loss began. The readings up to this time do not count.
+    pub(crate) began: Wall,
+    /// When they have stopped.
+    pub(crate) stopped: Wall,
+    /// Whether the gateway has run again since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_returned: bool,
+}
+
+/// The newest record of each gateway.
+pub type StopRecords = BTreeMap<NodeId, StopRecord>;
+
+/// A loss that a gateway has seen while it had no leader. It may only have been cut off itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UnconfirmedStop {
+    pub began: Wall,
+    pub stopped: Wall,
+    /// The lost gateway has restarted if it has started after this time.
+    pub last_start: Wall,
+}
+
+/// The part of `@rules` that is about stopped readings.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ListedStops {
+    /// From a region's leader, or from each of its gateways while it has none: the records of its newest document.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub stops: StopRecords,
+    /// The losses that the gateway has seen without a leader, and that documents lack.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unconfirmed_stops: BTreeMap<NodeId, UnconfirmedStop>,
+}
+
+impl ListedStops {
+    /// The JSON of a report that lists anything contains this text.
+    pub(crate) const MARK: &str = "stops\":";
+}
+
+impl UnconfirmedStop {
+    /// Whether the gateway has really been down, given its newest known `start`.
+    pub(crate) fn is_confirmed_by(self, start: Option<Wall>) -> bool {
+        start.is_some_and(|start| self.last_start < start)
+    }
+
+    pub(crate) fn to_record(self, has_returned: bool) -> StopRecord {
+        StopRecord { began: self.began, stopped: self.stopped, has_returned }
+    }
+}
+
+/// Adds a record, unless its gateway has one of the same loss or a later one.
+pub(crate) fn keep_newest(records: &mut StopRecords, node: &NodeId, record: StopRecord) {
+    if records.get(node).is_none_or(|known| known.began < record.began) {
+        records.insert(node.clone(), record);
+    }
 }
 
 impl Loss {
     /// The loss of a gateway that has been dead or out of reach since this time.
     pub fn lost(since: Wall) -> Self {
-        Self { stopped: since + RESTART_MAX, state: LossState::Lost(since) }
+        let stopped = since + STOP_AFTER_LOSS;
+        Self { began: since, stopped, state: LossState::Lost, held_until: stopped }
     }
 
     /// The loss of a gateway that was shut down at this time.
     pub fn shut_down(since: Wall) -> Self {
-        Self { stopped: since + RESTART_MAX, state: LossState::ShutDown(since) }
+        let stopped = since + STOP_AFTER_SHUTDOWN;
+        Self { began: since, stopped, state: LossState::ShutDown, held_until: stopped }
     }
 
-    /// The earliest time at which an alarm fires for a value that is missing because of this loss.
-    pub(crate) fn alarms_from(self) -> Wall {
-        match self.state {
-            LossState::Lost(since) => since + ALARM_AFTER_LOSS,
-            LossState::ShutDown(since) => since + ALARM_AFTER_SHUTDOWN,
-            LossState::Returning | LossState::Back => Wall::from_millis(u64::MAX),
-        }
+    /// Whether this gateway's own failure detector has the other one for lost or shut down.
+    fn is_detected(self) -> bool {
+        matches!(self.state, LossState::Lost | LossState::ShutDown)
     }
 
     fn stop(self) -> Stop {
-        Stop { at: self.stopped, is_back: matches!(self.state, LossState::Returning | LossState::Back) }
+        if self.is_detected() { Stop::All } else { Stop::UpTo(self.began) }
+    }
+}
+
+impl From<StopRecord> for Loss {
+    fn from(StopRecord { began, stopped, has_returned }: StopRecord) -> Self {
+        if has_returned {
+            Self { began, stopped, state: LossState::Returned, held_until: Wall::from_millis(u64::MAX) }
+        } else {
+            Self { began, stopped, state: LossState::Recorded, held_until: Wall::default() }
+        }
     }
 }
 
 impl Losses {
-    /// Whether a loss of this gateway is recorded.
-    pub fn contains(&self, node: &NodeId) -> bool {
-        self.gateways.contains_key(node)
+    /// Whether a gateway is lost or shut down now, and none of its readings counts.
+    pub fn is_lost(&self, node: &NodeId) -> bool {
+        self.0.get(node).is_some_and(|loss| loss.is_detected())
     }
 
-    /// The loss that has stopped a gateway's reading of this `time`, as of `now`. Another gateway may read its sensor.
-    pub fn of_reading(&self, node: &NodeId, time: Wall, now: Wall) -> Option<Loss> {
-        self.gateways.get(node).copied().filter(|loss| loss.state != LossState::Back && loss.stop().applies(time, now))
+    /// The loss that has stopped a gateway's reading of this `time`. Another gateway may read its sensor.
+    pub fn of_reading(&self, node: &NodeId, time: Wall) -> Option<Loss> {
+        self.0.get(node).copied().filter(|loss| loss.stop().applies(time))
     }
 
     /// The stopped gateways, as the argument of [`Groups::set_stops`](sensorctl_fusion::groups::Groups::set_stops).
     pub fn stops(&self) -> Stops {
-        let stopped = self.gateways.iter().filter(|(_, loss)| loss.state != LossState::Back);
-        stopped.map(|(node, loss)| (node.clone(), loss.stop())).collect()
-    }
-
-    /// The stops that hold only for a group with an alarm.
-    pub(crate) fn withheld_from(&self, group: &About) -> Option<Stops> {
-        let nodes = self.withheld.get(group)?.iter();
-        Some(nodes.filter_map(|node| Some((node.clone(), self.gateways.get(node)?.stop()))).collect())
-    }
-
-    /// When a loss has stopped a gateway's reading of this `time`, also if the gateway is back.
-    pub(crate) fn stop_of(&self, node: &NodeId, time: Wall, now: Wall) -> Option<Wall> {
-        self.gateways.get(node).filter(|loss| loss.stop().applies(time, now)).map(|loss| loss.stopped)
+        self.0.iter().map(|(node, loss)| (node.clone(), loss.stop())).collect()
     }
 }
 
+/// Of several losses of a gateway, the last one counts.
 impl FromIterator<(NodeId, Loss)> for Losses {
     fn from_iter<T: IntoIterator<Item = (NodeId, Loss)>>(gateways: T) -> Self {
-        Self { gateways: gateways.into_iter().collect(), withheld: BTreeMap::new() }
+        let mut losses = BTreeMap::new();
+        losses.extend(gateways);
+        Self(losses)
     }
 }

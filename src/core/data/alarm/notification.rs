@@ -209,7 +209,6 @@ impl Alarms {
             || self.carried != document.carried
             || self.backfilled != document.backfilled
             || self.resumed != document.resumed
-            || self.outages != document.outages
     }
 }
 

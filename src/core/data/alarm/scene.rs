@@ -47,7 +47,7 @@ impl<'a> Scene<'a> {
 
     /// The loss that has stopped a reading.
     pub(super) fn loss_of(&self, key: &Key, reading: &Reading) -> Option<Loss> {
-        self.losses.of_reading(&key.origin, reading.time, self.at)
+        self.losses.of_reading(&key.origin, reading.time)
     }
 
     /// The scene as of the time of a reading, without losses, so that the reading is current.

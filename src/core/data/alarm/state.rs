@@ -15,7 +15,6 @@
 mod advance;
 mod basis;
 pub(crate) mod flapping;
-pub(crate) mod outages;
 mod transition;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use crate::data::alarm::about::{About, Cause, Observation};
 use crate::data::alarm::config::AlarmConfig;
 use crate::data::alarm::finding::{Finding, Verdict};
+use crate::data::alarm::losses::StopRecords;
 use crate::data::alarm::rule::{CheckedRule, Severity};
 pub(crate) use crate::data::alarm::selection::ALARMS_MAX;
 use crate::data::state::entry::Value;
@@ -35,7 +35,6 @@ use sensorctl_values::time::Wall;
 
 pub use basis::Basis;
 use flapping::{Flapping, Subject};
-pub use outages::Outage;
 pub use transition::due;
 pub(crate) use transition::repeat;
 pub(super) use transition::{end, fire, next_state, resolve};
@@ -88,9 +87,9 @@ pub struct Alarms {
     /// The subjects that have recently had alarms about a limit.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub flapping: Vec<(Subject, Flapping)>,
-    /// The gateways whose readings have stopped, or were stopped when an alarm began that is still active.
+    /// The last loss of each gateway that still has a reading from before it (W17).
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub outages: BTreeMap<NodeId, Outage>,
+    pub stops: StopRecords,
 }
 
 pub(crate) fn is_zero(value: &u64) -> bool {
@@ -382,7 +381,7 @@ impl Alarm {
         self.is_firing()
             && !self.is_provisional()
             && finding.verdict == Verdict::Wrong
-            && finding.held_until.is_none_or(|until| until <= now)
+            && !finding.is_held_back(now)
             && finding
                 .observation
                 .cause

@@ -10,7 +10,7 @@ use sensorctl_fusion::grouping::{
     GroupKey, GroupRef, MemberWithUnit, groups_of_reading, held, is_difference, measures, member,
     merges_unitless_failures,
 };
-use sensorctl_fusion::groups::{Groups, spans_regions};
+use sensorctl_fusion::groups::{Groups, Stop, Stops, expire_stopped, spans_regions};
 use sensorctl_fusion::kind::Kind;
 use sensorctl_fusion::params::{Edition, FusionParams, Rules};
 use sensorctl_fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Terms};
@@ -37,6 +37,9 @@ pub struct Fused {
     /// which groups were narrowed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<NodeId>>,
+    /// For each gateway whose readings have stopped: when its loss began. The readings up to then count as expired.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub stops: BTreeMap<NodeId, Wall>,
     /// In order of quantity, unit and rule.
     pub estimates: Vec<Estimate>,
     /// Estimates omitted because there are too many, or because a region reported a group twice.
@@ -46,6 +49,13 @@ pub struct Fused {
     /// with the index of that checkpoint; null if no summary was received.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub of: BTreeMap<RegionId, Option<Index>>,
+}
+
+impl Fused {
+    /// The stops with which the estimates were made.
+    pub fn stops(&self) -> Stops {
+        self.stops.iter().map(|(node, began)| (node.clone(), Stop::UpTo(*began))).collect()
+    }
 }
 
 fn is_zero(value: &u64) -> bool {
@@ -128,6 +138,7 @@ pub struct Chosen {
     /// Groups listed in a summary: only those that span regions. Includes single sensors, since another region may have
     /// more.
     listed: Vec<GroupKey>,
+    stops: Stops,
 }
 
 impl Chosen {
@@ -186,7 +197,14 @@ impl Chosen {
             omitted,
             listed: listed.iter().map(GroupRef::to_key).collect(),
             groups: groups.into_iter().map(|(group_ref, members)| (group_ref.to_key(), members)).collect(),
+            stops: Stops::new(),
         }
+    }
+
+    /// Lets the stopped readings count as expired, in the editions that do so.
+    #[must_use]
+    pub fn with_stops(self, stops: Stops) -> Self {
+        if self.rules.params().edition < Edition::STOPPED_READINGS { self } else { Self { stops, ..self } }
     }
 
     /// The region's share of a group, in the unit that most of its sensors have, and how it is estimated.
@@ -204,8 +222,9 @@ impl Chosen {
             units.clear();
         }
 
-        let members: Vec<Member> = all.iter().map(|current| current.in_unit(unit.as_deref())).collect();
+        let mut members: Vec<Member> = all.iter().map(|current| current.in_unit(unit.as_deref())).collect();
         let terms = self.rules.terms(key.rule.as_deref()).of(key.kind, unit.as_deref());
+        expire_stopped(&mut members, &self.stops, &terms, at);
         let share = Share::new(members, exact_max, &terms, at);
         let GroupKey { quantity, rule, kind, .. } = key.clone();
         (Part { quantity, unit, rule, kind, units, share }, terms)
@@ -242,7 +261,11 @@ pub fn fuse_region(chosen: &Chosen, at: Wall) -> Fused {
         estimate(key.subject(Some(region), part.unit), &partial, &terms, at).naming(REJECTED_MAX)
     });
     let params = rules.recorded();
-    Fused { params, members: None, estimates: estimated.collect(), omitted: *omitted, of: BTreeMap::new() }
+    let stops = chosen.stops.iter().map(|(node, stop)| match stop {
+        Stop::UpTo(began) => (node.clone(), *began),
+        Stop::All => (node.clone(), Wall::from_millis(u64::MAX)),
+    });
+    Fused { params, members: None, stops: stops.collect(), estimates: estimated.collect(), omitted: *omitted, of: BTreeMap::new() }
 }
 
 /// The summary that a region's leader publishes for the checkpoint `index`, taken at time `at`.
@@ -317,7 +340,7 @@ pub fn fuse_global<'a>(summaries: impl IntoIterator<Item = &'a Summary>, rules: 
     let params = rules.recorded();
     let estimates = estimates.collect();
     let omitted = count.saturating_sub(ESTIMATES_MAX) as u64 + duplicates;
-    Fused { params, members: None, estimates, omitted, of: BTreeMap::new() }
+    Fused { params, members: None, stops: BTreeMap::new(), estimates, omitted, of: BTreeMap::new() }
 }
 
 impl Part {
@@ -363,7 +386,7 @@ pub fn verify<'a>(
     at: Wall,
 ) -> Result<(), String> {
     let rules = rules_of(fused)?;
-    check_equal(fused, &fuse_region(&Chosen::of(entries, region, &rules), at))
+    check_equal(fused, &fuse_region(&Chosen::of(entries, region, &rules).with_stops(fused.stops()), at))
 }
 
 /// Whether a global document's estimates are those of its regions' summaries, byte for byte. The summaries are
@@ -387,7 +410,7 @@ pub fn summarize_again<'a>(
     index: Index,
     at: Wall,
 ) -> Result<Summary, String> {
-    Ok(summarize(&Chosen::of(entries, region, &rules_of(fused)?), index, at))
+    Ok(summarize(&Chosen::of(entries, region, &rules_of(fused)?).with_stops(fused.stops()), index, at))
 }
 
 fn rules_of(fused: &Fused) -> Result<Rules, String> {

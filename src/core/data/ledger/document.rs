@@ -71,7 +71,7 @@ pub struct Header {
     /// since an earlier document are omitted, except in permanently retained documents.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<Chain>,
-    /// Only in a region's document: its alarms, if any are configured.
+    /// Only in a region's document: its alarms, and the losses that have stopped readings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alarms: Option<Box<Alarms>>,
     /// The agreed rules, if the cluster has any. Its estimates were computed with them.

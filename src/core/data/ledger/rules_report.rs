@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::data::alarm::incident::Incident;
+use crate::data::alarm::losses::ListedStops;
 use crate::data::alarm::notification::ReceiverStates;
 use crate::data::alarm::rule::{NAME_BYTES_MAX, Rule};
 use crate::data::alarm::state::is_zero;
@@ -65,6 +66,8 @@ pub struct RulesReport {
     /// Whether the gateway cannot deliver a firing alarm of a region that is down.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) degraded: bool,
+    #[serde(flatten)]
+    pub(crate) stops: ListedStops,
 }
 
 impl RulesReport {

@@ -363,6 +363,8 @@ pub const DELEGATIONS: &str = "@tell";
 pub(crate) const MISSED: &str = "@missed";
 /// Channel of the writer's incidents: what it has sent, and what it has found without a leader.
 pub(crate) const INCIDENTS: &str = "@incidents";
+/// Channel of the losses of gateways that the writer has seen without a leader.
+pub(crate) const STOPS: &str = "@stops";
 /// The history channel that records each correction. No replica entry uses it.
 pub const CORRECTION: &str = "@correction";
 /// Channel of [`Turn`].

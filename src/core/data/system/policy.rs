@@ -5,7 +5,7 @@ use crate::data::signature::SIGNED;
 use crate::data::state::entry::Scope;
 use crate::data::system::{
     ALARMS, BORDER, CHECKPOINT, DELEGATIONS, FORGET, FORGET_CHANNEL, HEALTH, HISTORY, INCIDENTS, LEADER, MISSED, NODE,
-    OUTPUT, RECEIPTS, SUMMARY, SUSPECT, TEST_ENTRY, TOP, TURN, UPGRADE, UPLINK, VOTERS, WAITING,
+    OUTPUT, RECEIPTS, STOPS, SUMMARY, SUSPECT, TEST_ENTRY, TOP, TURN, UPGRADE, UPLINK, VOTERS, WAITING,
 };
 use sensorctl_values::id::Channel;
 
@@ -49,7 +49,7 @@ fn of_system_channel(name: &str) -> Policy {
         // Every region publishes these with each checkpoint.
         CHECKPOINT | SUMMARY => Policy { suits_shared_tree: true, ..GLOBAL },
         UPLINK | BORDER => GLOBAL,
-        MISSED | INCIDENTS => Policy { scope: Some(Scope::Region), is_stored: true, ..PLAIN },
+        MISSED | INCIDENTS | STOPS => Policy { scope: Some(Scope::Region), is_stored: true, ..PLAIN },
         OUTPUT => Policy { is_stored: true, may_wait: true, ..PLAIN },
         HISTORY | WAITING | TURN => Policy { may_wait: true, ..PLAIN },
         // A test entry measures the way of readings, and their signatures go with them.

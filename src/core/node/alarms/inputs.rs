@@ -82,6 +82,10 @@ impl Cluster for ClusterState<'_> {
         losses::loss_of(self.topology, node, None, now)
     }
 
+    fn start_of(&self, node: &NodeId) -> Option<Wall> {
+        losses::start_of(self.topology, node)
+    }
+
     fn is_remote(&self, node: &NodeId) -> bool {
         if self.topology.replication.is_remote(node) {
             return true;
@@ -168,7 +172,7 @@ impl Cluster for ClusterState<'_> {
 }
 
 /// Who leads the region, as far as alerting can rely on it.
-pub(super) fn leadership(topology: Topology<'_>) -> Leadership<'_> {
+pub(in crate::node) fn leadership(topology: Topology<'_>) -> Leadership<'_> {
     match topology.region.leader() {
         _ if topology.is_leader() => Leadership::Own,
         Some(node) if topology.is_running(node) && !observes_lost_majority(topology) => Leadership::Other(node),

@@ -24,6 +24,7 @@ use crate::interface::effect::Effect;
 use crate::interface::params::Params;
 use crate::interface::work::{Made, Readings, Work};
 use crate::node::replication::{Part, Replication};
+use sensorctl_fusion::groups::Stops;
 use sensorctl_values::id::{Channel, GroupId, Hash, Index, NodeId, RegionId, Term, Voter};
 use sensorctl_values::time::{Mono, Wall};
 use sensorctl_values::vec_map::VecMap;
@@ -288,6 +289,7 @@ impl Region {
         replication: &mut Replication,
         top: TopLevel,
         rules: DocumentRules,
+        stops: Stops,
     ) {
         if self.pending_checkpoint != PendingCheckpoint::Nothing {
             return;
@@ -308,6 +310,7 @@ impl Region {
             entries: stored.map(|(key, entry)| (key.to_key(), entry.clone())).collect(),
             region: self.params.region.clone(),
             rules: self.params.estimates.then(|| (*rules.fusion).clone()),
+            stops,
             summarized: replication.has_other_regions(),
         };
 

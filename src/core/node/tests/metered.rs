@@ -95,9 +95,9 @@ fn the_readings_of_a_site_do_not_stop_between_its_batches_although_most_other_si
     for step in 0..40 {
         put(&mut world, "b1", f64::from(step % 3), Ack::Memory);
         world.pass(SECONDS(5));
-        assert!(THREE.iter().all(|hub| !world.nodes[*hub].losses(world.now).contains(&name("b1"))), "step {step}");
+        assert!(THREE.iter().all(|hub| !world.nodes[*hub].losses(world.now).is_lost(&name("b1"))), "step {step}");
     }
-    assert!(THREE.iter().all(|hub| world.nodes[*hub].losses(world.now).contains(&name("a1"))));
+    assert!(THREE.iter().all(|hub| world.nodes[*hub].losses(world.now).is_lost(&name("a1"))));
 }
 
 #[test]

@@ -211,7 +211,8 @@ fn at_checkpoint(
         .storage()
         .fusion_rules(document, &entries)?
         .ok_or_else(|| Failure::gone(format!("the rules of checkpoint {} are not kept here", index.get())))?;
-    let groups = groups_of(entries.iter().map(|(key, entry)| (key.borrowed(), entry)), region, &rules);
+    let mut groups = groups_of(entries.iter().map(|(key, entry)| (key.borrowed(), entry)), region, &rules);
+    groups.set_stops(fused.stops());
     let subjects = groups.subjects();
 
     let listed = selected.map(|estimate| {

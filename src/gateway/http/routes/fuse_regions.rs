@@ -128,16 +128,16 @@ async fn summarize_held(api: &Api, wanted: Vec<RegionId>) -> Result<Vec<Summary>
                 of_region.push((key.to_key(), entry.clone()));
             }
         }
-        (readings, now.wall)
+        (readings, node.losses(now).stops(), now.wall)
     });
-    let (readings, now) = collected.await?;
+    let (readings, stops, now) = collected.await?;
 
     let rules = api.node.rules().get();
     let mut summaries = Vec::new();
     for (region, entries) in readings.iter() {
         let chosen = Chosen::of(entries.iter().map(|(key, entry)| (key.borrowed(), entry)), region, &rules);
         // These readings are of no checkpoint, and merging does not use the index.
-        summaries.push(summarize(&chosen, Index(0), now));
+        summaries.push(summarize(&chosen.with_stops(stops.clone()), Index(0), now));
     }
     Ok(summaries)
 }

@@ -165,7 +165,7 @@ impl Latest {
 
     fn is_stale_in(&self, sensor: &Sensor, Snapshot { losses, now, .. }: &Snapshot) -> bool {
         let time = self.reading.time;
-        now.millis_after(time) > self.ttl_ms as i64 || losses.of_reading(&sensor.node, time, *now).is_some()
+        now.millis_after(time) > self.ttl_ms as i64 || losses.of_reading(&sensor.node, time).is_some()
     }
 
     /// What 1 stands for, if the sensor is known to be on or off.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::*;
 use crate::data::alarm::evaluation::evaluate_with_units;
 use crate::data::alarm::finding::Verdict;
-use crate::data::alarm::losses::{Loss, Losses, NO_LOSSES, RESTART_MAX};
+use crate::data::alarm::losses::{Loss, Losses, NO_LOSSES, STOP_AFTER_LOSS};
 use crate::data::alarm::rule::{Rule, When};
 use crate::data::alarm::selection::AlarmedSubjects;
 use crate::data::alarm::state::Alarms;
@@ -141,7 +141,7 @@ impl Site {
             Event::NewAlarmRules => self.rules = random_rules(rng),
             Event::GatewayLostOrBack => {
                 let lost = rng.chance(0.5).then(|| key(room, gateway).origin);
-                self.losses = lost.into_iter().map(|node| (node, Loss::lost(self.now - RESTART_MAX))).collect();
+                self.losses = lost.into_iter().map(|node| (node, Loss::lost(self.now - STOP_AFTER_LOSS))).collect();
             }
             Event::ReadingRemoved => {
                 self.readings.remove(&key(room, gateway));
@@ -189,7 +189,7 @@ impl Site {
         let found = evaluate_with_units(&mut rules, scene);
 
         let mut groups = Groups::new(self.fusion.clone());
-        set_stops(&mut groups, scene);
+        groups.set_stops(scene.losses.stops());
         for (key, reading) in start_of_replay(before, &self.changes, scene) {
             groups.put(scene.region, &key.origin, &key.channel, reading);
         }

@@ -49,22 +49,10 @@ pub(super) fn of_all(rules: &IndexedRules, scene: &Scene<'_>) -> SteadyCache<Gro
     let mut of_groups = SteadyCache::default();
     if rules.all.iter().any(CheckedRule::watches_groups) {
         let mut groups = scene.groups(&rules.all);
-        set_stops(&mut groups, scene);
+        groups.set_stops(scene.losses.stops());
         update_groups(rules, scene, &groups, &mut of_groups);
     }
     of_groups
-}
-
-/// Tells the groups which readings of the scene have stopped.
-pub(in crate::data::alarm) fn set_stops(groups: &mut Groups, scene: &Scene<'_>) {
-    groups.set_stops(scene.losses.stops());
-
-    let subjects = if scene.losses.withheld.is_empty() { Vec::new() } else { groups.subjects() };
-    let withheld = subjects.into_iter().filter_map(|(key, _)| {
-        let stops = scene.losses.withheld_from(&about_group(&key, scene.region))?;
-        Some((key, stops))
-    });
-    groups.withhold(withheld.collect());
 }
 
 /// Gives `selection` the worst finding of each rule and subject. Estimates in several units may have the same subject.
@@ -185,7 +173,7 @@ fn evaluate_group<'a>(
             finding.contradicted_until = finding.contradicted_until.max(expiries.max());
         }
         if finding.contradicted_until.is_some() {
-            finding.lost_sensors = lost_among(&sensors(is_stale), rule, scene).map(Box::new);
+            finding.lost_sensors = lost_among(&sensors(is_stale), scene).map(Box::new);
         }
         if has_queued {
             let voters = sensors(|part| !is_stale(part) && part.rejection() != Some(Rejection::Copy));
@@ -294,7 +282,7 @@ fn is_contradiction(estimate: &Estimate) -> bool {
     estimate.status == Status::Inconsistent && !(is_extreme && is_out_of_range)
 }
 
-/// Delays a violation that a group may have only because some of its `stale` sensors are at a lost gateway, and names those.
+/// Marks a violation that a group may have only because some of its `stale` sensors have stopped, and names those.
 fn hold_for_losses(
     finding: &mut Finding,
     rule: &CheckedRule,
@@ -303,37 +291,33 @@ fn hold_for_losses(
     stale: &[&(Key, Reading)],
     scene: &Scene<'_>,
 ) {
+    let Some(lost) = lost_among(stale, scene) else { return };
     let combination = Combination::of(estimate);
-    let has_live_excursion = combination == Some(Combination::Mean)
-        && current.iter().any(|(key, reading)| shows_excursion(rule, key, reading, scene));
-    let may_be_due_to_loss = match finding.observation.cause {
-        Some(Cause::CannotTell) => !has_live_excursion,
-        Some(Cause::Disagree) => true,
-        Some(Cause::Below) => combination == Some(Combination::Highest),
-        Some(Cause::Above) => combination == Some(Combination::Lowest),
+    let is_beyond = |(key, reading): &&(Key, Reading)| shows_excursion(rule, key, reading, scene);
+    let is_due_to_loss = match (finding.observation.cause, combination) {
+        (Some(Cause::CannotTell), Some(Combination::Mean)) => !current.iter().any(is_beyond),
+        (Some(Cause::CannotTell), _) => true,
+        (Some(Cause::Below), Some(Combination::Highest)) | (Some(Cause::Above), Some(Combination::Lowest)) => {
+            !stale.iter().all(is_beyond)
+        }
         _ => false,
     };
-    if !may_be_due_to_loss {
-        return;
-    }
-    let Some(lost) = lost_among(stale, rule, scene) else { return };
 
     // A mean has a value until its last sensor stops. A sum has none once a term is missing, for whatever reason.
     let terms = finding.members.as_ref().filter(|members| members.combination == Combination::Sum);
     let first_term = terms.and_then(|members| members.without_value().map(|member| member.own.held_until).min());
-    finding.held_until = first_term.unwrap_or(Some(lost.held_until));
-
-    if finding.held_until.is_some() {
+    if is_due_to_loss && let Some(time) = first_term.unwrap_or(Some(lost.held_until)) {
+        finding.hold_until(time);
         let contradiction = finding.contradiction.as_ref().and(finding.observation.detail.as_deref());
         let parts = Vec::from_iter([lost.text].into_iter().chain(contradiction.map(str::to_owned)));
         finding.observation.detail = Some(parts.join("; ").chars().take(DETAIL_CHARS_MAX).collect::<String>().into());
     }
 }
 
-/// The `stale` sensors of a group whose readings have stopped because their gateway is lost. `None` if there are none.
-fn lost_among(stale: &[&(Key, Reading)], rule: &CheckedRule, scene: &Scene<'_>) -> Option<LostSensors> {
+/// The `stale` sensors of a group whose readings have stopped because of a loss. `None` if there are none.
+fn lost_among(stale: &[&(Key, Reading)], scene: &Scene<'_>) -> Option<LostSensors> {
     let (lost, times): (Vec<&(Key, Reading)>, Vec<Wall>) =
-        stale.iter().filter_map(|sensor| Some((*sensor, gap::held_until(rule, &sensor.0, &sensor.1, scene)?))).unzip();
+        stale.iter().filter_map(|sensor| Some((*sensor, gap::held_until(&sensor.0, &sensor.1, scene)?))).unzip();
     Some(LostSensors { text: gap::describe_all(&lost, scene)?, held_until: times.into_iter().max()? })
 }
 
@@ -376,7 +360,7 @@ fn contradicted_until(
 /// When a stale reading has expired or stopped.
 fn expiry((key, reading): &(Key, Reading), scene: &Scene<'_>) -> Wall {
     let expiry = scene.expiry(key, reading);
-    scene.losses.stop_of(&key.origin, reading.time, scene.at).map_or(expiry, |stopped| stopped.min(expiry))
+    scene.loss_of(key, reading).map_or(expiry, |loss| loss.stopped.min(expiry))
 }
 
 /// Evaluates the selected rules for a sensor's groups.

@@ -123,7 +123,7 @@ impl Alarms {
                     alarm.missing.get_or_insert(now);
                     let mut finding = Finding::missing(&alarm.observation);
                     if let Some(lost) = lost_sensors {
-                        finding.held_until = Some(lost.held_until);
+                        finding.hold_until(lost.held_until);
                         finding.observation.detail = Some(lost.text.into());
                     }
                     step(alarm, rule, finding, now, last)

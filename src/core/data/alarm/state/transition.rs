@@ -24,8 +24,16 @@ pub(crate) fn next_state(state: State, verdict: Verdict, due: Wall, now: Wall) -
 }
 
 /// Advances an active alarm by one step. Returns false if it is to be dropped.
-pub(super) fn step(alarm: &mut Alarm, rule: &CheckedRule, finding: Finding, now: Wall, last: &mut u64) -> bool {
+pub(super) fn step(alarm: &mut Alarm, rule: &CheckedRule, mut finding: Finding, now: Wall, last: &mut u64) -> bool {
     let was_firing = alarm.is_firing();
+    if !was_firing && finding.verdict == Verdict::Wrong && finding.is_held_back(now) {
+        // An excursion that had begun when its readings stopped still fires in time.
+        let has_crossed_limit = alarm.was_beyond_limit || alarm.observation.is_beyond_limit();
+        if !has_crossed_limit || finding.observation.is_beyond_limit() {
+            return false;
+        }
+        finding.held_until = Some(now);
+    }
     if !was_firing {
         alarm.severity = rule.rule().severity;
         // The start may have been recorded by a clock that was ahead.
@@ -58,7 +66,7 @@ pub(super) fn step(alarm: &mut Alarm, rule: &CheckedRule, finding: Finding, now:
     }
     let Some(next) = next_state(alarm.state, verdict, due, now) else { return false };
 
-    // A loss is no reading, and the readings from before it may end the alarm.
+    // A loss is no reading. If nobody records it, the readings from before it may end the alarm.
     let evidence = if finding.held_until.is_none() { finding.evidence } else { None };
     match verdict {
         Verdict::Unknown => {}
@@ -194,7 +202,7 @@ pub fn due(since: Wall, rule: &CheckedRule, finding: &Finding, now: Wall) -> Wal
         return Wall::from_millis(u64::MAX);
     }
     let wait = if rule.delay().is_zero() { finding.grace } else { rule.delay().max(retry_grace(rule, finding)) };
-    (since + wait).max(finding.held_until.unwrap_or_default())
+    (since + wait).max(finding.held_until.max(finding.delayed_until).unwrap_or_default())
 }
 
 pub(crate) fn fire(alarm: &mut Alarm, now: Wall, last: &mut u64) {

@@ -257,9 +257,9 @@ fn a_whole_lost_site_is_left_to_its_lost_rule() {
     fleet.world.kill("shop-1");
 
     assert_eq!(fleet.causes(30), []);
-    assert!(!fleet.world.nodes["gw-1"].losses(fleet.world.now).contains(&name("shop-1")));
+    assert!(!fleet.world.nodes["gw-1"].losses(fleet.world.now).is_lost(&name("shop-1")));
     assert_eq!(fleet.causes(120), []);
-    assert!(fleet.world.nodes["gw-1"].losses(fleet.world.now).contains(&name("shop-1")));
+    assert!(fleet.world.nodes["gw-1"].losses(fleet.world.now).is_lost(&name("shop-1")));
 }
 
 #[test]
@@ -267,7 +267,7 @@ fn a_whole_lost_site_is_left_to_its_lost_rule() {
 fn a_site_that_is_cut_off_takes_all_gateways_of_the_hub_for_lost_after_45_s() {
     let mut fleet = Fleet::with(&[("hub", &THREE), ("shop", &["shop-1"])], warm_store(), add_store);
     let lost =
-        |fleet: &Fleet| THREE.map(|node| fleet.world.nodes["shop-1"].losses(fleet.world.now).contains(&name(node)));
+        |fleet: &Fleet| THREE.map(|node| fleet.world.nodes["shop-1"].losses(fleet.world.now).is_lost(&name(node)));
 
     cut_off(&mut fleet, "shop-1");
     fleet.world.pass(SECONDS(44));

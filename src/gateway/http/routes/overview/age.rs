@@ -116,7 +116,7 @@ pub(super) fn mark_if_region_is_lost(row: &mut RoomRow, freshness: &Freshness, a
 mod tests {
     use super::*;
     use crate::http::routes::overview::rooms;
-    use sensorctl_core::data::alarm::losses::{Loss, Losses, RESTART_MAX};
+    use sensorctl_core::data::alarm::losses::{Loss, Losses, STOP_AFTER_LOSS};
     use sensorctl_core::data::state::entry::Key;
     use sensorctl_core::interface::view::MemberView;
     use sensorctl_fusion::params::{FusionParams, GroupRule, Rules};
@@ -144,7 +144,7 @@ mod tests {
     }
 
     fn losses(lost: &[&str]) -> Losses {
-        lost.iter().map(|node| (node.parse().unwrap(), Loss::lost(NOW - RESTART_MAX))).collect()
+        lost.iter().map(|node| (node.parse().unwrap(), Loss::lost(NOW - STOP_AFTER_LOSS))).collect()
     }
 
     fn room_with_lost(probes: &[(&str, f64, u64)], lost: &[&str], freshness: &Freshness) -> RoomRow {
