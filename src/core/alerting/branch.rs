@@ -20,6 +20,7 @@ use crate::data::alarm::about::Cause;
 use crate::data::alarm::finding::Verdict;
 use crate::data::alarm::incident::Incident;
 use crate::data::alarm::receipt::{Receipt, Receipts};
+use crate::data::alarm::rule::position_of;
 use crate::data::alarm::state::{Alarm, Alarms, Delivery, State, is_later};
 use crate::data::ledger::rules_report::RuleWarnings;
 use crate::interface::work::EvaluationOutput;
@@ -75,14 +76,21 @@ impl Branch {
         self.shared_backlog.repeat_newer_alarms(&mut self.alarms, now);
 
         // A minority may lack the sensors that triggered an agreed alarm, so a partial group does not resolve it.
-        let agreed = self.alarms.alarms.iter().filter(|alarm| alarm.is_on() && self.is_agreed(alarm));
-        let agreed: BTreeSet<_> = agreed.map(|alarm| (&alarm.rule, &alarm.about)).collect();
-        for ((index, about), finding) in &mut evaluation.found {
-            if finding.is_partial
-                && finding.verdict == Verdict::Right
-                && agreed.contains(&(&evaluation.rules[*index].rule().name, about))
+        let last_agreed = self.last_agreed;
+        let agreed = self.alarms.alarms.iter_mut().filter(|alarm| alarm.is_on());
+        for alarm in agreed.filter(|alarm| alarm.number.is_some_and(|number| number <= last_agreed)) {
+            let subject = position_of(&evaluation.rules, &alarm.rule).map(|index| (index, alarm.about.clone()));
+            let Some(finding) = subject.and_then(|subject| evaluation.found.get_mut(&subject)) else { continue };
+            if !finding.is_partial || finding.verdict != Verdict::Right {
+                continue;
+            }
+
+            finding.verdict = Verdict::Unknown;
+            if finding.contradicted_until.is_none()
+                && alarm.observation.is_beyond_limit()
+                && let Some(basis) = &mut alarm.basis
             {
-                finding.verdict = Verdict::Unknown;
+                basis.note_within();
             }
         }
 

@@ -79,8 +79,8 @@ pub struct Finding {
     pub(crate) may_be_outdated: bool,
     /// Set if the finding is based on values from a bridge's cache.
     pub(crate) cached: Option<CachedValues>,
-    /// The members of a group under a rule with a limit. For a mean, they are set only if the mean or a probe that it
-    /// leaves out violates the rule.
+    /// The members of a group under a rule with a limit. For a mean, they are set only if the mean, or a probe that
+    /// it leaves out or lacks, violates the rule.
     pub(crate) members: Option<Arc<Members>>,
     /// For an excursion between two evaluations: the first sensor whose own reading crossed the limit.
     pub(crate) trigger: Option<Key>,

@@ -174,6 +174,9 @@ fn evaluate_group<'a>(
         }
         if finding.contradicted_until.is_some() {
             finding.lost_sensors = lost_among(&sensors(is_stale), scene).map(Box::new);
+            if finding.members.is_none() {
+                finding.members = members_of(rule, &estimate, has_only_switches, || &inputs, scene).map(Arc::new);
+            }
         }
         if has_queued {
             let voters = sensors(|part| !is_stale(part) && part.rejection() != Some(Rejection::Copy));
@@ -208,18 +211,32 @@ fn with_members<'a, 'b: 'a>(
     inputs: impl Fn() -> &'a [Input<'b>],
     scene: &Scene<'_>,
 ) -> Finding {
-    let Some(combination) = Combination::of(estimate) else { return finding };
-    let is_good_mean =
-        combination == Combination::Mean && finding.verdict != Verdict::Wrong && finding.ignored.is_empty();
-    // The estimate of a very large group does not list its sensors.
-    if !rule.has_limit() || is_good_mean || inputs().iter().any(|input| input.sensors.is_empty()) {
+    let is_good = finding.verdict != Verdict::Wrong && finding.ignored.is_empty();
+    if is_good && Combination::of(estimate) == Some(Combination::Mean) {
         return finding;
+    }
+    let Some(members) = members_of(rule, estimate, has_only_switches, &inputs, scene) else { return finding };
+
+    let of_the_rest = (estimate.status != Status::Ok).then(|| members.violation_of_the_rest(rule, estimate, inputs()));
+    Finding { members: Some(Arc::new(members)), ..of_the_rest.flatten().unwrap_or(finding) }
+}
+
+/// The members of a group, if the rule has a limit.
+fn members_of<'a, 'b: 'a>(
+    rule: &CheckedRule,
+    estimate: &Estimate,
+    has_only_switches: bool,
+    inputs: impl Fn() -> &'a [Input<'b>],
+    scene: &Scene<'_>,
+) -> Option<Members> {
+    let combination = Combination::of(estimate)?;
+    // The estimate of a very large group does not list its sensors.
+    if !rule.has_limit() || inputs().iter().any(|input| input.sensors.is_empty()) {
+        return None;
     }
 
     let is_count = estimate.kind == Kind::State || (combination == Combination::Sum && has_only_switches);
-    let members = Members::of(rule, estimate, combination, is_count, inputs(), scene);
-    let of_the_rest = (estimate.status != Status::Ok).then(|| members.violation_of_the_rest(rule, estimate, inputs()));
-    Finding { members: Some(Arc::new(members)), ..of_the_rest.flatten().unwrap_or(finding) }
+    Some(Members::of(rule, estimate, combination, is_count, inputs(), scene))
 }
 
 /// The estimates from which a group's value is made, with their sensors.

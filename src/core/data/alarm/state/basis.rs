@@ -1,7 +1,7 @@
 //! The sensors on which the alarm of a group rests, and the alarms of its members.
 //!
-//! A group's value can improve although nothing has: its wet leak sensor dies, or its warm probe becomes so warm that the
-//! mean leaves it out. So the alarm remembers its *basis*, and is *held* while one of those sensors explains the
+//! A group's value can improve although nothing has: its wet leak sensor or its warm probe dies, or that probe becomes so
+//! warm that the mean leaves it out. So the alarm remembers its *basis*, and is *held* while one of those sensors explains the
 //! improvement. Where members do not stand in for each other, each that has no value gets an alarm of its own.
 //!
 //! Invariant: an alarm that is held, or acknowledged, hides no further excursion.
@@ -38,6 +38,9 @@ pub struct Basis {
     /// Whether the group has been within its limit while the alarm was held.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     was_within: bool,
+    /// Whether a mean has been within its limit only because probes were missing. Their return is no further excursion.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_lacked_probes: bool,
     /// The start of a further excursion that has not been sent yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     further: Option<Wall>,
@@ -50,6 +53,12 @@ impl Basis {
     /// The members of a minimum, a maximum or a group of switches whose excursions the alarm has reported.
     pub(crate) fn reported(&self) -> impl Iterator<Item = &String> {
         self.sensors.iter().filter(|(_, excess)| !self.is_of_mean && **excess != 0.0).map(|(name, _)| name)
+    }
+
+    /// Notes that a mean is within its limit, while its alarm cannot end.
+    pub(crate) fn note_within(&mut self) {
+        self.was_within |= self.is_of_mean;
+        self.further = None;
     }
 
     fn excess_of(&self, member: &Member) -> Option<f64> {
@@ -84,6 +93,8 @@ pub(super) struct Group {
     number: Option<u64>,
     /// Whether the group's alarm is held.
     is_held: bool,
+    /// Whether the alarm of a mean goes on because the probes that were beyond the limit are missing.
+    lacks_probes: bool,
 }
 
 impl Alarms {
@@ -110,6 +121,7 @@ impl Alarms {
                 basis: alarm.and_then(|alarm| alarm.basis.clone()).filter(|basis| basis.is_of_mean == is_of_mean),
                 number: alarm.and_then(|alarm| alarm.number),
                 is_held: false,
+                lacks_probes: is_of_mean && alarm.is_some_and(|alarm| alarm.lacks_sensor_in(finding)),
             };
             if is_of_mean {
                 group.is_held = alarm.is_some_and(|alarm| group.has_left_out_worse_probe(alarm));
@@ -313,6 +325,12 @@ impl Group {
 
         // An alarm that replaces another still waits for the same members.
         let mut basis = self.basis.clone().unwrap_or_default();
+        if self.lacks_probes && alarm.observation.is_beyond_limit() {
+            basis.has_lacked_probes = true;
+            basis.was_within |= self.has_recovered_probe(&basis);
+            alarm.basis = Some(Basis { further: None, ..basis });
+            return;
+        }
         if self.finding.verdict == Verdict::Unknown {
             alarm.basis = self.basis.clone();
             return;
@@ -335,6 +353,10 @@ impl Group {
 
         // A sum that is complete again has only got its value back.
         basis.was_within &= combination == Combination::Mean || self.has_missing_member();
+        if basis.has_lacked_probes {
+            basis.was_within |= self.has_further_probe(&basis);
+            basis.has_lacked_probes = self.has_missing_member();
+        }
         let (mut extended, added) = self.with_excursions(basis.clone());
         if was_sent && (basis.was_within || added.is_some()) {
             let since = basis.further.map_or(now, |since| since.min(now));
@@ -344,8 +366,21 @@ impl Group {
             }
             notify_further_excursion(alarm, since, added, now);
             extended.resent += 1;
+            extended.has_lacked_probes = false;
         }
         alarm.basis = Some(Basis { was_within: false, further: None, ..extended });
+    }
+
+    /// Whether a probe that was beyond the limit when the alarm fired is within it.
+    fn has_recovered_probe(&self, basis: &Basis) -> bool {
+        let mut probes = self.members.all.iter();
+        probes.any(|probe| basis.excess_of(probe).is_some_and(|then| then != 0.0 && probe.is_back_from(then)))
+    }
+
+    /// Whether a probe is beyond the limit that was not when the alarm fired.
+    fn has_further_probe(&self, basis: &Basis) -> bool {
+        let mut crossing = self.members.all.iter().filter(|probe| probe.is_used && self.is_crossed_by(probe));
+        crossing.any(|probe| basis.excess_of(probe).is_none_or(|then| then == 0.0))
     }
 
     fn has_missing_member(&self) -> bool {
