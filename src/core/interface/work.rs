@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::data::alarm::cache::{Cache, Changes, EvaluatedFindings};
-use crate::data::alarm::evaluation::{ARCHIVE_AGE, add_expired};
+use crate::data::alarm::evaluation::ARCHIVE_AGE;
 use crate::data::alarm::finding::Findings;
 use crate::data::alarm::losses::Losses;
 use crate::data::alarm::queued;
@@ -243,21 +243,15 @@ impl EvaluationInput {
             losses: &self.losses,
         };
 
-        // Expired readings can change a good finding about a group.
-        let wanted = if self.expired.is_empty() {
-            FindingFilter::Alarms(self.alarmed)
-        } else {
-            FindingFilter::AlarmsAndGroups(self.alarmed)
-        };
-        let changes = Changes { readings: &recent_readings(&self.changes), finders: &self.finders };
-        let EvaluatedFindings { mut selected, excursions } = cache.evaluate(&mut rules, &scene, changes, &wanted);
-
-        if !self.expired.is_empty() {
+        let mut expired = recent_readings(&self.expired);
+        if !expired.is_empty() {
             let still_read: VecSet<_> = readings.iter().filter_map(|(_, reading)| reading.device.as_ref()).collect();
-            let mut expired = recent_readings(&self.expired);
             expired.retain(|(_, reading)| reading.device.as_ref().is_none_or(|device| !still_read.contains(device)));
-            selected = add_expired(&rules, &scene, &expired, &wanted, selected);
         }
+
+        let changes = Changes { readings: &recent_readings(&self.changes), finders: &self.finders, expired: &expired };
+        let wanted = FindingFilter::Alarms(self.alarmed);
+        let EvaluatedFindings { selected, excursions } = cache.evaluate(&mut rules, &scene, changes, &wanted);
 
         cache.keep(readings);
         let SelectedFindings { found, discarded, aliases } = selected;

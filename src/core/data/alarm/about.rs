@@ -108,6 +108,11 @@ pub enum Cause {
 }
 
 impl Cause {
+    /// Whether what is wrong is that there is no value.
+    pub(crate) const fn is_missing_value(self) -> bool {
+        matches!(self, Self::CannotTell | Self::Silent)
+    }
+
     /// What is wrong, in words.
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -47,6 +47,8 @@ pub(crate) struct Changes<'a> {
     pub readings: &'a [(Key, Reading)],
     /// The gateways that report the excursions of their own sensors.
     pub finders: &'a BTreeSet<NodeId>,
+    /// The last readings of the sensors that have expired from the replica.
+    pub expired: &'a [(Key, Reading)],
 }
 
 impl Cache {
@@ -81,7 +83,7 @@ impl Cache {
         &mut self,
         rules: &Arc<[CheckedRule]>,
         scene: &Scene<'_>,
-        Changes { readings: changes, finders }: Changes<'_>,
+        Changes { readings: changes, finders, expired }: Changes<'_>,
         wanted: &FindingFilter,
     ) -> (EvaluatedFindings, NewUnits) {
         self.follow_rules(rules, scene);
@@ -103,7 +105,7 @@ impl Cache {
         }
 
         let wanted = wanted.clone().with(rules, excursions.keys());
-        let (selected, new_units) = select_with_groups(indexed, scene, &self.findings, &wanted);
+        let (selected, new_units) = select_with_groups(indexed, scene, &self.findings, expired, &wanted);
         (EvaluatedFindings { selected, excursions }, new_units)
     }
 

@@ -456,7 +456,7 @@ impl Series {
     /// Ends the episodes in queued readings whose subjects are no longer beyond their limits in the `newest` readings.
     pub(crate) fn check_newest(&mut self, limits: &Limits, newest: &[(Key, Reading)], now: Wall) {
         let open = FindingFilter::Alarms(self.open.keys().map(|(rule, about)| (rule.as_str(), about)).collect());
-        let (selected, _) = select(&limits.rules, &Scene { readings: newest, ..limits.scene(now) }, &open);
+        let (selected, _) = select(&limits.rules, &Scene { readings: newest, ..limits.scene(now) }, &[], &open);
         for ((index, about), finding) in selected.found {
             let rule = &limits.rules[index];
             let subject = (rule.rule().name.clone(), about);

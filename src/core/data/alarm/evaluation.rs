@@ -1,5 +1,6 @@
 //! Evaluates rules against groups, sensors and gateways at one instant.
 
+mod group_subjects;
 mod groups;
 mod left_out;
 mod members;
@@ -10,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::data::alarm::about::{About, Cause, Observation};
-use crate::data::alarm::finding::{Combination, Finding, Findings, Verdict, violation};
+use crate::data::alarm::finding::{Finding, Findings, Verdict, violation};
 use crate::data::alarm::index::IndexedRules;
 use crate::data::alarm::limit_units::NewUnits;
 use crate::data::alarm::rule::{CheckedRule, Condition, NamePattern, Selector};
@@ -31,7 +32,7 @@ pub(crate) const ARCHIVE_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Evaluates the rules for all their subjects. The result grows with rules times sensors, so this is for a few rules.
 pub fn evaluate(rules: &[CheckedRule], scene: &Scene<'_>) -> Findings {
-    select(rules, scene, &FindingFilter::All).0.found
+    select(rules, scene, &[], &FindingFilter::All).0.found
 }
 
 /// Like [`evaluate`]. A rule that states no unit first takes that of the values it is compared with, and keeps it.
@@ -46,19 +47,20 @@ pub fn evaluate_violations(rules: &mut [CheckedRule], scene: &Scene<'_>) -> Find
 }
 
 fn select_with_units(rules: &mut [CheckedRule], scene: &Scene<'_>, wanted: &FindingFilter) -> Findings {
-    let (selected, new_units) = select(rules, scene, wanted);
+    let (selected, new_units) = select(rules, scene, &[], wanted);
     if !new_units.assign(rules) {
         return selected.found;
     }
 
     drop(selected);
-    select(rules, scene, wanted).0.found
+    select(rules, scene, &[], wanted).0.found
 }
 
-/// Evaluates the rules, and keeps the findings that are `wanted` or may begin an alarm.
-pub(super) fn select(rules: &[CheckedRule], scene: &Scene<'_>, wanted: &FindingFilter) -> (SelectedFindings, NewUnits) {
+/// Evaluates the rules, and keeps the findings that are `wanted` or may begin an alarm. The readings that have
+/// `expired` are no longer in the scene.
+pub(super) fn select(rules: &[CheckedRule], scene: &Scene<'_>, expired: &[(Key, Reading)], wanted: &FindingFilter) -> (SelectedFindings, NewUnits) {
     let indexed = &IndexedRules::new(rules.into());
-    select_with_groups(indexed, scene, &groups::of_all(indexed, scene), wanted)
+    select_with_groups(indexed, scene, &groups::of_all(indexed, scene), expired, wanted)
 }
 
 /// Like [`select`], given the current findings about groups.
@@ -66,10 +68,11 @@ pub(super) fn select_with_groups(
     rules: &IndexedRules,
     scene: &Scene<'_>,
     of_groups: &SteadyCache<GroupFindings>,
+    expired: &[(Key, Reading)],
     wanted: &FindingFilter,
 ) -> (SelectedFindings, NewUnits) {
-    let mut selection = Selection::new(&rules.all, wanted, SelectedFindings::default());
-    groups::select(of_groups, &mut selection);
+    let mut selection = Selection::new(&rules.all, wanted, SelectedFindings::default(), scene.at);
+    group_subjects::select(rules, scene, of_groups, expired, &mut selection);
     sensors::select(rules, scene, &mut selection);
 
     for (index, rule) in rules.all.iter().enumerate() {
@@ -90,7 +93,9 @@ pub(super) fn select_with_groups(
             }
         }
     }
-    selection.finish()
+
+    let (selected, new_units) = selection.finish();
+    (add_expired_sensors(rules, scene, expired, wanted, selected), new_units)
 }
 
 /// The findings about the regions with these names, and about a named one that does not exist.
@@ -110,29 +115,23 @@ fn of_regions(names: &NamePattern, scene: &Scene<'_>) -> impl Iterator<Item = (A
     })
 }
 
-/// Adds the subjects and the members of groups whose last readings have `expired`, and so are not in the scene. Their alarms
-/// become pending, so documents record them from then on. `selected` must have the findings about all groups.
-pub(crate) fn add_expired(
-    rules: &[CheckedRule],
+/// Adds the sensors whose last readings have `expired`. Their alarms become pending, so documents record them from then on.
+fn add_expired_sensors(
+    rules: &IndexedRules,
     scene: &Scene<'_>,
     expired: &[(Key, Reading)],
     wanted: &FindingFilter,
-    mut selected: SelectedFindings,
+    selected: SelectedFindings,
 ) -> SelectedFindings {
-    let indexed = &IndexedRules::new(rules.into());
-    add_expired_members(indexed, scene, expired, &mut selected.found);
-
-    for (subject, last) in groups::all_findings(indexed, &Scene { readings: expired, ..scene.clone() }) {
-        if let Some(finding) = of_expired(&rules[subject.0], last) {
-            selected.found.entry(subject).or_insert(finding);
-        }
+    if expired.is_empty() {
+        return selected;
     }
 
     // A sensor that has reported again has its finding already.
     let present: BTreeSet<&Key> = scene.readings.iter().map(|(key, _)| key).collect();
     let gone: BTreeMap<_, _> = expired.iter().filter(|(key, _)| !present.contains(key)).cloned().collect();
-    let mut selection = Selection::new(rules, wanted, selected);
-    sensors::select_expired(indexed, &Scene { readings: &Vec::from_iter(gone), ..scene.clone() }, &mut selection);
+    let mut selection = Selection::new(&rules.all, wanted, selected, scene.at);
+    sensors::select_expired(rules, &Scene { readings: &Vec::from_iter(gone), ..scene.clone() }, &mut selection);
     selection.finish().0
 }
 
@@ -147,28 +146,6 @@ fn of_expired(rule: &CheckedRule, last: Finding) -> Option<Finding> {
         }
         Condition::Beyond { .. } => Some(Finding::missing(&last.observation)),
         Condition::Disagree | Condition::Lost | Condition::Unhealthy => None,
-    }
-}
-
-/// Adds the `expired` sensors as failed members to the groups that need every member: sums, minima and maxima.
-fn add_expired_members(rules: &IndexedRules, scene: &Scene<'_>, expired: &[(Key, Reading)], found: &mut Findings) {
-    let needs_all = |finding: &Finding| finding.members.as_ref().is_some_and(|it| it.combination != Combination::Mean);
-    if !found.values().any(needs_all) {
-        return;
-    }
-
-    let mut readings = BTreeMap::new();
-    for (key, last) in expired {
-        let note = Some("there is no reading".to_owned());
-        readings.insert(key.clone(), Reading { value: None, quality: Quality::Bad, note, ..last.clone() });
-    }
-    readings.extend(scene.readings.iter().cloned());
-    let readings: Vec<_> = readings.into_iter().collect();
-
-    for (subject, whole) in groups::all_findings(rules, &Scene { readings: &readings, ..scene.clone() }) {
-        if let Some(finding) = found.get_mut(&subject).filter(|finding| needs_all(finding) && needs_all(&whole)) {
-            finding.members = whole.members;
-        }
     }
 }
 

@@ -28,6 +28,19 @@ pub enum Verdict {
     Unknown,
 }
 
+/// A violation's claim to a place in the table of alarms, the strongest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Priority {
+    /// Something is known to be wrong. It can take any place, also one that is reserved for its rule.
+    Certain,
+    /// There is no reliable value, but a sensor may show an excursion. It can take any place that is not reserved.
+    Suspected,
+    /// A value is missing. Such violations take at most half of the table.
+    Missing,
+    /// A value is missing, and begins no alarm yet.
+    HeldBack,
+}
+
 /// The result of one rule for one subject.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Finding {
@@ -147,6 +160,47 @@ impl Finding {
     /// Whether the violation begins no alarm yet.
     pub(crate) fn is_held_back(&self, now: Wall) -> bool {
         self.held_until.is_some_and(|until| now < until)
+    }
+
+    pub(super) fn priority(&self, now: Wall) -> Priority {
+        if self.is_held_back(now) {
+            Priority::HeldBack
+        } else if !self.observation.cause.is_some_and(Cause::is_missing_value) {
+            Priority::Certain
+        } else if self.grace.is_zero() && self.held_until.is_none() {
+            Priority::Suspected
+        } else {
+            Priority::Missing
+        }
+    }
+
+    /// Whether a group may seem better than it is, or too low, if members are missing.
+    pub(super) fn may_mislead(&self, members: &Members) -> bool {
+        match self.verdict {
+            Verdict::Right | Verdict::Between => true,
+            Verdict::Wrong => members.combination == Combination::Sum && self.observation.cause == Some(Cause::Below),
+            Verdict::Unknown => false,
+        }
+    }
+
+    /// Whether a group's alarm stands for all members that have no value.
+    pub(super) fn reports_all_gaps(&self, members: &Members) -> bool {
+        match members.combination {
+            Combination::Sum => self.observation.cause != Some(Cause::Above),
+            _ => members.all.iter().all(Member::lacks_value),
+        }
+    }
+
+    /// The violations for which alarms begin if neither the subject nor any of its members has one.
+    pub(super) fn violations(&self) -> impl Iterator<Item = &Self> {
+        let members = self.members.as_deref().filter(|members| members.combination != Combination::Mean);
+        let mut missing = members.into_iter().flat_map(Members::without_value).map(|member| &member.own);
+
+        let is_short_sum = members.is_some_and(|it| it.combination == Combination::Sum && self.may_mislead(it));
+        let own = if is_short_sum { missing.next() } else { None };
+        let own = own.or((self.verdict == Verdict::Wrong).then_some(self));
+        let has_member_alarms = members.is_some_and(|members| !self.reports_all_gaps(members));
+        own.into_iter().chain(missing.filter(move |_| has_member_alarms))
     }
 
     /// Sets the evidence. With `must_be_new`, the reading that an alarm fired on does not resolve that alarm.

@@ -1,4 +1,4 @@
-//! Selects the findings that a table of alarms needs, so that memory does not grow with rules times sensors.
+//! Selects the findings that a table of alarms needs, so that memory does not grow with rules times subjects.
 //!
 //! A finding is kept if its subject has an alarm of that rule, or may get one. Violations that cannot fit into the table
 //! are only counted.
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::data::alarm::about::{About, Observation};
-use crate::data::alarm::finding::{Finding, Findings, Verdict, add_worst};
+use crate::data::alarm::finding::{Finding, Findings, Priority, add_worst};
 use crate::data::alarm::limit_units::{self, NewUnits};
 use crate::data::alarm::rule::CheckedRule;
 use sensorctl_values::time::Wall;
@@ -17,7 +17,9 @@ use sensorctl_values::time::Wall;
 /// Maximum number of pending or firing alarms. Beyond it, each rule gets a few reserved alarms, and one overflow alarm
 /// that counts its remaining violations.
 pub(crate) const ALARMS_MAX: usize = 512;
-/// Number of alarms that each rule can always have, however many the other rules have.
+/// Missing values get no further alarm once they have this many, so that they leave room for those beyond a limit.
+pub(super) const MISSING_MAX: usize = ALARMS_MAX / 2;
+/// Number of alarms that each rule can always have, however many the other rules have. Missing values get none of them.
 pub(super) const RESERVED_PER_RULE: usize = 4;
 
 /// For each name of a sensor that several gateways read: all its names.
@@ -33,8 +35,6 @@ pub(crate) enum FindingFilter {
     All,
     /// The findings about these alarms.
     Alarms(AlarmedSubjects),
-    /// The findings about these alarms, and all findings about groups, whose verdicts may yet be corrected.
-    AlarmsAndGroups(AlarmedSubjects),
 }
 
 /// A summary of the findings that were not kept.
@@ -52,7 +52,7 @@ pub(super) struct Overflow {
     pub count: u64,
     /// The shortest grace of these violations.
     pub grace: Duration,
-    /// The earliest time at which one of these violations may fire, if all are due to losses.
+    /// The earliest time at which one of these violations may begin an alarm, if all are due to losses.
     pub held_until: Option<Wall>,
 }
 
@@ -69,10 +69,12 @@ pub(super) struct Selection<'a> {
     rules: &'a [CheckedRule],
     wanted: &'a FindingFilter,
     pub selected: SelectedFindings,
+    now: Wall,
     /// For each rule: how many of its reserved alarms have a violation.
     reserved: Vec<usize>,
-    /// The first of the other violations, in the order in which the table admits them.
+    /// The first of the other violations, in the order in which the table admits them. Missing values are apart.
     candidates: Findings,
+    missing: Findings,
     new_units: NewUnits,
 }
 
@@ -84,6 +86,13 @@ impl AlarmedSubjects {
     /// The names of the rules that have an alarm about this subject.
     pub(super) fn rules_of(&self, about: &About) -> impl Iterator<Item = &str> {
         self.0.get(about).into_iter().flatten().map(String::as_str)
+    }
+
+    /// The names of the rules that have an alarm about this group, or about one of its members.
+    fn rules_of_group<'a>(&'a self, group: &About) -> BTreeSet<&'a str> {
+        let subjects = self.0.range(group..);
+        let of_group = subjects.take_while(|(about, _)| about.group == group.group && about.quantity == group.quantity);
+        of_group.flat_map(|(_, names)| names).map(String::as_str).collect()
     }
 }
 
@@ -100,7 +109,7 @@ impl<'a> FromIterator<(&'a str, &'a About)> for AlarmedSubjects {
 impl FindingFilter {
     /// Extends the filter to the findings with these keys.
     pub(super) fn with<'a>(mut self, rules: &[CheckedRule], keys: impl Iterator<Item = &'a (usize, About)>) -> Self {
-        if let Self::Alarms(alarmed) | Self::AlarmsAndGroups(alarmed) = &mut self {
+        if let Self::Alarms(alarmed) = &mut self {
             for (index, about) in keys {
                 alarmed.insert(&rules[*index].rule().name, about);
             }
@@ -112,7 +121,7 @@ impl FindingFilter {
     pub(super) fn rules_of_sensor<'a>(&self, names: impl Iterator<Item = &'a About>) -> Option<BTreeSet<&str>> {
         match self {
             Self::All => None,
-            Self::Alarms(alarmed) | Self::AlarmsAndGroups(alarmed) => {
+            Self::Alarms(alarmed) => {
                 Some(names.flat_map(|name| alarmed.rules_of(name)).collect())
             }
         }
@@ -122,14 +131,15 @@ impl FindingFilter {
     pub(super) fn has_alarm_about(&self, about: &About) -> bool {
         match self {
             Self::All => false,
-            Self::Alarms(alarmed) | Self::AlarmsAndGroups(alarmed) => alarmed.0.contains_key(about),
+            Self::Alarms(alarmed) => alarmed.0.contains_key(about),
         }
     }
 
-    fn has_group(&self, rule: &CheckedRule, about: &About) -> bool {
+    /// The rules whose findings are wanted for a group. `None` stands for all.
+    fn rules_of_group(&self, group: &About) -> Option<BTreeSet<&str>> {
         match self {
-            Self::All | Self::AlarmsAndGroups(_) => true,
-            Self::Alarms(alarmed) => alarmed.rules_of(about).any(|name| name == rule.rule().name),
+            Self::All => None,
+            Self::Alarms(alarmed) => Some(alarmed.rules_of_group(group)),
         }
     }
 }
@@ -147,9 +157,10 @@ impl DiscardedFindings {
 
 impl<'a> Selection<'a> {
     /// Creates a selection that adds to the findings that are `selected` already.
-    pub(super) fn new(rules: &'a [CheckedRule], wanted: &'a FindingFilter, selected: SelectedFindings) -> Self {
+    pub(super) fn new(rules: &'a [CheckedRule], wanted: &'a FindingFilter, selected: SelectedFindings, now: Wall) -> Self {
         let reserved = vec![0; rules.len()];
-        Self { rules, wanted, selected, reserved, candidates: Findings::new(), new_units: NewUnits::default() }
+        let (candidates, missing) = (Findings::new(), Findings::new());
+        Self { rules, wanted, selected, now, reserved, candidates, missing, new_units: NewUnits::default() }
     }
 
     pub(super) fn wanted(&self) -> &'a FindingFilter {
@@ -161,40 +172,44 @@ impl<'a> Selection<'a> {
         add_worst(&mut self.selected.found, (index, about.clone()), finding);
     }
 
-    /// Keeps or discards the only finding of a rule about a group.
-    pub(super) fn offer_group(&mut self, index: usize, about: &About, finding: &Finding) {
-        // Members get alarms of their own, and the hold of flapping alarms reads the other two fields.
-        let has_needed_details =
-            finding.members.is_some() || finding.has_only_switches || finding.worst_excess.is_some();
-        if finding.verdict != Verdict::Right || has_needed_details || self.wanted.has_group(&self.rules[index], about) {
-            self.keep(index, about, finding.clone());
-        } else {
-            self.discard(index, &finding.observation);
+    /// Keeps or discards the findings about a group, one for each rule. Groups must come in the order of their names.
+    pub(super) fn offer_group<'f>(&mut self, about: &About, findings: impl Iterator<Item = (usize, &'f Finding)>) {
+        let wanted = self.wanted.rules_of_group(about);
+        for (position, (index, finding)) in findings.enumerate() {
+            // The hold of flapping alarms needs one finding to know a group of switches.
+            let is_wanted = (position == 0 && finding.has_only_switches)
+                || wanted.as_ref().is_none_or(|names| names.contains(self.rules[index].rule().name.as_str()));
+            if is_wanted {
+                self.keep(index, about, finding.clone());
+            } else {
+                self.offer(index, about, finding);
+            }
         }
     }
 
-    /// Keeps or discards a finding about a sensor that has no alarm of this rule. Each rule's sensors must come in the
+    /// Keeps or discards a finding about a subject that has no alarm of this rule. Each rule's subjects must come in the
     /// order of their names.
-    pub(super) fn offer_sensor(&mut self, index: usize, about: &About, finding: Finding) {
-        if finding.verdict != Verdict::Wrong {
-            return self.discard(index, &finding.observation);
-        }
-        if self.reserved[index] < RESERVED_PER_RULE {
-            self.reserved[index] += 1;
-            return self.keep(index, about, finding);
+    pub(super) fn offer(&mut self, index: usize, about: &About, finding: &Finding) {
+        let (candidates, most) = match finding.violations().map(|violation| violation.priority(self.now)).min() {
+            None | Some(Priority::HeldBack) => return self.discard(index, finding),
+            Some(Priority::Certain) if self.reserved[index] < RESERVED_PER_RULE => {
+                self.reserved[index] += 1;
+                return self.keep(index, about, finding.clone());
+            }
+            Some(Priority::Certain | Priority::Suspected) => (&mut self.candidates, ALARMS_MAX),
+            Some(Priority::Missing) => (&mut self.missing, MISSING_MAX),
+        };
+
+        let is_last = candidates.keys().next_back().is_some_and(|last| (last.0, &last.1) < (index, about));
+        if candidates.len() >= most && is_last {
+            return self.discard(index, finding);
         }
 
-        let is_full = self.candidates.len() >= ALARMS_MAX;
-        let is_last = self.candidates.keys().next_back().is_some_and(|last| (last.0, &last.1) < (index, about));
-        if is_full && is_last {
-            return self.discard_violation(index, &finding);
-        }
-
-        self.candidates.insert((index, about.clone()), finding);
-        if self.candidates.len() > ALARMS_MAX
-            && let Some(((index, _), displaced)) = self.candidates.pop_last()
+        candidates.insert((index, about.clone()), finding.clone());
+        if candidates.len() > most
+            && let Some(((index, _), displaced)) = candidates.pop_last()
         {
-            self.discard_violation(index, &displaced);
+            self.discard(index, &displaced);
         }
     }
 
@@ -210,7 +225,7 @@ impl<'a> Selection<'a> {
 
     /// The result, and the units in all findings that are new to their rules.
     pub(super) fn finish(mut self) -> (SelectedFindings, NewUnits) {
-        for (subject, finding) in self.candidates {
+        for (subject, finding) in self.candidates.into_iter().chain(self.missing) {
             add_worst(&mut self.selected.found, subject, finding);
         }
         for ((index, _), finding) in &self.selected.found {
@@ -219,14 +234,12 @@ impl<'a> Selection<'a> {
         (self.selected, self.new_units)
     }
 
-    fn discard_violation(&mut self, index: usize, finding: &Finding) {
-        self.selected.discarded.count(index, finding);
-        self.discard(index, &finding.observation);
-    }
-
-    fn discard(&mut self, index: usize, observation: &Observation) {
+    fn discard(&mut self, index: usize, finding: &Finding) {
+        for violation in finding.violations() {
+            self.selected.discarded.count(index, violation);
+        }
         self.selected.discarded.rules.insert(index);
-        self.new_units.count(index, &self.rules[index], observation);
+        self.new_units.count(index, &self.rules[index], &finding.observation);
     }
 }
 

@@ -347,6 +347,11 @@ impl Alarm {
         self.is_on() && self.observation.cause == Some(Cause::Overflow)
     }
 
+    /// Whether the alarm is about nothing but a missing value.
+    fn is_about_missing_value(&self) -> bool {
+        self.observation.cause.is_some_and(Cause::is_missing_value) && !self.was_beyond_limit
+    }
+
     /// Whether a finding rests on older readings than this alarm.
     fn is_newer_than(&self, finding: &Finding) -> bool {
         // An alarm that 0.1.0 has stored has no `evidence`. For a silent sensor, `since` is the time of its last

@@ -324,8 +324,8 @@ fn alarms_are_the_same_as_without_a_cache_after_any_readings_rules_losses_and_ti
             let alarmed = alarms.active().into_iter().collect();
             let keeps_groups = step % 4 != 0;
             let wanted =
-                if keeps_groups { FindingFilter::AlarmsAndGroups(alarmed) } else { FindingFilter::Alarms(alarmed) };
-            let changes = Changes { readings: &site.changes, finders: NO_FINDERS };
+                if keeps_groups { FindingFilter::All } else { FindingFilter::Alarms(alarmed) };
+            let changes = Changes { readings: &site.changes, finders: NO_FINDERS, expired: &[] };
             let evaluated = cache.evaluate(&mut site.rules, &scene, changes, &wanted);
 
             let found = &evaluated.selected.found;
@@ -396,7 +396,7 @@ fn replayed_excursions(
     let at = changes.last().unwrap().1.time;
     let scene = Scene { at, region, rules: fusion, readings, gateways, regions, losses: &NO_LOSSES };
 
-    let changes = Changes { readings: changes, finders: NO_FINDERS };
+    let changes = Changes { readings: changes, finders: NO_FINDERS, expired: &[] };
     let evaluated = cache.evaluate(&mut rules, &scene, changes, &FindingFilter::Alarms(AlarmedSubjects::default()));
     cache.keep(readings.to_vec());
     evaluated.excursions.into_values().filter_map(|finding| finding.observation.value).collect()

@@ -13,7 +13,6 @@ use crate::data::alarm::finding::{Combination, Finding, Findings, LostSensors, M
 use crate::data::alarm::index::IndexedRules;
 use crate::data::alarm::rule::{CheckedRule, Condition};
 use crate::data::alarm::scene::Scene;
-use crate::data::alarm::selection::{FindingFilter, SelectedFindings, Selection};
 use crate::data::alarm::{gap, queued};
 use crate::data::state::entry::Key;
 use sensorctl_fusion::derived::Operation;
@@ -31,17 +30,10 @@ use sensorctl_values::time::Wall;
 pub(in crate::data::alarm) struct GroupFindings {
     pub about: About,
     /// The findings by rule index. Consecutive rules with equal findings share one.
-    by_rule: Vec<(usize, Arc<Finding>)>,
+    pub(super) by_rule: Vec<(usize, Arc<Finding>)>,
     /// Whether these findings count only if their subject has no other estimate. A failed sensor reports no unit, so it
     /// is grouped apart from the other sensors.
     pub(super) is_unitless: bool,
-}
-
-/// The findings about groups, the unitless ones included.
-pub(super) fn all_findings(rules: &IndexedRules, scene: &Scene<'_>) -> Findings {
-    let mut selection = Selection::new(&rules.all, &FindingFilter::All, SelectedFindings::default());
-    select(&of_all(rules, scene), &mut selection);
-    selection.selected.found
 }
 
 /// Evaluates each group of a scene.
@@ -53,30 +45,6 @@ pub(super) fn of_all(rules: &IndexedRules, scene: &Scene<'_>) -> SteadyCache<Gro
         update_groups(rules, scene, &groups, &mut of_groups);
     }
     of_groups
-}
-
-/// Gives `selection` the worst finding of each rule and subject. Estimates in several units may have the same subject.
-pub(super) fn select(of_groups: &SteadyCache<GroupFindings>, selection: &mut Selection<'_>) {
-    let mut estimates: BTreeMap<&About, usize> = BTreeMap::new();
-    for group in of_groups.results() {
-        *estimates.entry(&group.about).or_default() += 1;
-    }
-
-    let (unitless, others): (Vec<_>, Vec<_>) = of_groups.results().partition(|group| group.is_unitless);
-    for group in others {
-        let is_alone = estimates[&group.about] == 1;
-        for (index, finding) in &group.by_rule {
-            if is_alone {
-                selection.offer_group(*index, &group.about, finding);
-            } else {
-                selection.keep(*index, &group.about, Finding::clone(finding));
-            }
-        }
-    }
-
-    for (subject, finding) in unitless.into_iter().flat_map(GroupFindings::to_findings) {
-        selection.selected.found.entry(subject).or_insert(finding);
-    }
 }
 
 /// Brings the findings about `groups`, which hold the readings of the scene, up to date.
@@ -262,12 +230,6 @@ fn stays_right(rule: &CheckedRule, estimate: &Estimate, steady: &Steady) -> bool
         compare(rule, observation, estimate.is_difference()).verdict == Verdict::Right
     };
     !rule.has_limit() || steady.values.is_some_and(|values| is_right(values.lo) && is_right(values.hi))
-}
-
-impl GroupFindings {
-    pub(super) fn to_findings(&self) -> impl Iterator<Item = ((usize, About), Finding)> {
-        self.by_rule.iter().map(|(index, finding)| ((*index, self.about.clone()), Finding::clone(finding)))
-    }
 }
 
 /// Sets how long a group with these `current` sensors may be without a value.

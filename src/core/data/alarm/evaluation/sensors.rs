@@ -32,7 +32,7 @@ pub(super) fn select_expired(rules: &IndexedRules, scene: &Scene<'_>, selection:
                 if wanted.as_ref().is_none_or(|names| names.contains(rule.rule().name.as_str())) {
                     selection.keep(index, about, finding);
                 } else {
-                    selection.offer_sensor(index, about, finding);
+                    selection.offer(index, about, &finding);
                 }
             }
         }
@@ -71,7 +71,7 @@ fn select_sensor(
         } else if is_within_limits(rule) {
             selection.skip_good_sensor(index, &observation);
         } else {
-            selection.offer_sensor(index, about, finding_of(rule, sensor, scene));
+            selection.offer(index, about, &finding_of(rule, sensor, scene));
         }
     }
 }

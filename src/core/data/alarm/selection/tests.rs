@@ -1,7 +1,7 @@
 //! A table that advances by the selected findings equals one that advances by all.
 
 use super::*;
-use crate::data::alarm::evaluation::{add_expired, select};
+use crate::data::alarm::evaluation::select;
 use crate::data::alarm::losses::NO_LOSSES;
 use crate::data::alarm::rule::{Rule, When};
 use crate::data::alarm::scene::Scene;
@@ -45,12 +45,11 @@ impl Table {
         let (region, gateways, regions) = (&RegionId::new("main").unwrap(), &BTreeMap::new(), &BTreeMap::new());
         let scene = Scene { at, region, rules: &Rules::default(), readings, gateways, regions, losses: &NO_LOSSES };
         let alarmed = self.alarms.active().into_iter().collect();
-        let wanted = if self.keeps_all { FindingFilter::All } else { FindingFilter::AlarmsAndGroups(alarmed) };
+        let wanted = if self.keeps_all { FindingFilter::All } else { FindingFilter::Alarms(alarmed) };
 
-        let (_, new_units) = select(&self.rules, &scene, &wanted);
+        let (_, new_units) = select(&self.rules, &scene, expired, &wanted);
         new_units.assign(&mut self.rules);
-        let (selected, _) = select(&self.rules, &scene, &wanted);
-        let SelectedFindings { found, discarded, .. } = add_expired(&self.rules, &scene, expired, &wanted, selected);
+        let (SelectedFindings { found, discarded, .. }, _) = select(&self.rules, &scene, expired, &wanted);
 
         let kept = found.len();
         self.alarms.advance_selected(&self.rules, found, discarded, at);

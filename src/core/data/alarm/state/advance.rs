@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::data::alarm::about::{About, Cause, Observation};
-use crate::data::alarm::finding::{Finding, Findings, Verdict};
+use crate::data::alarm::finding::{Finding, Findings, Priority, Verdict};
 use crate::data::alarm::gap;
 use crate::data::alarm::rule::CheckedRule;
-use crate::data::alarm::selection::{DiscardedFindings, Overflow, RESERVED_PER_RULE};
+use crate::data::alarm::selection::{DiscardedFindings, MISSING_MAX, Overflow, RESERVED_PER_RULE};
 use crate::data::alarm::state::transition::{end, fire, step};
 use crate::data::alarm::state::{ALARMS_MAX, Alarm, Alarms, Delivery, Ending, State, is_later};
 use sensorctl_values::time::Wall;
@@ -47,7 +47,6 @@ impl Alarms {
 
         self.admit(rules, found, &mut discarded, now);
         self.update_bases(rules, &groups, now);
-        self.omitted = discarded.violations.values().map(|overflow| overflow.count).sum();
         self.count_omitted(rules, &discarded, now);
         self.merge_oldest_ends(now);
 
@@ -176,34 +175,49 @@ impl Alarms {
         });
     }
 
-    /// Opens an alarm for each violation that fits, and counts the others in `discarded`.
+    /// Opens an alarm for each violation that fits, and counts the others in `discarded`. Missing values come last.
     fn admit(&mut self, rules: &[CheckedRule], found: Findings, discarded: &mut DiscardedFindings, now: Wall) {
         let mut of_rule: BTreeMap<String, usize> = BTreeMap::new();
-        for alarm in self.alarms.iter().filter(|alarm| alarm.is_on() && !alarm.is_overflow()) {
+        for alarm in self.listed().filter(|alarm| !alarm.is_about_missing_value()) {
             *of_rule.entry(alarm.rule.clone()).or_default() += 1;
         }
-        let mut total: usize = of_rule.values().sum();
+        let mut total = self.listed().count();
+        let mut missing = total - of_rule.values().sum::<usize>();
 
-        for ((index, about), finding) in found.into_iter().filter(|(_, finding)| finding.verdict == Verdict::Wrong) {
+        let mut violations = Vec::from_iter(found.into_iter().filter(|(_, finding)| finding.verdict == Verdict::Wrong));
+        violations.sort_by_key(|(_, finding)| finding.priority(now) >= Priority::Missing);
+        for ((index, about), finding) in violations {
             let rule = &rules[index];
             let own = of_rule.entry(rule.rule().name.clone()).or_default();
-            if total >= ALARMS_MAX && *own >= RESERVED_PER_RULE {
+            let priority = finding.priority(now);
+            let fits = match priority {
+                Priority::Certain => total < ALARMS_MAX || *own < RESERVED_PER_RULE,
+                Priority::Suspected => total < ALARMS_MAX,
+                Priority::Missing => total < ALARMS_MAX && missing < MISSING_MAX,
+                Priority::HeldBack => false,
+            };
+            if !fits {
                 discarded.count(index, &finding);
                 continue;
             }
 
             total += 1;
-            *own += 1;
+            *(if priority == Priority::Certain { own } else { &mut missing }) += 1;
             let mut alarm = Alarm::begin(rule, about, &finding, now);
             step(&mut alarm, rule, finding, now, &mut self.last);
             self.alarms.push(alarm);
         }
     }
 
-    /// Whether a rule can have no further alarm.
+    /// The alarms that take a place in the table.
+    fn listed(&self) -> impl Iterator<Item = &Alarm> {
+        self.alarms.iter().filter(|alarm| alarm.is_on() && !alarm.is_overflow())
+    }
+
+    /// Whether a rule can have no further alarm, even about a value beyond its limit.
     pub(crate) fn is_full_for(&self, rule: &str) -> bool {
-        let active = self.alarms.iter().filter(|alarm| alarm.is_on() && !alarm.is_overflow());
-        active.clone().count() >= ALARMS_MAX && active.filter(|alarm| alarm.rule == rule).count() >= RESERVED_PER_RULE
+        let own = self.listed().filter(|alarm| alarm.rule == rule && !alarm.is_about_missing_value());
+        self.listed().count() >= ALARMS_MAX && own.count() >= RESERVED_PER_RULE
     }
 
     /// Maintains one overflow alarm for each rule with omitted violations. The overflow alarm becomes pending and fires
@@ -212,6 +226,7 @@ impl Alarms {
         let listed = self.alarms.iter().filter(|alarm| alarm.is_overflow());
         let listed: VecSet<String> = listed.map(|alarm| alarm.rule.clone()).collect();
 
+        self.omitted = 0;
         for (index, rule) in rules.iter().enumerate() {
             let finding = match discarded.violations.get(&index) {
                 Some(overflow) => {
@@ -233,7 +248,10 @@ impl Alarms {
                     self.alarms.len() - 1
                 }
             };
-            if !step(&mut self.alarms[index], rule, finding, now, &mut self.last) {
+            let count = finding.observation.value.unwrap_or_default() as u64;
+            if step(&mut self.alarms[index], rule, finding, now, &mut self.last) {
+                self.omitted += count;
+            } else {
                 self.alarms.remove(index);
             }
         }

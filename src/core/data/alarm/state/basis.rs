@@ -243,21 +243,13 @@ impl Group {
 
     /// Whether the group's alarm stands for all members that have no value.
     fn reports_all_gaps(&self) -> bool {
-        match self.members.combination {
-            Combination::Sum => self.finding.observation.cause != Some(Cause::Above),
-            _ => self.members.all.iter().all(Member::lacks_value),
-        }
+        self.finding.reports_all_gaps(&self.members)
     }
 
     /// The finding that holds the alarm, if the group's own finding is good only because members are missing.
     fn held_finding(&self) -> Option<Finding> {
         let is_sum = self.members.combination == Combination::Sum;
-        let is_misleading = match self.finding.verdict {
-            Verdict::Right | Verdict::Between => true,
-            Verdict::Wrong => is_sum && self.finding.observation.cause == Some(Cause::Below),
-            Verdict::Unknown => false,
-        };
-        if !is_misleading {
+        if !self.finding.may_mislead(&self.members) {
             return None;
         }
 
