@@ -26,6 +26,9 @@ pub struct EffectiveRule {
     pub agreed: bool,
     /// Whether a gateway's file has a rule of this name.
     pub in_file: bool,
+    /// True for the alarm that needs no rule. An agreed rule of its name replaces it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub built_in: bool,
     /// What an alarm watches now. Only with `watches=true`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watches: Option<Watched>,

@@ -18,6 +18,9 @@ pub struct AgreedRules {
     pub number: u64,
     /// The rules as a TOML file.
     pub text: String,
+    /// The built-in rules that apply besides, as TOML. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub built_in: Option<String>,
     /// The name of the file that was applied last, without its folder. Absent if it is not known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,

@@ -165,6 +165,9 @@ async fn show(cx: &Context) -> Result<(), CliError> {
         return output::print(cx.format, &agreed, std::slice::from_ref(&agreed), &[]);
     }
     std::io::stdout().write_all(agreed.text.as_bytes())?;
+    if let Some(built_in) = &agreed.built_in {
+        print_built_in(built_in)?;
+    }
     match agreed.history.first() {
         None => print_note("the cluster has no agreed rules: `sensorctl rules apply FILE` gives it some"),
         Some(last) => {
@@ -177,6 +180,12 @@ async fn show(cx: &Context) -> Result<(), CliError> {
     }
     print_adopted_units(&agreed.units);
     Ok(())
+}
+
+/// Prints the built-in rule as a comment, so that applying the output changes nothing.
+fn print_built_in(rule: &str) -> std::io::Result<()> {
+    const HEADING: &str = "Built in, for each region that no other rule watches. A rule of this name replaces it.";
+    [HEADING].into_iter().chain(rule.trim().lines()).try_for_each(|line| writeln!(std::io::stdout(), "# {line}"))
 }
 
 /// Prints one line for each alarm and its units. They are notes, so that the output stays the file that was applied.

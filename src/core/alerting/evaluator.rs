@@ -40,6 +40,8 @@ use sensorctl_values::vec_map::VecSet;
 /// Base interval between evaluations. One more is added per `READINGS_PER_INTERVAL` readings.
 const INTERVAL: Duration = Duration::from_secs(1);
 const READINGS_PER_INTERVAL: usize = 10_000;
+/// Interval between evaluations while there is nothing but the built-in rule, and no alarm.
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of readings checked individually between two evaluations.
 const CHANGES_MAX: usize = 20_000;
 /// A gateway that has just started or joined has the rules after this time.
@@ -65,6 +67,8 @@ pub(super) struct Evaluator {
     pub recent: RecentReadings,
     /// When the next evaluation is due.
     next: Mono,
+    /// Until when an evaluation of nothing but the built-in rule waits.
+    idle_until: Mono,
     /// Until this time, a former leader that shuts down may still publish receipts.
     pub(super) receipts_due: Mono,
     /// Whether an evaluation is being computed, and whether the leader has changed since it began.
@@ -107,6 +111,7 @@ impl Evaluator {
         self.warnings = None;
         self.unmatched_since.clear();
         self.next = Mono::ZERO;
+        self.idle_until = Mono::ZERO;
         self.recent.is_replayed = false;
         self.is_outdated = true;
         self.pause();
@@ -169,6 +174,13 @@ impl Evaluator {
         let before_merge = alarms.last;
         merge(alarms, inputs, incidents, cx.now.wall);
         let rules = rules_here(inputs, alarms);
+        if matches!(&rules[..], [only] if only.is_built_in()) && alarms.alarms.is_empty() {
+            if cx.now.mono < self.idle_until {
+                self.next = cx.now.mono + INTERVAL / 2;
+                return;
+            }
+            self.idle_until = cx.now.mono + IDLE_INTERVAL;
+        }
         self.presence.survey(cx.now, inputs, &rules, alarms, facts);
         if alarms.last > before_merge {
             // The rule's other receivers may lack a merged alarm, and the next evaluation may end it.
@@ -317,11 +329,14 @@ impl Evaluator {
         warnings.overdue = overdue(&mut self.unmatched_since, &warnings, &evaluation.rules, now.mono);
 
         alarms.apply_receipts(&receipts(inputs).marks);
+        let has_written_rule = evaluation.rules.iter().any(|rule| !rule.is_built_in());
         apply(alarms, inputs, &self.presence, &intake, replayed, evaluation, now.wall);
 
         warnings.undelivered = RuleWarnings::listed(alarms.undelivered(now.wall));
         warnings.reaches_others = !warnings.undelivered.is_empty() && !alarms.reaches_nobody(now.wall);
-        self.warnings = Some(warnings);
+        // A report goes to all regions, and only of a hub do they need to know that it has the built-in rule.
+        let is_news = has_written_rule || self.presence.is_hub || !alarms.alarms.is_empty();
+        self.warnings = is_news.then_some(warnings);
 
         if alarms.has_updates_for(inputs.accepted) {
             facts.push(Fact::CheckpointNow);
@@ -517,14 +532,17 @@ fn warnings(inputs: &Inputs<'_>, alarms: &Alarms, evaluation: &EvaluationOutput)
     let mut warnings = RuleWarnings::default();
     let found = evaluation.found.keys().map(|(index, _)| index);
     let matched: VecSet<usize> = found.chain(&evaluation.discarded.rules).copied().collect();
-    let unmatched = evaluation.rules.iter().enumerate().filter(|(index, _)| !matched.contains(index));
+    let unmatched = evaluation.rules.iter().enumerate().filter(|(index, rule)| !matched.contains(index) && !rule.is_built_in());
     for (_, rule) in unmatched.take(WARNINGS_MAX) {
         let list = if rule.is_regional { &mut warnings.unmatched_here } else { &mut warnings.unmatched };
         list.insert(rule.rule().name.clone());
     }
 
     let reached: VecSet<&String> = inputs.senders(alarms).iter().flat_map(|node| &alarms.configs[node].sends).collect();
-    let unreachable = evaluation.rules.iter().map(CheckedRule::rule).filter_map(|rule| {
+    // Whoever has set up no receiver has not asked for the built-in rule's messages.
+    let has_receivers = alarms.configs.values().any(|config| !config.sends.is_empty());
+    let rules = evaluation.rules.iter().filter(|rule| has_receivers || !rule.is_built_in());
+    let unreachable = rules.map(CheckedRule::rule).filter_map(|rule| {
         let missing = rule.send.iter().chain(&rule.escalate).find(|name| !reached.contains(name)).cloned();
         Some((rule.name.clone(), missing.or_else(|| reached.is_empty().then(String::new))?))
     });

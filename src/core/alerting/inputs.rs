@@ -164,6 +164,7 @@ impl Inputs<'_> {
         let names: VecSet<&str> = table.alarms.iter().map(|alarm| alarm.rule.as_str()).collect();
         table.agreed = self.rule_set.checked_alarms(region, |name| names.contains(name)).unwrap_or_default();
         table.configs.clone_from(&self.committed.configs);
+        self.update_built_in(table);
     }
 
     /// Applies the silences to the alarms of a region, and names the receivers that `is_due` accepts and their senders.
@@ -219,6 +220,15 @@ impl Inputs<'_> {
             let is_empty = config.rules.is_empty() && config.sends.is_empty();
             !is_empty && (self.entry(node, system::ALARMS).is_some() || !self.is_removed(node))
         });
+        self.update_built_in(alarms);
+    }
+
+    fn update_built_in(&self, alarms: &mut Alarms) {
+        if self.has_other_regions {
+            alarms.add_site_lost(self.rule_set.regional_watchers());
+        } else {
+            alarms.built_in = None;
+        }
     }
 }
 

@@ -93,6 +93,8 @@ pub(super) struct Presence {
     newest_remote_loss: Option<Wall>,
     /// The alarms that other regions fire, and that this one must not begin too.
     other_reporters: OtherReporters,
+    /// Whether this region is a hub, if a rule watches gateways or regions.
+    pub is_hub: bool,
     timers: BTreeMap<Timer, Mono>,
 }
 
@@ -153,6 +155,7 @@ impl Presence {
         }
 
         let regions = inputs.cluster.regions(now.wall);
+        survey.result.is_hub = regions.get(&inputs.params.region).is_some_and(|own| own.is_hub);
         if rules.iter().any(|rule| rule.rule().gateway.is_some()) {
             alarms.members = survey.local_gateways(members, &regions);
         }

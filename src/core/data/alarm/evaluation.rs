@@ -87,7 +87,7 @@ pub(super) fn select_with_groups(
                 }
             }
             Selector::Regions(names) => {
-                for (about, finding) in of_regions(names, scene) {
+                for (about, finding) in of_regions(names, scene).filter(|(about, _)| rule.matches(scene.region, about)) {
                     selection.keep(index, &about, finding);
                 }
             }

@@ -4,6 +4,7 @@
 //!
 //! - [`about`]: the subject of an alarm.
 //! - [`rule`]: rules and their validation.
+//! - `site_lost`: the built-in rule for lost regions.
 //! - [`config`]: a gateway's alarm configuration.
 //! - [`scene`]: what rules are evaluated against.
 //! - [`finding`]: the results of an evaluation.
@@ -34,6 +35,7 @@
 
 pub mod about;
 pub mod rule;
+mod site_lost;
 pub mod config;
 pub mod scene;
 pub mod finding;

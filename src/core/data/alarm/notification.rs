@@ -107,11 +107,11 @@ impl Receipt {
 }
 
 impl Alarms {
-    /// The effective rules, sorted by name: the agreed ones and those of files. If two files use one name, the one changed
-    /// last wins.
+    /// The effective rules, sorted by name: the agreed ones, those of files and the built-in one. If two files use one
+    /// name, the one changed last wins.
     pub fn rules(&self) -> Vec<CheckedRule> {
         let of_files = self.rules_of_files().filter_map(|rule| Some((&rule.name, rule.clone().check().ok()?)));
-        let agreed = self.agreed.iter().map(|rule| (&rule.rule().name, rule.clone()));
+        let agreed = self.built_in.iter().chain(&*self.agreed).map(|rule| (&rule.rule().name, rule.clone()));
         let by_name: VecMap<_, _> = of_files.chain(agreed).collect();
 
         let mut rules = Vec::new();
@@ -124,7 +124,7 @@ impl Alarms {
 
     /// The effective rules by name.
     pub(crate) fn rules_by_name(&self) -> BTreeMap<&str, &Rule> {
-        let all = self.rules_of_files().chain(self.agreed.iter().map(CheckedRule::rule));
+        let all = self.rules_of_files().chain(self.built_in.iter().chain(&*self.agreed).map(CheckedRule::rule));
         all.map(|rule| (rule.name.as_str(), rule)).collect()
     }
 

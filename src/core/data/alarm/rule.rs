@@ -141,11 +141,36 @@ pub struct CheckedRule {
     pub(crate) is_regional: bool,
     /// The units of the limits if the rule states none: one per dimension.
     pub(crate) units: Vec<String>,
+    /// Only for the built-in rule: the rules to which it leaves their regions.
+    other_watchers: Option<Arc<[OtherWatcher]>>,
+}
+
+/// The regions that a rule other than the built-in one watches.
+#[derive(Debug)]
+pub(super) struct OtherWatcher {
+    names: NamePattern,
+    except: Option<RegionId>,
+}
+
+impl OtherWatcher {
+    pub(super) fn new(pattern: &str, except: Option<RegionId>) -> Option<Self> {
+        Some(Self { names: NamePattern::parse("region", pattern).ok()?, except })
+    }
+
+    fn watches(&self, region: &str) -> bool {
+        self.names.matches(region) && self.except.as_ref().is_none_or(|except| except.as_str() != region)
+    }
+}
+
+impl PartialEq for OtherWatcher {
+    fn eq(&self, other: &Self) -> bool {
+        self.names.as_str() == other.names.as_str() && self.except == other.except
+    }
 }
 
 impl PartialEq for CheckedRule {
     fn eq(&self, other: &Self) -> bool {
-        (Arc::ptr_eq(&self.rule, &other.rule) || self.rule == other.rule) && self.units == other.units
+        (Arc::ptr_eq(&self.rule, &other.rule) || self.rule == other.rule) && self.units == other.units && self.other_watchers == other.other_watchers
     }
 }
 
@@ -250,6 +275,7 @@ impl Rule {
             is_expected: true,
             is_regional: false,
             units: Vec::new(),
+            other_watchers: None,
         })
     }
 
@@ -391,6 +417,21 @@ impl CheckedRule {
         Self { is_expected, ..self }
     }
 
+    /// Makes this the built-in rule, which watches no region that one of `others` does.
+    pub(super) fn built_in_beside(self, others: Arc<[OtherWatcher]>) -> Self {
+        Self { other_watchers: Some(others), ..self }
+    }
+
+    /// Whether nobody has written this rule.
+    pub fn is_built_in(&self) -> bool {
+        self.other_watchers.is_some()
+    }
+
+    /// Whether this is the built-in rule, and another rule watches the region.
+    fn leaves_to_another(&self, region: &str) -> bool {
+        self.other_watchers.as_ref().is_some_and(|others| others.iter().any(|other| other.watches(region)))
+    }
+
     /// Whether a single reading beyond a limit makes the rule fire.
     pub(crate) fn is_instant(&self) -> bool {
         self.rule.for_ms == 0 && self.has_limit()
@@ -413,7 +454,7 @@ impl CheckedRule {
                 key.is_some_and(|(node, channel)| pattern.matches(region.as_str(), node, &written(channel)))
             }
             Selector::Gateways(names) => about.gateway.as_deref().is_some_and(|name| names.matches(name)),
-            Selector::Regions(names) => about.other_region.as_deref().is_some_and(|name| names.matches(name)),
+            Selector::Regions(names) => about.other_region.as_deref().is_some_and(|name| names.matches(name) && !self.leaves_to_another(name)),
         }
     }
 

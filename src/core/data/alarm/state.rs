@@ -66,6 +66,9 @@ pub struct Alarms {
     /// rule set.
     #[serde(skip)]
     pub agreed: Arc<[CheckedRule]>,
+    /// The built-in rule, where it applies. Each gateway derives it from the other rules.
+    #[serde(skip)]
+    pub built_in: Option<CheckedRule>,
     /// The units of limits whose rules state none, by rule.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub units: BTreeMap<String, Vec<String>>,

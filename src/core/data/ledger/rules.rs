@@ -158,6 +158,12 @@ impl<'a> ByName<'a> {
 }
 
 impl RuleSet {
+    /// The alarms that watch regions and name those in which they apply: the pattern of each, and those regions.
+    pub(crate) fn regional_watchers(&self) -> impl Iterator<Item = (&str, &BTreeSet<RegionId>)> {
+        let regional = self.tables.iter().filter(|table| table.kind == ALARM && !table.regions.is_empty());
+        regional.filter_map(|table| Some((table.keys.get("region")?.as_str()?, &table.regions)))
+    }
+
     /// The set after this one, with these tables. Silences that are over are left out.
     #[must_use]
     pub fn next(&self, tables: Vec<Table>, at: Wall, by: String, what: String) -> Self {

@@ -46,8 +46,13 @@ pub(super) fn with_inputs<T>(
         rule_set,
         agreed_rules,
         fusion: rules.fusion(),
-        has_other_regions: topology.count_regions() > 1 || access.roster().awaits_sites(&params.region),
+        has_other_regions: has_other_regions(topology),
     }))
+}
+
+/// Whether the cluster has other regions, or had them before a restore.
+pub(super) fn has_other_regions(topology: Topology<'_>) -> bool {
+    topology.count_regions() > 1 || topology.access.roster().awaits_sites(&topology.params.region)
 }
 
 /// Answers the questions of alerting about other gateways and regions.

@@ -33,4 +33,7 @@ export function deleteButton(table, { keys: { name, regions }, agreed, in_file: 
 }
 
 /** @param {Rule<RuleKeys>} rule */
-export const origin = rule => rule.in_file && make('small', {}, "From the gateways' configuration files. To delete it, remove it there.");
+export function origin(rule) {
+  if (rule.built_in) return make('small', {}, 'Built in. It watches each site that no other alarm watches.');
+  return rule.in_file && make('small', {}, "From the gateways' configuration files. To delete it, remove it there.");
+}

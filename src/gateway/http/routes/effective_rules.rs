@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use crate::config::rules::keys_of;
 use crate::http::error::Failure;
@@ -19,6 +20,7 @@ use crate::status::regions::is_answering;
 use crate::status::rules::Reports;
 use sensorctl_api::effective_rules::{EffectiveRule, EffectiveRules, GroupMember, GroupMembers, ReceiverStatus};
 use sensorctl_core::data::alarm::config::AlarmConfig;
+use sensorctl_core::data::alarm::rule::CheckedRule;
 use sensorctl_core::data::ledger::rules::{ALARM, GROUP, RuleSet, Table};
 use sensorctl_core::data::ledger::rules_report::RulesReport;
 use sensorctl_core::data::state::entry::Key;
@@ -54,6 +56,9 @@ pub(super) async fn list(
     alarms.sort_by_key(|rule| !in_use.iter().any(|used| used.rule() == *rule));
     let findings = Reports::of(&view).findings();
     let mut alarms = merge(&set, ALARM, &alarms);
+    if let Some(keys) = built_in(&in_use).filter(|keys| alarms.iter().all(|rule| rule.keys.get("name") != keys.get("name"))) {
+        alarms.push(EffectiveRule { keys, agreed: false, in_file: false, built_in: true, watches: None });
+    }
 
     if query.watches && !alarms.is_empty() {
         let subjects = Subjects::of(&api).await?;
@@ -70,6 +75,13 @@ pub(super) async fn list(
         receivers,
         problems: findings.reasons.into_iter().chain(findings.notes).map(|problem| problem.text).collect(),
     }))
+}
+
+/// The keys of the built-in rule, if it is among these.
+pub(super) fn built_in(rules: &[CheckedRule]) -> Option<Map<String, Value>> {
+    let rule = rules.iter().find(|rule| rule.is_built_in())?.rule();
+    let keys = serde_json::to_value(rule).ok()?.as_object()?.clone();
+    Some(keys_of(&Table { kind: ALARM.to_owned(), regions: Default::default(), keys, saved: None }))
 }
 
 /// The alarms and receivers in the file of each gateway.
@@ -109,6 +121,7 @@ fn merge(set: &RuleSet, kind: &str, of_files: &[impl Serialize]) -> Vec<Effectiv
         keys: keys_of(table),
         agreed: index < agreed,
         in_file: of_files.iter().any(|other| other.name() == table.name()),
+        built_in: false,
         watches: None,
     });
     rules.collect()

@@ -16,7 +16,7 @@ use crate::http::extract::{JsonBody, Query};
 use crate::http::remote::regions;
 use crate::http::routes::alarm_subjects::Subjects;
 use crate::http::routes::rule_changes::{ActorQuery, Change};
-use crate::http::routes::{alarm_preview, sensor_edits, silences};
+use crate::http::routes::{alarm_preview, effective_rules, sensor_edits, silences};
 use crate::http::state::Api;
 use crate::status::rules::Reports;
 use sensorctl_api::rules::{AdoptedUnits, AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RulesApplied};
@@ -50,7 +50,8 @@ pub(super) struct ShowQuery {
 }
 
 pub(super) async fn show(State(api): State<Api>, Query(query): Query<ShowQuery>) -> Result<Json<AgreedRules>, Failure> {
-    let (set, view) = api.node.inspect(|node, now| (node.newest_rules().clone(), node.view(now))).await?;
+    let inspected = api.node.inspect(|node, now| (node.newest_rules().clone(), node.view(now), node.alarm_rules()));
+    let (set, view, in_use) = inspected.await?;
     let history = set.history.iter().rev().cloned();
     let history = history.map(|change| RuleChange {
         number: change.number,
@@ -64,6 +65,7 @@ pub(super) async fn show(State(api): State<Api>, Query(query): Query<ShowQuery>)
         answered_by: api.node.params().node.to_string(),
         number: set.number,
         text: if query.brief { String::new() } else { saved::render_file(&set.tables, saved::newest(&set.tables)) },
+        built_in: effective_rules::built_in(&in_use).map(|keys| rules::render_keys(ALARM, &keys)),
         file: set.file.clone(),
         has_modes: true,
         takes_file: true,
@@ -272,7 +274,7 @@ pub(super) async fn edit(
         let is_named = |(of, keys): &(&str, Map<String, Value>)| *of == kind && keys.get(key) == wanted.keys.get(key);
         let index =
             all.iter().position(|table| is_named(table) && table.1.get("regions") == wanted.keys.get("regions"));
-        let in_effect = in_effect(&api, &change.base, &wanted).await?;
+        let in_effect = in_effect(&api, &change.base, &wanted, create).await?;
 
         if remove {
             let why = format!("there is no agreed {kind} {:?}", wanted.name());
@@ -327,8 +329,9 @@ fn share_a_region(a: &Map<String, Value>, b: &Map<String, Value>) -> bool {
     }
 }
 
-/// The keys of the same-named rule that a new agreed rule replaces.
-async fn in_effect(api: &Api, agreed: &RuleSet, wanted: &Table) -> Result<Option<Map<String, Value>>, Failure> {
+/// The keys of the same-named rule that a new agreed rule replaces. One that `is_created` takes nothing from the built-in
+/// rule.
+async fn in_effect(api: &Api, agreed: &RuleSet, wanted: &Table, is_created: bool) -> Result<Option<Map<String, Value>>, Failure> {
     let fusion = api.node.rules().get();
     let name = wanted.name();
     let keys = match wanted.kind.as_str() {
@@ -338,7 +341,8 @@ async fn in_effect(api: &Api, agreed: &RuleSet, wanted: &Table) -> Result<Option
         _ if agreed.has(ALARM, name, &api.node.params().region) => None,
         _ => {
             let alarms = api.node.inspect(|node, _| node.alarm_rules()).await?;
-            alarms.iter().find(|rule| rule.rule().name == name).map(|rule| serde_json::to_value(rule.rule()))
+            let mut replaceable = alarms.iter().filter(|rule| !(is_created && rule.is_built_in()));
+            replaceable.find(|rule| rule.rule().name == name).map(|rule| serde_json::to_value(rule.rule()))
         }
     };
     let keys = keys.and_then(|keys| keys.ok()?.as_object().cloned());
