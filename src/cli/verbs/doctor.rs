@@ -14,7 +14,7 @@ use crate::open_files;
 use crate::print::hints::in_context;
 use crate::print::output::{Column, size, text, until_full};
 use crate::print::{output, time};
-use crate::verbs::{outputs, site_rule, status};
+use crate::verbs::{outputs, status};
 use sensorctl_api::devices::DeviceConflict;
 use sensorctl_api::endpoints;
 use sensorctl_api::model::{AccessState, DiskUse, Estimates, HistoryUse, NodeStatus, RegionStatus, Status};
@@ -107,7 +107,6 @@ async fn cluster(cx: &Context) -> Result<Vec<Finding>, CliError> {
 
     findings.extend(status::slow_disks::note(&status.nodes).map(|note| Finding::warning("disk", note)));
     findings.extend(warnings(&status));
-    findings.extend(unwatched_sites(&client, &status).await);
     findings.extend(missing_sites(&client, &status).await);
     findings.extend(shared_devices(&client, &status).await);
     let local = client.target.cluster.as_ref().and_then(|name| cx.home.cluster(name).ok());
@@ -182,14 +181,6 @@ fn warnings(status: &Status) -> impl Iterator<Item = Finding> {
     let files = status.nodes.iter().filter_map(|node| Some(("config", node.own.config_note.as_ref()?)));
     let senders = notes(Code::SingleSender).map(|note| ("alarms", note));
     votes.chain(senders).chain(files).map(|(check, what)| Finding::warning(check, what.clone()))
-}
-
-/// Warns if nobody is told of a lost region.
-async fn unwatched_sites(client: &Client, status: &Status) -> Option<Finding> {
-    if status.regions.len() < 2 || site_rule::watches_regions(client).await.ok()? {
-        return None;
-    }
-    Some(Finding::warning("alarms", format!("no alarm rings if a whole region is lost; {}", site_rule::advice())))
 }
 
 /// Warns of the sites that an output leaves out. Only a hub's outputs report those, so no uplink is crossed.

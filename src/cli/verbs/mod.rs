@@ -30,7 +30,6 @@ mod restore;
 pub(crate) mod rules;
 pub(crate) mod secure;
 mod selection;
-mod site_rule;
 pub(crate) mod sensors;
 pub(crate) mod setup;
 pub(crate) mod source;

@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::{Column, Format, or_dash, print_note, text};
 use crate::print::{output, time};
-use crate::verbs::{majority, site_rule, status};
+use crate::verbs::{majority, status};
 use sensorctl_api::kinds::TokenRight;
 use sensorctl_api::model::{NodeStatus, Status, TokenRow, WantedToken};
 use sensorctl_api::{Time, endpoints};
@@ -214,10 +214,6 @@ pub(crate) async fn for_gateway(format: Format, client: &Client, args: &GatewayA
         && let Some(warning) = replacement_warning(&status, name.as_str())
     {
         print_note(&warning);
-    }
-
-    if let Some(region) = &args.region {
-        site_rule::save_for_first_site(client, region).await;
     }
 
     if issued.names_by_key {

@@ -16,7 +16,7 @@ use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::state::Alarms;
 use crate::data::ledger::rules_report::RulesReport;
 use crate::node::Node;
-use crate::node::alarms::inputs::{leadership, with_inputs};
+use crate::node::alarms::inputs::{has_other_regions, leadership, with_inputs};
 use crate::node::topology::Topology;
 use sensorctl_values::id::RegionId;
 use sensorctl_values::time::Wall;
@@ -31,7 +31,7 @@ impl Node {
         self.alerting.evaluated().or(self.topology().committed_alarms())
     }
 
-    /// The alarm rules that count in this region: the agreed ones, and those of files.
+    /// The alarm rules that count in this region: the agreed ones, those of files, and the built-in one.
     pub fn alarm_rules(&self) -> Vec<CheckedRule> {
         self.with_rules_of_files(self.rule_state.applied.alarms.clone())
     }
@@ -48,7 +48,11 @@ impl Node {
     fn with_rules_of_files(&self, agreed: Arc<[CheckedRule]>) -> Vec<CheckedRule> {
         let configs = self.alarms().map(|alarms| alarms.configs.clone()).unwrap_or_default();
         let units = self.alarms().map(|alarms| alarms.units.clone()).unwrap_or_default();
-        Alarms { configs, units, agreed, ..Alarms::default() }.rules()
+        let mut table = Alarms { configs, units, agreed, ..Alarms::default() };
+        if has_other_regions(self.topology()) {
+            table.add_site_lost(self.rules_in_use().regional_watchers());
+        }
+        table.rules()
     }
 
     /// Whether the heartbeat is sent: the region has a leader and a recent checkpoint, and every firing alarm reaches
@@ -125,7 +129,7 @@ pub(in crate::node) fn has_undelivered(topology: Topology<'_>, alerting: &Alerti
 /// The alarms for the next document.
 pub(in crate::node) fn alarms_for_next_document(topology: Topology<'_>, alerting: &Alerting) -> Option<Box<Alarms>> {
     let alarms = alerting.leading().or_else(|| topology.accepted_alarms())?;
-    let alarms = Alarms { agreed: Arc::default(), ..alarms.clone() };
+    let alarms = Alarms { agreed: Arc::default(), built_in: None, ..alarms.clone() };
     (alarms != Alarms::default()).then(|| Box::new(alarms))
 }
 
