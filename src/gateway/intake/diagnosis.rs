@@ -149,8 +149,9 @@ impl Diagnoser {
             };
 
             // Alarms use a value that is uncertain only because it was queued or cached, so it must not be an impossible one.
-            let is_queued =
-                reading.quality == Quality::Uncertain && (reading.queued_s.is_some() || reading.may_be_cached());
+            // Any other mark would replace the note by which all-clears distrust a cached value.
+            let is_queued = (reading.quality == Quality::Uncertain && reading.queued_s.is_some())
+                || (reading.quality != Quality::Bad && reading.may_be_cached());
             if !reading.quality.is_good() && !is_queued {
                 continue;
             }

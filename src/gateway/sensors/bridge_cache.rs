@@ -13,9 +13,10 @@
 //! | without a change, soon after the start of Home Assistant or while its device is offline | a repeat |
 //!
 //! The bridge also merges its cache into every later report. So a suspect value that contradicts the last one is
-//! *disputed* until it changes.
+//! *disputed* until it changes. It is uncertain, unless a missed start is the only reason to doubt it: most such values
+//! are real reports.
 //!
-//! Invariant: a value that may be from the cache never becomes a good reading with a new time.
+//! Invariant: a value that may be from the cache never gets a new time without the note that says so.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -58,14 +59,20 @@ pub(super) struct BridgeCache {
 struct Start {
     /// When the source has learned of it.
     time: Wall,
+    /// Whether it was at an unknown time before that.
+    is_missed: bool,
     /// The topics on which it has published since.
     topics: BTreeSet<String>,
 }
 
 impl BridgeCache {
     pub(super) fn on_start(&mut self, bridge: &str, now: Wall) {
+        self.note_start(bridge, now, false);
+    }
+
+    fn note_start(&mut self, bridge: &str, now: Wall, is_missed: bool) {
         self.starts.retain(|_, start| now < start.time + SENDING_TIME);
-        self.starts.insert(bridge.to_owned(), Start { time: now, topics: BTreeSet::new() });
+        self.starts.insert(bridge.to_owned(), Start { time: now, is_missed, topics: BTreeSet::new() });
     }
 
     /// Takes note of a start at an unknown time, whose cache may have been sent to nobody. Only the sensors that are
@@ -79,7 +86,7 @@ impl BridgeCache {
             known.cache.has_missed_start = true;
         }
         tracker.mark_changed();
-        self.on_start(bridge, now);
+        self.note_start(bridge, now, true);
     }
 
     pub(super) fn on_home_assistant_start(&mut self, now: Mono) {
@@ -101,6 +108,11 @@ impl BridgeCache {
         // Once no more topics can be remembered, any message may be the first.
         let is_first = start.topics.len() >= TOPICS_MAX || start.topics.insert(origin.topic.clone());
         is_first.then_some(start.time)
+    }
+
+    /// Whether the source has missed the start of which it has learned last.
+    pub(super) fn has_missed_start(&self, origin: &Origin<'_>) -> bool {
+        origin.bridge.as_ref().and_then(|bridge| self.starts.get(bridge)).is_some_and(|start| start.is_missed)
     }
 
     /// Takes note of the JSON of a device that sends a link quality.
@@ -136,6 +148,8 @@ pub(super) struct Doubt {
     pub is_cache: bool,
     /// It is the first on its topic since its bridge has started at this time, so it may be.
     pub start: Option<Wall>,
+    /// The source has only learned of that start then. It may have been long before.
+    pub is_start_missed: bool,
     /// Its device is reported offline, so it may be.
     pub is_offline: bool,
     /// Its bridge is sending its cache for Home Assistant, so it is if it changes nothing.
@@ -151,6 +165,11 @@ impl Doubt {
 
     fn is_suspect(self) -> bool {
         self.is_cache || self.start.is_some()
+    }
+
+    /// Whether nothing but a missed start speaks against a report of the device.
+    fn may_be_report(self) -> bool {
+        !self.is_cache && (self.start.is_none() || (self.is_start_missed && self.is_heard))
     }
 
     /// Clears the doubt of a start if the message states a later time.
@@ -203,7 +222,7 @@ pub(super) fn dispute(message: &Decoded, doubt: Doubt, is_retained: bool, tracke
         {
             // A retained message may be from before the start, so the first one is still to come.
             known.cache.has_missed_start &= is_retained;
-            if known.cache.dispute(value, now) || has_missed_start {
+            if known.cache.dispute(value, doubt.may_be_report(), now) || has_missed_start {
                 tracker.mark_changed();
             }
         }
@@ -325,7 +344,8 @@ fn filter_by_last_values(message: &mut Decoded, doubt: Doubt, tracker: &Tracker)
     }
 
     message.skip(REPEATED, |value| compare(value) == Comparison::Same);
-    mark_uncertain(&mut message.values, CACHED);
+    let is_report = |value: &Measured| tracker.known_of(value).is_some_and(|it| it.cache.is_report(&value.reading));
+    mark_uncertain(message.values.iter_mut().filter(|value| !is_report(value)), CACHED);
     Liveness::Unknown
 }
 

@@ -38,6 +38,9 @@ pub(super) struct CacheState {
 pub(super) struct Disputed {
     pub value: f64,
     pub since: Wall,
+    /// Whether it is disputed only because the source has missed a start of the bridge. It counts as good then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_report: bool,
 }
 
 impl CacheState {
@@ -54,11 +57,11 @@ impl CacheState {
     /// Takes note of a suspect value, and returns whether that begins a dispute.
     ///
     /// A last value that is disputed itself counts like a good one: it may be a real leak, which has raised an alarm.
-    pub(super) fn dispute(&mut self, value: f64, now: Wall) -> bool {
+    pub(super) fn dispute(&mut self, value: f64, may_be_report: bool, now: Wall) -> bool {
         let contradicts = self.last_value.is_some_and(|last| last != value);
         let is_new = contradicts && self.disputed.is_none_or(|disputed| disputed.value != value);
         if is_new {
-            self.disputed = Some(Disputed { value, since: now });
+            self.disputed = Some(Disputed { value, since: now, may_be_report });
         }
         is_new
     }
@@ -70,11 +73,18 @@ impl CacheState {
         self.disputed.take_if(|disputed| disputed.value != value).is_some()
     }
 
+    /// Whether a reading has the disputed value, and that counts as a report of its device.
+    pub(super) fn is_report(&self, reading: &Reading) -> bool {
+        self.disputed.is_some_and(|disputed| disputed.may_be_report && reading.value == Some(disputed.value))
+    }
+
     pub(super) fn mark_if_disputed(&self, reading: &mut Reading) {
-        if let Some(Disputed { value, since }) = self.disputed
+        if let Some(Disputed { value, since, may_be_report }) = self.disputed
             && reading.value == Some(value)
         {
-            reading.quality = Quality::Uncertain;
+            if !may_be_report || !reading.quality.is_good() {
+                reading.quality = Quality::Uncertain;
+            }
             reading.note = Some(CACHED.to_owned());
             reading.cached_since = Some(since);
             reading.queued_s = None;

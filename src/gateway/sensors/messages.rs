@@ -276,6 +276,7 @@ impl Messages {
         let mut doubt = Doubt {
             is_cache: bridge_cache::is_cache(&origin, json, &mut feed.tracker()),
             start: if message.is_retained { None } else { self.cache.start_before(&origin, now) },
+            is_start_missed: self.cache.has_missed_start(&origin),
             is_offline: origin.bridge.is_some() && self.presence.is_offline(&origin.device),
             is_resent: (is_heard || origin.bridge.is_some()) && self.cache.is_resending(arrived),
             is_heard,

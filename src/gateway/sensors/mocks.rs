@@ -60,9 +60,11 @@ impl Running {
         let (sender, last) = watch::channel(BTreeMap::new());
         task::spawn(async move {
             while let Some(Sensed { readings, question, .. }) = sensed.recv().await {
-                sender.send_modify(|last| {
-                    last.extend(readings.iter().map(|(name, reading)| (name.to_string(), shown(reading))))
+                let lines = readings.iter().map(|(name, reading)| {
+                    let note = if reading.quality.is_good() && reading.may_be_cached() { " cached" } else { "" };
+                    (name.to_string(), shown(reading) + note)
                 });
+                sender.send_modify(|last| last.extend(lines));
                 if let Some(question) = question {
                     question.answer_without_node();
                 }
@@ -76,7 +78,7 @@ impl Running {
     }
 
     /// Waits until the channels' last readings match `expected`. Each entry is a channel, a space, and the output of
-    /// `shown`.
+    /// `shown`, with ` cached` for a good value that may be from a bridge's cache.
     pub(super) async fn expect(&mut self, expected: &[&str]) {
         let shows = |last: &BTreeMap<String, String>, line: &str| {
             last.iter().any(|(name, last_value)| line == format!("{name} {last_value}"))

@@ -80,8 +80,8 @@ async fn a_source_that_has_missed_a_start_of_the_bridge_doubts_a_report_from_aft
     for (has_session, states, expected) in [
         (true, &[true][..], "t -19"),
         (true, &[true, false], "t -19"),
-        (true, &[false, true], "t uncertain"),
-        (false, &[true], "t uncertain"),
+        (true, &[false, true], "t -19 cached"),
+        (false, &[true], "t -19 cached"),
     ] {
         let (dir, (listener, addr)) = (tempdir().unwrap(), port().await);
         let pick = "pick = [{ path = 't', channel = 't' }]";

@@ -9,7 +9,7 @@ const EVERY_FIELD: &str = concat!(
     r#""is_telegraf":true,"#,
     r#""succession":{"heir":"b","sensor":"s","interval":{"secs":10,"nanos":5},"has_ended":true},"#,
     r#""has_link_quality":true,"heard_without_bridge":true,"#,
-    r#""cached_changes":2,"disputed":{"value":0.0,"since":1700000000000},"#,
+    r#""cached_changes":2,"disputed":{"value":0.0,"since":1700000000000,"may_be_report":true},"#,
     r#""named":"hall/temp","sensor":"key","entry_id":"id","profile":"telegraf","shape":[2,18446744073709551615],"#,
     r#""vote":"probe","unit":"°C","quantity":"temperature","meaning":"total","interval_s":600,"#,
     r#""is_listed":true,"came_with":18446744073709551614,"#,

@@ -131,13 +131,38 @@ async fn after_a_missed_start_the_first_message_is_suspect_however_late_and_a_re
             // Another restart ends the 30 s after the start.
             let mut reader = restarted_with(&reader, &latest);
             reader.readings(&format!("{base}/bridge/info"), "{}").await;
-            let mut is_good = async |topic: &str, message| reader.readings(topic, message).await[1].1.quality.is_good();
+            let mut is_trusted = async |topic: &str, message| {
+                let (_, reading) = reader.readings(topic, message).await.remove(1);
+                assert!(reading.quality.is_good(), "estimates count it: {reading:?}");
+                !reading.may_be_cached()
+            };
             for _ in 0..2 {
-                assert_eq!(is_good(&sink, DRY).await, !is_missed, "{base} {states:?}");
+                assert_eq!(is_trusted(&sink, DRY).await, !is_missed, "{base} {states:?}");
             }
-            assert!(is_good(&sink, WET).await && is_good(&sink, DRY).await);
-            assert!(is_good(&quiet, DRY).await, "a late report that agrees renews its value");
-            assert!(is_good(&quiet, WET).await);
+            assert!(is_trusted(&sink, WET).await && is_trusted(&sink, DRY).await);
+            assert!(is_trusted(&quiet, DRY).await, "a late report that agrees renews its value");
+            assert!(is_trusted(&quiet, WET).await);
+        }
+    }
+}
+
+#[tokio::test]
+async fn just_after_a_missed_start_a_report_is_good_with_the_note_and_the_cache_is_uncertain() {
+    for (first, is_missed, quality) in
+        [(DRY, true, Quality::Good), (CACHED_DRY, true, Quality::Uncertain), (DRY, false, Quality::Uncertain)]
+    {
+        let mut reader = Reader::new();
+        let latest = reader.readings(SINK, WET).await;
+        let delivery = Delivery { is_new_session: true, ..Delivery::default() };
+        let mut reader = Reader { delivery, is_retained: is_missed, ..restarted_with(&reader, &latest) };
+        reader.readings(BRIDGE, "online").await;
+        reader.is_retained = false;
+
+        // The bridge merges the value into the next report.
+        for message in [first, DRY] {
+            let (_, leak) = reader.readings(SINK, message).await.pop().unwrap();
+            assert_eq!((leak.value, leak.quality), (Some(0.0), quality), "{first} {is_missed}");
+            assert!(leak.may_be_cached() && leak.cached_since.is_some());
         }
     }
 }
