@@ -175,31 +175,26 @@ fn an_operator_restarts_gateways_by_name_also_at_a_site_whose_api_is_out_of_reac
 }
 
 #[test]
-fn the_token_for_the_first_site_saves_an_alarm_for_lost_sites_unless_there_is_one() {
+fn the_alarm_for_lost_sites_is_built_in_from_the_first_site_on_unless_another_rule_watches_them() {
     let alarms = |hub: &Site| {
         let rules = hub.get("/v1/rules/effective");
         Vec::from_iter(rules["alarms"].as_array().unwrap().iter().map(|rule| rule["keys"]["name"].clone()))
     };
-    let advises_rule = |hub: &Site| hub.machine.run(&["doctor"]).stdout.windows(9).any(|text| text == b"site lost");
 
     let hub = Site::hub();
-    hub.machine.ok(&["token", "gateway", "--region", "hub"]);
-    assert!(alarms(&hub).is_empty() && !advises_rule(&hub), "a second gateway of the hub is no site");
+    assert!(alarms(&hub).is_empty());
     let _shop = hub.admit("shop-1", "shop", &["--filtered"]);
     assert_eq!(alarms(&hub), ["site lost"]);
-    assert!(!advises_rule(&hub));
+    assert_eq!(hub.get("/v1/rules")["number"], 0, "nothing is saved");
 
-    hub.machine.ok(&["rules", "undo"]);
-    hub.machine.ok(&["token", "gateway", "--region", "yard"]);
-    assert!(alarms(&hub).is_empty(), "a rule that was deleted does not come back with the second site");
-    assert!(advises_rule(&hub));
+    let shown = hub.machine.ok(&["rules", "show"]);
+    assert!(shown.contains("# name = \"site lost\"") && shown.lines().all(|line| line.starts_with('#')), "{shown}");
 
-    let hub = Site::hub();
     let rules = hub.machine.0.path().join("rules.toml");
     std::fs::write(&rules, "[[alarm]]\nname = \"Filiale fällt aus\"\nregion = \"*\"\nwhen = \"lost\"\n").unwrap();
     hub.machine.ok(&["rules", "apply", rules.to_str().unwrap()]);
-    hub.machine.ok(&["token", "gateway", "--region", "shop"]);
     assert_eq!(alarms(&hub), ["Filiale fällt aus"]);
+    assert!(!hub.machine.ok(&["rules", "show"]).contains("site lost"));
 }
 
 #[test]

@@ -532,7 +532,8 @@ fn warnings(inputs: &Inputs<'_>, alarms: &Alarms, evaluation: &EvaluationOutput)
     let mut warnings = RuleWarnings::default();
     let found = evaluation.found.keys().map(|(index, _)| index);
     let matched: VecSet<usize> = found.chain(&evaluation.discarded.rules).copied().collect();
-    let unmatched = evaluation.rules.iter().enumerate().filter(|(index, rule)| !matched.contains(index) && !rule.is_built_in());
+    let unmatched =
+        evaluation.rules.iter().enumerate().filter(|(index, rule)| !matched.contains(index) && !rule.is_built_in());
     for (_, rule) in unmatched.take(WARNINGS_MAX) {
         let list = if rule.is_regional { &mut warnings.unmatched_here } else { &mut warnings.unmatched };
         list.insert(rule.rule().name.clone());

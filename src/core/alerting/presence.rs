@@ -317,7 +317,9 @@ impl Survey<'_> {
     /// nobody may have suspected one that has stayed off.
     fn challenge_readers(&mut self) {
         let inputs = self.inputs;
-        for node in inputs.replica.origins().filter(|node| !inputs.cluster.is_remote(node) && has_readings(inputs, node)) {
+        for node in
+            inputs.replica.origins().filter(|node| !inputs.cluster.is_remote(node) && has_readings(inputs, node))
+        {
             self.gateway(node, Some(inputs.started), None);
         }
     }

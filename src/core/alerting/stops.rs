@@ -154,7 +154,9 @@ impl StopRecorder {
         note_returns(now, inputs, records);
         if self.prune_due <= now.mono {
             self.prune_due = now.mono + PRUNE_INTERVAL;
-            records.retain(|node, record| !inputs.cluster.is_remote(node) && has_reading_up_to(inputs, node, record.began));
+            records.retain(|node, record| {
+                !inputs.cluster.is_remote(node) && has_reading_up_to(inputs, node, record.began)
+            });
         }
 
         let agreed = &inputs.accepted.stops;

@@ -273,7 +273,8 @@ impl Readings {
         let readings = || self.entries.iter().map(|(key, entry)| (key.borrowed(), entry));
         let (body, counts) = Body::of(readings());
         let taken = self.taken_at.wall();
-        let chosen = self.rules.as_ref().map(|rules| Chosen::of(readings(), &self.region, rules).with_stops(self.stops.clone()));
+        let chosen =
+            self.rules.as_ref().map(|rules| Chosen::of(readings(), &self.region, rules).with_stops(self.stops.clone()));
         let summarized = if self.summarized { chosen.as_ref() } else { None };
         let summary = summarized.map(|chosen| summarize(chosen, self.index, taken));
         let fused = chosen.as_ref().map(|chosen| Box::new(fuse_region(chosen, taken)));

@@ -39,7 +39,8 @@ impl Node {
             let Some(region) = self.replication.info_of(writer).map(|info| &info.region) else { continue };
             let is_running = *writer == self.me.node || topology.is_running(writer);
             let unconfirmed = listed.unconfirmed_stops.into_iter();
-            let confirmed = unconfirmed.filter(|(node, stop)| is_running && stop.is_confirmed_by(start_of(topology, node)));
+            let confirmed =
+                unconfirmed.filter(|(node, stop)| is_running && stop.is_confirmed_by(start_of(topology, node)));
 
             for (node, record) in confirmed.map(|(node, stop)| (node, stop.to_record(true))).chain(listed.stops) {
                 if self.replication.info_of(&node).is_some_and(|info| info.region == *region) {

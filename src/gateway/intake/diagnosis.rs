@@ -669,6 +669,28 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_jump_keeps_the_note_of_a_bridges_cache() {
+        let node = node(&[]).await;
+        let diagnoser = Diagnoser::new(node.clone(), Fuser::new(node.clone(), 0.0), FusionConfig::default());
+        let began = node.clock().now().wall;
+        let note_after = |name: &str, ms: u32, value: f64, note: Option<&str>| {
+            let mut readings = [reading(name, value, "%", began + Duration::from_millis(ms.into()))];
+            readings[0].1.note = note.map(str::to_owned);
+            diagnoser.mark(&mut readings);
+            readings[0].1.note.take()
+        };
+
+        let cached = sensorctl_values::reading::note::CACHED;
+        for (name, note, expected) in [("a/humidity", None, "spike"), ("b/humidity", Some(cached), cached)] {
+            for i in 0..40 {
+                assert_eq!(note_after(name, i, 50.0 + 0.1 * f64::from(i % 2), None), None);
+            }
+            assert!(note_after(name, 40, 95.0, note).unwrap().starts_with(expected));
+        }
+        node.stop().await;
+    }
+
+    #[tokio::test]
     async fn a_jump_that_most_of_a_group_share_is_not_marked() {
         let bath = GroupRule { name: "bath".into(), channels: vec!["*/humidity".into()], ..GroupRule::default() };
         let node = node(&[bath]).await;

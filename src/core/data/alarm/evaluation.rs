@@ -58,7 +58,12 @@ fn select_with_units(rules: &mut [CheckedRule], scene: &Scene<'_>, wanted: &Find
 
 /// Evaluates the rules, and keeps the findings that are `wanted` or may begin an alarm. The readings that have
 /// `expired` are no longer in the scene.
-pub(super) fn select(rules: &[CheckedRule], scene: &Scene<'_>, expired: &[(Key, Reading)], wanted: &FindingFilter) -> (SelectedFindings, NewUnits) {
+pub(super) fn select(
+    rules: &[CheckedRule],
+    scene: &Scene<'_>,
+    expired: &[(Key, Reading)],
+    wanted: &FindingFilter,
+) -> (SelectedFindings, NewUnits) {
     let indexed = &IndexedRules::new(rules.into());
     select_with_groups(indexed, scene, &groups::of_all(indexed, scene), expired, wanted)
 }
@@ -87,7 +92,8 @@ pub(super) fn select_with_groups(
                 }
             }
             Selector::Regions(names) => {
-                for (about, finding) in of_regions(names, scene).filter(|(about, _)| rule.matches(scene.region, about)) {
+                for (about, finding) in of_regions(names, scene).filter(|(about, _)| rule.matches(scene.region, about))
+                {
                     selection.keep(index, &about, finding);
                 }
             }

@@ -170,7 +170,9 @@ impl PartialEq for OtherWatcher {
 
 impl PartialEq for CheckedRule {
     fn eq(&self, other: &Self) -> bool {
-        (Arc::ptr_eq(&self.rule, &other.rule) || self.rule == other.rule) && self.units == other.units && self.other_watchers == other.other_watchers
+        (Arc::ptr_eq(&self.rule, &other.rule) || self.rule == other.rule)
+            && self.units == other.units
+            && self.other_watchers == other.other_watchers
     }
 }
 
@@ -454,7 +456,9 @@ impl CheckedRule {
                 key.is_some_and(|(node, channel)| pattern.matches(region.as_str(), node, &written(channel)))
             }
             Selector::Gateways(names) => about.gateway.as_deref().is_some_and(|name| names.matches(name)),
-            Selector::Regions(names) => about.other_region.as_deref().is_some_and(|name| names.matches(name) && !self.leaves_to_another(name)),
+            Selector::Regions(names) => {
+                about.other_region.as_deref().is_some_and(|name| names.matches(name) && !self.leaves_to_another(name))
+            }
         }
     }
 

@@ -121,9 +121,7 @@ impl FindingFilter {
     pub(super) fn rules_of_sensor<'a>(&self, names: impl Iterator<Item = &'a About>) -> Option<BTreeSet<&str>> {
         match self {
             Self::All => None,
-            Self::Alarms(alarmed) => {
-                Some(names.flat_map(|name| alarmed.rules_of(name)).collect())
-            }
+            Self::Alarms(alarmed) => Some(names.flat_map(|name| alarmed.rules_of(name)).collect()),
         }
     }
 
@@ -157,7 +155,12 @@ impl DiscardedFindings {
 
 impl<'a> Selection<'a> {
     /// Creates a selection that adds to the findings that are `selected` already.
-    pub(super) fn new(rules: &'a [CheckedRule], wanted: &'a FindingFilter, selected: SelectedFindings, now: Wall) -> Self {
+    pub(super) fn new(
+        rules: &'a [CheckedRule],
+        wanted: &'a FindingFilter,
+        selected: SelectedFindings,
+        now: Wall,
+    ) -> Self {
         let reserved = vec![0; rules.len()];
         let (candidates, missing) = (Findings::new(), Findings::new());
         Self { rules, wanted, selected, now, reserved, candidates, missing, new_units: NewUnits::default() }

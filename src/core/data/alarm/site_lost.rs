@@ -33,8 +33,13 @@ impl Alarms {
         let others = of_all_regions.into_iter().filter_map(|pattern| OtherWatcher::new(pattern, None));
         let others: Arc<[OtherWatcher]> = others.chain(regional).collect();
 
-        let rule =
-            Rule { name: NAME.into(), region: Some("*".into()), when: Some(When::Lost), for_ms: DELAY_MS, ..Rule::default() };
+        let rule = Rule {
+            name: NAME.into(),
+            region: Some("*".into()),
+            when: Some(When::Lost),
+            for_ms: DELAY_MS,
+            ..Rule::default()
+        };
         self.built_in = rule.check().ok().map(|rule| rule.built_in_beside(others));
     }
 

@@ -265,7 +265,14 @@ pub fn fuse_region(chosen: &Chosen, at: Wall) -> Fused {
         Stop::UpTo(began) => (node.clone(), *began),
         Stop::All => (node.clone(), Wall::from_millis(u64::MAX)),
     });
-    Fused { params, members: None, stops: stops.collect(), estimates: estimated.collect(), omitted: *omitted, of: BTreeMap::new() }
+    Fused {
+        params,
+        members: None,
+        stops: stops.collect(),
+        estimates: estimated.collect(),
+        omitted: *omitted,
+        of: BTreeMap::new(),
+    }
 }
 
 /// The summary that a region's leader publishes for the checkpoint `index`, taken at time `at`.
@@ -496,6 +503,29 @@ mod tests {
         let live: Vec<_> = groups.subjects().iter().map(|(key, _)| groups.estimate(key, Some(&eu), NOW)).collect();
         assert!(live.len() == 2 && live.iter().all(|estimate| (estimate.n, estimate.used) == (2, 1)), "{live:?}");
         assert_eq!(fuse_region(&Chosen::of(refs(&readings), &eu, &rules), NOW).estimates, live);
+    }
+
+    #[test]
+    fn stopped_readings_are_left_out_from_the_eighth_edition_on_and_every_edition_is_recomputed() {
+        let (eu, readings, at) = (region("eu"), entries(3, 0.0), NOW + std::time::Duration::from_secs(100));
+        let of_edition = |edition| Rules::new(FusionParams { edition, ..everywhere().to_params() }).unwrap();
+        let stops = [("gw-0", NOW), ("gw-1", NOW - std::time::Duration::from_millis(1))];
+        let stops = Stops::from(stops.map(|(node, began)| (NodeId::new(node).unwrap(), Stop::UpTo(began))));
+
+        for (edition, used) in [(Edition::FIRST, 3), (Edition::SEVENTH, 3), (Edition::NEWEST, 2)] {
+            let chosen = Chosen::of(refs(&readings), &eu, &of_edition(edition)).with_stops(stops.clone());
+            let text = serde_json::to_string(&fuse_region(&chosen, at)).unwrap();
+            let read: Fused = serde_json::from_str(&text).unwrap();
+            assert_eq!((read.estimates[0].used, text.contains("stops")), (used, used == 2), "{edition:?}");
+            assert_eq!(verify(&read, refs(&readings), &eu, at), Ok(()));
+
+            // The top's leader gets the summary as text, and may have an older edition.
+            let sent = serde_json::to_string(&summarize(&chosen, Index(3), at)).unwrap();
+            let global = fuse_global([&serde_json::from_str(&sent).unwrap()], &of_edition(Edition::SEVENTH), at);
+            assert_eq!(global.estimates[0].used, used);
+            let again = summarize_again(&read, refs(&readings), &eu, Index(3), at).unwrap();
+            assert_eq!(verify_global(&global, &[again], at), Ok(()));
+        }
     }
 
     /// Rules that make one group of all sensors, whatever their region.

@@ -20,6 +20,7 @@ mod readers;
 mod readings;
 mod restarts;
 mod silences;
+mod site_lost;
 
 use super::top::region;
 use super::world::losing_entries;
@@ -27,7 +28,7 @@ use super::*;
 use crate::data::alarm::about::Cause;
 use crate::data::alarm::notification::Notification;
 use crate::data::alarm::rule::{Rule, When};
-use crate::data::alarm::state::{Ending, State};
+use crate::data::alarm::state::{Alarms, Ending, State};
 use crate::interface::params::{AlarmParams, Params};
 use sensorctl_fusion::derived::{DerivedRule, Operation};
 use sensorctl_fusion::params::{FusionParams, Rules};
@@ -113,6 +114,11 @@ impl Fleet {
     fn causes(&mut self, seconds: u64) -> Vec<(Option<Cause>, Option<Ending>)> {
         self.world.pass(SECONDS(seconds));
         self.world.notified.drain(..).map(|(_, it)| (it.alarm.observation.cause, it.alarm.ended)).collect()
+    }
+
+    /// The alarms as `gw-1` knows them.
+    fn table(&self) -> &Alarms {
+        self.world.nodes["gw-1"].alarms().unwrap()
     }
 
     /// Leaves `gw-1` alone, until it evaluates the rules itself.

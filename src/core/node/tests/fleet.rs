@@ -31,6 +31,21 @@ fn a_site_votes_only_while_the_roster_says_so_and_a_dead_one_blocks_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
+fn the_built_in_rule_rings_for_a_dead_site_unless_it_is_closed_or_removed() {
+    let mut world = fleet(&[("a", 1), ("b", 1), ("c", 1)]);
+    set(&mut world, Setting::Closed(&region("a")), true);
+    ["a1", "b1", "c1"].into_iter().for_each(|node| world.kill(node));
+    world.pass(SECONDS(30));
+    world.insist("hub1", &Command::RemoveRegion { region: region("b") });
+    world.pass(SECONDS(330));
+
+    let alarms = &world.nodes["hub1"].alarms().unwrap().alarms;
+    let listed = alarms.iter().map(|alarm| (alarm.about.other_region.as_deref(), alarm.state));
+    assert_eq!(Vec::from_iter(listed), [(Some("c"), State::Ringing)]);
+}
+
+#[test]
 fn the_only_gateway_of_a_voting_site_is_replaced_twice() {
     let mut world = fleet(&[("a", 1), ("b", 1)]);
     set(&mut world, Setting::SitesVote, true);

@@ -89,8 +89,12 @@ pub(super) async fn run(
 
 /// The agreed alarms of all regions, and those of files. Limits keep the units that they have here.
 fn alarms_in_use(node: &Node) -> Vec<ScopedRule> {
-    let mut own: BTreeMap<_, _> =
-        node.alarm_rules().into_iter().filter(|alarm| !alarm.is_built_in()).map(|alarm| (alarm.rule().name.clone(), alarm)).collect();
+    let mut own: BTreeMap<_, _> = node
+        .alarm_rules()
+        .into_iter()
+        .filter(|alarm| !alarm.is_built_in())
+        .map(|alarm| (alarm.rule().name.clone(), alarm))
+        .collect();
     let mut alarms = alarms_of(node.rules_in_use());
     for (rule, regions) in &mut alarms {
         if (regions.is_empty() || regions.contains(&node.params().region))

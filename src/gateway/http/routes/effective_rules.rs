@@ -56,7 +56,9 @@ pub(super) async fn list(
     alarms.sort_by_key(|rule| !in_use.iter().any(|used| used.rule() == *rule));
     let findings = Reports::of(&view).findings();
     let mut alarms = merge(&set, ALARM, &alarms);
-    if let Some(keys) = built_in(&in_use).filter(|keys| alarms.iter().all(|rule| rule.keys.get("name") != keys.get("name"))) {
+    if let Some(keys) =
+        built_in(&in_use).filter(|keys| alarms.iter().all(|rule| rule.keys.get("name") != keys.get("name")))
+    {
         alarms.push(EffectiveRule { keys, agreed: false, in_file: false, built_in: true, watches: None });
     }
 

@@ -331,7 +331,12 @@ fn share_a_region(a: &Map<String, Value>, b: &Map<String, Value>) -> bool {
 
 /// The keys of the same-named rule that a new agreed rule replaces. One that `is_created` takes nothing from the built-in
 /// rule.
-async fn in_effect(api: &Api, agreed: &RuleSet, wanted: &Table, is_created: bool) -> Result<Option<Map<String, Value>>, Failure> {
+async fn in_effect(
+    api: &Api,
+    agreed: &RuleSet,
+    wanted: &Table,
+    is_created: bool,
+) -> Result<Option<Map<String, Value>>, Failure> {
     let fusion = api.node.rules().get();
     let name = wanted.name();
     let keys = match wanted.kind.as_str() {

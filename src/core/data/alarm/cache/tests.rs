@@ -323,8 +323,7 @@ fn alarms_are_the_same_as_without_a_cache_after_any_readings_rules_losses_and_ti
             // Most steps keep all findings about groups, since only those show whether the cache is right.
             let alarmed = alarms.active().into_iter().collect();
             let keeps_groups = step % 4 != 0;
-            let wanted =
-                if keeps_groups { FindingFilter::All } else { FindingFilter::Alarms(alarmed) };
+            let wanted = if keeps_groups { FindingFilter::All } else { FindingFilter::Alarms(alarmed) };
             let changes = Changes { readings: &site.changes, finders: NO_FINDERS, expired: &[] };
             let evaluated = cache.evaluate(&mut site.rules, &scene, changes, &wanted);
 

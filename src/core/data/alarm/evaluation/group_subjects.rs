@@ -57,7 +57,8 @@ pub(super) fn select(
         }
         for (index, last) in last.get(about).map(|estimates| worst(estimates)).unwrap_or_default() {
             if !findings.contains_key(&index) {
-                findings.extend(of_expired(&rules.all[index], Arc::unwrap_or_clone(last)).map(|it| (index, Arc::new(it))));
+                findings
+                    .extend(of_expired(&rules.all[index], Arc::unwrap_or_clone(last)).map(|it| (index, Arc::new(it))));
             }
         }
         offer(about, &findings, selection);

@@ -1,7 +1,7 @@
 //! Findings while gateways are lost.
 
 use super::*;
-use crate::data::alarm::losses::{Loss, Losses};
+use crate::data::alarm::losses::{Loss, Losses, StopRecord};
 use crate::data::alarm::rule::{Rule, When};
 use sensorctl_fusion::derived::{DerivedRule, Operation};
 use sensorctl_fusion::params::{FusionParams, GroupRule, Rules};
@@ -11,7 +11,7 @@ use sensorctl_values::rng::Rng;
 use sensorctl_values::time::Wall;
 
 const NOW: Wall = Wall::from_millis(1_700_000_000_000);
-const LOST_FOR: Duration = Duration::from_secs(50);
+const LOST_FOR: Duration = Duration::from_secs(100);
 
 /// The probes of the group `cold` at one gateway.
 fn probes(node: &str, values: &[f64]) -> Vec<(Key, Reading)> {
@@ -32,6 +32,15 @@ fn warm(group: &str) -> Rule {
 
 /// The finding of a rule while all gateways except `live` are lost.
 fn finding(rule: Rule, readings: &[(Key, Reading)]) -> Finding {
+    finding_after(Loss::lost(NOW - LOST_FOR), rule, readings)
+}
+
+/// The loss of a gateway that has returned, and whose readings up to now have stopped.
+fn returned() -> Loss {
+    Loss::from(StopRecord { began: NOW, stopped: NOW, has_returned: true })
+}
+
+fn finding_after(loss: Loss, rule: Rule, readings: &[(Key, Reading)]) -> Finding {
     let cold = GroupRule { name: "cold".into(), channels: vec!["cold/**".into()], ..GroupRule::default() };
     let derived = [("sum", Operation::Sum, "cold/*/temp"), ("highest", Operation::Maximum, "cold:temp")]
         .map(|(name, operation, of)| DerivedRule { name: name.into(), operation, of: vec![of.into()], quantity: None });
@@ -39,7 +48,7 @@ fn finding(rule: Rule, readings: &[(Key, Reading)]) -> Finding {
         FusionParams { ttl_ms: 1_800_000, groups: vec![cold], derived: derived.into(), ..FusionParams::default() };
     let (region, rules) = (&RegionId::new("main").unwrap(), &Rules::new(params).unwrap());
     let lost = readings.iter().map(|(key, _)| key.origin.clone()).filter(|node| node.as_str() != "live");
-    let losses = Losses::from_iter(lost.map(|node| (node, Loss::lost(NOW - LOST_FOR))));
+    let losses = Losses::from_iter(lost.map(|node| (node, loss)));
 
     let scene = Scene { losses: &losses, ..Scene::of_readings(NOW, region, rules, readings) };
     evaluate(&[rule.check().unwrap()], &scene).into_values().next().unwrap()
@@ -67,16 +76,38 @@ fn a_mean_goes_on_with_its_live_sensors_and_cannot_tell_without_any() {
 }
 
 #[test]
-fn a_missing_value_names_its_gateway_and_waits_for_it_unless_its_ttl_is_over() {
+fn a_missing_value_names_its_gateway_and_needs_no_grace_but_after_the_return_waits_for_its_ttl() {
     let of_sensor = Rule { group: None, sensor: Some("cold/0/temp".into()), ..warm("") };
     for rule in [of_sensor, warm("cold"), warm("sum"), warm("highest")] {
         let mut readings = room(&[], &[3.0]);
         let found = finding(rule.clone(), &readings);
+        assert!(!found.is_held_back(NOW) && found.grace.is_zero(), "{rule:?}");
         assert!(found.observation.detail.unwrap().contains("gateway lost is lost, last 3 °C"), "{rule:?}");
-        assert_eq!(found.held_until, Some(NOW - LOST_FOR + Duration::from_secs(90)), "{rule:?}");
+
+        let found = finding_after(returned(), rule.clone(), &readings);
+        assert_eq!(found.held_until, Some(NOW + Duration::from_secs(1800)), "{rule:?}");
 
         readings[0].1.time = NOW - Duration::from_secs(1830);
-        assert_eq!(finding(rule, &readings).held_until, Some(NOW + Duration::from_secs(15)));
+        let found = finding_after(returned(), rule.clone(), &readings);
+        assert_eq!((found.held_until, found.grace), (None, gap::grace(None)), "{rule:?}");
+
+        readings[0].1.time = NOW + Duration::from_millis(1);
+        assert_eq!(finding_after(returned(), rule, &readings).verdict, Verdict::Right);
+    }
+}
+
+#[test]
+fn after_the_return_nothing_waits_that_the_stopped_readings_would_not_prevent() {
+    let low = Rule { above: None, below: Some(3.0), ..warm("highest") };
+    let disagree = Rule { above: None, when: Some(When::Disagree), ..warm("cold") };
+    for (rule, live, stopped, is_held_back) in [
+        (low.clone(), &[2.0][..], 4.0, true),
+        (low, &[2.0], 2.1, false),
+        (disagree, &[3.0, 12.0], 3.0, false),
+        (warm("cold"), &[12.0], 3.0, false),
+    ] {
+        let found = finding_after(returned(), rule, &room(live, &[stopped]));
+        assert_eq!((found.verdict, found.is_held_back(NOW)), (Verdict::Wrong, is_held_back), "{live:?} {stopped}");
     }
 }
 

@@ -1,5 +1,7 @@
 //! The sensors of a lost gateway (W17). A room has one probe at `gw-1` and two at `gw-3`, whose values last for two hours.
 
+mod records;
+
 use super::*;
 use sensorctl_fusion::params::GroupRule;
 use sensorctl_values::reading::Quality;
@@ -45,8 +47,8 @@ fn ringing(regions: &[(&str, &[&str])]) -> Fleet {
     let mut fleet = store(regions);
     fleet.world.kill("gw-3");
     report(&mut fleet, "gw-1", &[12.0]);
-    assert_eq!(fleet.causes(40), []);
-    assert_eq!(fleet.causes(20), [ABOVE]);
+    assert_eq!(fleet.causes(85), []);
+    assert_eq!(fleet.causes(15), [ABOVE]);
     fleet
 }
 
@@ -82,7 +84,7 @@ fn heal(fleet: &mut Fleet) {
 
 #[test]
 #[ignore = "long"]
-fn the_only_sensor_of_a_lost_gateway_rings_after_90_s_and_is_over_45_s_after_its_return() {
+fn the_only_sensor_of_a_lost_gateway_rings_after_90_s_and_is_over_with_its_next_reading() {
     assert_rings_and_ends(&rules_of_each_kind()[..1]);
 }
 
@@ -103,12 +105,13 @@ fn assert_rings_and_ends(rules: &[Rule]) {
         assert_eq!(fleet.causes(0), [CANNOT_TELL], "{rule:?}");
 
         fleet.restart(reader);
-        assert_eq!(fleet.states(40), [], "{rule:?}");
-        fleet.world.pass(SECONDS(15));
-        let (_, Notification { alarm, .. }) = fleet.world.notified[0].clone();
-        assert!(alarm.evidence.is_some_and(|read| read < alarm.since), "the message can tell the value's age");
-        assert_eq!(fleet.causes(0), [(None, None)], "{rule:?}");
-        assert!(fleet.world.nodes["gw-1"].alarms().unwrap().outages.is_empty());
+        assert_eq!(fleet.states(100), [], "{rule:?}");
+        let detail = fleet.table().alarms[0].observation.detail.clone().unwrap();
+        assert!(detail.contains("is back, but no reading since 2023-11-14 22:13 UTC, last 3 °C"), "{detail:?}");
+
+        report(&mut fleet, reader, &[3.0]);
+        assert_eq!(fleet.causes(20), [(None, None)], "{rule:?}");
+        assert!(fleet.table().stops.is_empty());
     }
 }
 
@@ -154,7 +157,7 @@ fn a_clean_reboot_pages_nobody_for_more_sensors_than_the_table_holds() {
 
     shut_down(&mut fleet, reader);
     assert_eq!(fleet.causes(100), []);
-    assert!(fleet.world.nodes["gw-1"].alarms().unwrap().omitted > 0);
+    assert_eq!(fleet.table().alarms, []);
 }
 
 #[test]
@@ -228,10 +231,10 @@ fn a_ringing_alarm_keeps_its_cause_and_the_time_of_its_last_value() {
     assert_eq!(fleet.causes(5), [ABOVE]);
 
     fleet.world.kill(reader);
-    assert_eq!(fleet.causes(60), []);
-    let alarm = &fleet.world.nodes["gw-1"].alarms().unwrap().alarms[0];
+    assert_eq!(fleet.causes(85), []);
+    assert_eq!(fleet.causes(15), [ABOVE], "that it has no value now");
+    let alarm = &fleet.table().alarms[0];
     assert_eq!((alarm.observation.is_outdated(), alarm.evidence), (true, Some(read)));
-    assert_eq!(fleet.causes(45), [ABOVE], "that it has no value now");
 }
 
 #[test]
@@ -264,13 +267,13 @@ fn a_whole_lost_site_is_left_to_its_lost_rule() {
 
 #[test]
 #[ignore = "long"]
-fn a_site_that_is_cut_off_takes_all_gateways_of_the_hub_for_lost_after_45_s() {
+fn a_site_that_is_cut_off_takes_all_gateways_of_the_hub_for_lost_after_90_s() {
     let mut fleet = Fleet::with(&[("hub", &THREE), ("shop", &["shop-1"])], warm_store(), add_store);
     let lost =
         |fleet: &Fleet| THREE.map(|node| fleet.world.nodes["shop-1"].losses(fleet.world.now).is_lost(&name(node)));
 
     cut_off(&mut fleet, "shop-1");
-    fleet.world.pass(SECONDS(44));
+    fleet.world.pass(SECONDS(89));
     assert_eq!(lost(&fleet), [false; 3]);
     fleet.world.pass(SECONDS(45));
     assert_eq!(lost(&fleet), [true; 3]);
@@ -322,7 +325,7 @@ fn a_gateway_without_a_majority_rings_for_the_lost_ones() {
     let mut fleet = store(FLAT);
     fleet.lose_majority();
     report(&mut fleet, "gw-1", &[12.0]);
-    assert_eq!(fleet.causes(60), [ABOVE]);
+    assert_eq!(fleet.causes(85), [ABOVE]);
 }
 
 #[test]
@@ -334,7 +337,7 @@ fn neither_a_restart_nor_rare_reports_ring_for_an_outvoted_probe() {
 
     for node in THREE {
         fleet.world.kill(node);
-        assert_eq!(fleet.causes(35), [], "{node}");
+        assert_eq!(fleet.causes(80), [], "{node}");
         fleet.restart(node);
         assert_eq!(fleet.causes(60), [], "{node}");
     }
@@ -346,7 +349,7 @@ fn only_new_values_end_the_alarm() {
     let mut fleet = store(FLAT);
     cut_off(&mut fleet, "gw-3");
     report(&mut fleet, "gw-1", &[12.0]);
-    assert_eq!(fleet.causes(70), [ABOVE]);
+    assert_eq!(fleet.causes(105), [ABOVE]);
     heal(&mut fleet);
     assert_eq!(fleet.states(60), [], "its link is back");
 
@@ -401,5 +404,80 @@ fn a_gateway_that_does_not_return_after_a_power_cut_is_lost() {
     assert_eq!(fleet.causes(10), []);
 
     report(&mut fleet, "gw-1", &[12.0]);
-    assert_eq!(fleet.causes(60), [ABOVE]);
+    assert_eq!(fleet.causes(100), [ABOVE]);
+}
+
+/// The store rings for three warm probes and is acknowledged. Then `gw-3` dies, and the live probe has this value.
+fn held_for_missing_probes(at_first: f64, then: f64) -> Fleet {
+    let mut fleet = Fleet::with(FLAT, Rule { until: None, ..warm_store() }, add_store);
+    report(&mut fleet, "gw-3", &[7.0, 7.0]);
+    report(&mut fleet, "gw-1", &[at_first]);
+    assert_eq!(fleet.causes(5), [ABOVE]);
+    let leader = fleet.world.leader().unwrap();
+    fleet.world.ask(&leader, Command::AcknowledgeAlarm { lost_region: None, number: 1, by: None });
+
+    fleet.world.kill("gw-3");
+    fleet.states(100);
+    report(&mut fleet, "gw-1", &[then]);
+    assert!(!fleet.states(60).contains(&State::Over));
+    fleet
+}
+
+#[test]
+#[ignore = "long"]
+fn a_room_that_is_held_for_missing_probes_sends_its_next_excursion_once() {
+    for at_first in [6.8, 4.9] {
+        let mut fleet = held_for_missing_probes(at_first, 3.0);
+        report(&mut fleet, "gw-1", &[9.5]);
+        assert_eq!(fleet.causes(5), [ABOVE], "{at_first}");
+        assert_eq!(fleet.table().alarms[0].seen, None);
+
+        report(&mut fleet, "gw-1", &[9.6]);
+        assert_eq!(fleet.causes(60), [], "{at_first}");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn the_return_of_the_probes_for_which_a_room_rings_is_no_further_excursion() {
+    let mut fleet = held_for_missing_probes(4.9, 4.9);
+    fleet.restart("gw-3");
+    fleet.states(5);
+    report(&mut fleet, "gw-3", &[7.0, 7.0]);
+    assert_eq!(fleet.causes(60), []);
+    assert!(fleet.table().alarms[0].seen.is_some());
+}
+
+#[test]
+#[ignore = "long"]
+fn a_room_that_a_minority_cannot_end_sends_its_next_excursion() {
+    let mut fleet = store(FLAT);
+    report(&mut fleet, "gw-1", &[7.0, 7.0, 7.0]);
+    assert_eq!(fleet.causes(5).last(), Some(&ABOVE));
+    fleet.lose_majority();
+    fleet.states(100);
+
+    report(&mut fleet, "gw-1", &[3.0, 3.0, 3.0]);
+    assert_eq!(fleet.states(20), []);
+    report(&mut fleet, "gw-1", &[9.0, 9.0, 9.0]);
+    assert_eq!(fleet.causes(10), [ABOVE]);
+}
+
+#[test]
+#[ignore = "long"]
+fn the_sensors_of_a_dead_gateway_leave_room_for_a_value_beyond_its_limit() {
+    let (mut fleet, reader) = one_probe(Rule { sensor: Some("*/temp".into()), ..warm() });
+    let reading = Reading { unit: Some("°C".into()), ..Reading::new(3.0, fleet.world.now.wall) };
+    let readings = (0..530).map(|index| (Channel::new(&format!("kühl-{index}/temp")).unwrap(), reading.clone()));
+    fleet.world.ask(reader, Command::Put { readings: readings.collect(), ack: Ack::Memory });
+    fleet.world.pass(SECONDS(2));
+    fleet.world.kill(reader);
+    fleet.states(110);
+    assert_eq!((fleet.table().alarms.len(), fleet.table().omitted), (257, 531 - 256));
+
+    report(&mut fleet, "gw-1", &[12.0; 10]);
+    assert_eq!(fleet.causes(10).into_iter().filter(|cause| *cause == ABOVE).count(), 10);
+
+    fleet.restart(reader);
+    assert!(!fleet.states(20).contains(&State::Over), "the sensors that are only counted have not reported either");
 }

@@ -108,3 +108,21 @@ fn a_cache_does_not_end_the_alarm_of_a_silent_sensor() {
     report(&mut fleet, &["gw-1"], 2.0);
     assert_eq!(fleet.states(3), [Over]);
 }
+
+#[test]
+fn a_good_value_with_the_note_of_the_cache_raises_an_alarm_and_ends_none() {
+    for rule in [warm(), warm_room()] {
+        let mut fleet = Fleet::retaining(SINGLE, rule);
+        let disputed = |fleet: &mut Fleet, value: f64| {
+            let now = fleet.world.now.wall;
+            let reading = Reading { note: Some(CACHED.into()), cached_since: Some(now), ..Reading::new(value, now) };
+            fleet.put_reading("gw-1", "temp", reading);
+            fleet.states(10)
+        };
+        assert_eq!(disputed(&mut fleet, 9.0), [Ringing]);
+        assert_eq!(disputed(&mut fleet, 1.0), []);
+
+        fleet.put("gw-1", 1.1);
+        assert_eq!(fleet.states(5), [Over]);
+    }
+}
