@@ -253,8 +253,8 @@ impl Alerting {
     }
 
     /// The leader has changed, or this node was re-elected. Its newest document was taken at this time.
-    pub(crate) fn on_leadership_changed(&mut self, newest_document: Wall) {
-        self.evaluator.stops.on_leadership_changed(newest_document);
+    pub(crate) fn on_leadership_changed(&mut self, newest_document: Wall, now: Wall) {
+        self.evaluator.stops.on_leadership_changed(newest_document, now);
         self.evaluator.on_leadership_changed();
     }
 

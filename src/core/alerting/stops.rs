@@ -2,11 +2,12 @@
 //!
 //! The leader records what its own failure detector finds. A gateway without a leader may only be cut off, so it keeps
 //! its losses apart, on its disk and in `@rules`. The next evaluator adopts one if the lost gateway has restarted, and
-//! no majority has outlasted the stop.
+//! the region had no majority at the stop.
 //!
 //! Invariant: a record is replaced only by that of a later loss, and dropped only when it stops no reading.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::alerting::branch::UNCONFIRMED_AFTER;
@@ -16,6 +17,7 @@ use crate::data::alarm::losses::{ListedStops, Loss, Losses, StopRecord, StopReco
 use crate::data::alarm::merge::HANDOVER;
 use crate::data::ledger::rules_report;
 use crate::data::replica::Replica;
+use crate::data::roster::Roster;
 use crate::data::state::entry::Value;
 use crate::data::system;
 use sensorctl_values::id::NodeId;
@@ -25,6 +27,8 @@ use sensorctl_values::time::{Mono, Now, Wall};
 const RECONNECT_WITHIN: Duration = Duration::from_secs(45);
 /// A gateway that has started is linked within this time, if the network works.
 const LINKED_WITHIN: Duration = Duration::from_secs(30);
+/// The clocks of gateways and devices may differ by this much.
+const CLOCK_ERROR_MAX: Duration = Duration::from_secs(10);
 /// How often the leader looks for records that stop no reading any more.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum size of each of the two lists in `@rules`, in bytes: about a hundred gateways.
@@ -39,8 +43,8 @@ pub(super) struct StopRecorder {
     leaderless_since: Option<Mono>,
     /// The last time at which this gateway had been without a leader for longer than an election takes.
     cut_off_at: Option<Mono>,
-    /// When the newest document was taken that this gateway had at the last change of the leader.
-    inherited_at: Wall,
+    /// The time from this gateway's newest document to the last change of the leader, in which no majority is known.
+    without_majority: Range<Wall>,
     prune_due: Mono,
 }
 
@@ -52,8 +56,8 @@ impl StopRecorder {
         }
     }
 
-    pub(super) fn on_leadership_changed(&mut self, newest_document: Wall) {
-        self.inherited_at = newest_document;
+    pub(super) fn on_leadership_changed(&mut self, newest_document: Wall, now: Wall) {
+        self.without_majority = newest_document..now + CLOCK_ERROR_MAX;
     }
 
     /// Brings the unconfirmed losses up to date, and stores them.
@@ -132,13 +136,12 @@ impl StopRecorder {
         records: &mut StopRecords,
         facts: &mut Vec<Fact>,
     ) -> Losses {
-        self.adopt(inputs, records, self.inherited_at);
+        let mut losses = self.adopt(now, inputs, records, self.without_majority.clone());
 
         // The gateways that this one has missed during a split may be about to reconnect.
         let reconnecting = self.cut_off_at.map(|at| (at + RECONNECT_WITHIN).since(now.mono));
         let held_until = reconnecting.filter(|rest| !rest.is_zero()).map(|rest| now.wall + rest);
 
-        let mut losses = Vec::new();
         for (node, loss) in detected(now, inputs) {
             let known = records.get(node).copied().filter(|record| is_same_loss(inputs, node, *record));
             if let (None, Some(held_until)) = (known, held_until) {
@@ -170,7 +173,9 @@ impl StopRecorder {
 
     /// Without a leader: brings the records of a branch up to date, and returns the losses to evaluate by.
     pub(super) fn follow(&self, now: Now, inputs: &Inputs<'_>, records: &mut StopRecords) -> Losses {
-        self.adopt(inputs, records, inputs.taken_at.unwrap_or_default());
+        let without_majority = inputs.taken_at.unwrap_or_default()..now.wall + CLOCK_ERROR_MAX;
+        let mut listed = self.adopt(now, inputs, records, without_majority);
+        listed.retain(|(node, _)| !self.unconfirmed.contains_key(node));
         note_returns(now, inputs, records);
 
         let mut all = records.clone();
@@ -181,33 +186,62 @@ impl StopRecorder {
             let known = all.get(node).filter(|record| is_same_loss(inputs, node, **record));
             (node.clone(), Loss { stopped: known.map_or(loss.stopped, |record| record.stopped), ..loss })
         });
-        to_losses(&all).chain(detected).collect()
+        to_losses(&all).chain(listed).chain(detected).collect()
     }
 
-    /// Adopts the unconfirmed losses of gateways that have restarted. A majority that has made a document at
-    /// `agreed_at` would have recorded an earlier stop, had it seen the loss too.
-    fn adopt(&self, inputs: &Inputs<'_>, records: &mut StopRecords, agreed_at: Wall) {
-        let reports = listed_stops(inputs.replica);
+    /// Adopts the unconfirmed losses of gateways that have restarted, if their readings have stopped in a time
+    /// `without_majority`. A majority would have recorded the loss, had it seen that too.
+    ///
+    /// Returns the losses of those that have not shown yet that they run. Their readings neither end nor begin an alarm.
+    fn adopt(
+        &self,
+        now: Now,
+        inputs: &Inputs<'_>,
+        records: &mut StopRecords,
+        without_majority: Range<Wall>,
+    ) -> Vec<(NodeId, Loss)> {
+        let reports = listed_stops(inputs.replica, inputs.roster, now.wall);
         let local = reports.filter(|(writer, _)| *writer != inputs.me() && !inputs.cluster.is_remote(writer));
         let listed = local.flat_map(|(_, listed)| listed.unconfirmed_stops);
+        let own = self.unconfirmed.clone().into_iter().filter(|(_, stop)| stop.began <= now.wall);
 
-        for (node, stop) in listed.chain(self.unconfirmed.clone()) {
-            if agreed_at < stop.stopped
-                && stop.is_confirmed_by(inputs.cluster.start_of(&node))
-                && records.get(&node).is_none_or(|known| known.began < stop.began)
-                && has_reading_up_to(inputs, &node, stop.began)
+        let mut undecided = Vec::new();
+        for (node, stop) in listed.chain(own) {
+            if !without_majority.contains(&stop.stopped)
+                || records.get(&node).is_some_and(|known| stop.began <= known.began)
             {
+                continue;
+            }
+            if !stop.is_confirmed_by(inputs.cluster.start_of(&node)) {
+                if !has_returned(inputs, &node, stop.began) {
+                    let held_until = Wall::from_millis(u64::MAX);
+                    undecided.push((node, Loss { held_until, ..Loss::from(stop.to_record(false)) }));
+                }
+            } else if has_reading_up_to(inputs, &node, stop.began) {
                 records.insert(node, stop.to_record(true));
             }
         }
+        undecided
     }
 }
 
-/// What gateways list of stopped readings. Most reports list nothing, and are not decoded.
-pub(crate) fn listed_stops(replica: &Replica) -> impl Iterator<Item = (&NodeId, ListedStops)> {
+/// What gateways list of stopped readings. An outpost is believed only about outposts, and nobody about the future.
+pub(crate) fn listed_stops<'a>(
+    replica: &'a Replica,
+    roster: &'a Roster,
+    now: Wall,
+) -> impl Iterator<Item = (&'a NodeId, ListedStops)> {
+    let is_outpost = |node: &NodeId| roster.outposts().any(|outpost| outpost == node);
     let reports = replica.of_channel(rules_report::CHANNEL);
+    // Most reports list nothing, and are not decoded.
     let listing = reports.filter(|(_, entry)| entry.value.as_str().contains(ListedStops::MARK));
-    listing.filter_map(|(writer, entry)| Some((writer, entry.value.read().ok()?)))
+    listing.filter_map(move |(writer, entry)| {
+        let mut listed: ListedStops = entry.value.read().ok()?;
+        let is_believed = |node: &NodeId, began: Wall| began <= now && (!is_outpost(writer) || is_outpost(node));
+        listed.stops.retain(|node, record| is_believed(node, record.began));
+        listed.unconfirmed_stops.retain(|node, stop| is_believed(node, stop.began));
+        Some((writer, listed))
+    })
 }
 
 /// The gateways of this region whose readings have stopped by this gateway's failure detector.
@@ -218,8 +252,10 @@ fn detected<'a>(now: Now, inputs: &'a Inputs<'a>) -> impl Iterator<Item = (&'a N
 }
 
 fn new_record(inputs: &Inputs<'_>, node: &NodeId, loss: Loss) -> StopRecord {
-    // The gateway's clock may have been a few seconds ahead.
-    StopRecord { began: loss.began.max(newest_entry(inputs, node)), stopped: loss.stopped, has_returned: false }
+    // By a clock that was ahead, the last readings are from after the loss.
+    let times = inputs.replica.of_origin(node).filter_map(|(_, entry)| Some(entry.value.reading()?.time));
+    let last = times.filter(|time| *time <= loss.began + CLOCK_ERROR_MAX).fold(newest_entry(inputs, node), Wall::max);
+    StopRecord { began: loss.began.max(last), stopped: loss.stopped, has_returned: false }
 }
 
 /// Whether a gateway that is lost now has not run since this record. This one may have seen only the rest of the loss.

@@ -249,7 +249,7 @@ impl Node {
 
     fn on_leadership_changed(&mut self, cx: &mut Cx<'_>) {
         let newest_document = self.group().map(|group| group.accepted().header().taken_at.time.wall());
-        self.alerting.on_leadership_changed(newest_document.unwrap_or_default());
+        self.alerting.on_leadership_changed(newest_document.unwrap_or_default(), cx.now.wall);
         self.tick_rules(cx);
         self.reports.outbox = Outbox::default();
         self.region.on_leadership_changed(cx.now.mono);

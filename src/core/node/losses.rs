@@ -25,17 +25,17 @@ impl Node {
             let cut_off_since = cut_off_since.filter(|_| self.replication.is_remote(node));
             Some((node.clone(), loss_of(topology, node, cut_off_since, now)?))
         });
-        let recorded = self.stop_records().into_iter().map(|(node, record)| (node, Loss::from(record)));
+        let recorded = self.stop_records(now.wall).into_iter().map(|(node, record)| (node, Loss::from(record)));
         recorded.chain(detected).collect()
     }
 
     /// The records of all regions, and the unconfirmed losses that their next leaders are about to adopt.
-    fn stop_records(&self) -> StopRecords {
+    fn stop_records(&self, now: Wall) -> StopRecords {
         let topology = self.topology();
         let own = self.alerting.leading().or(topology.committed_alarms());
         let mut records = own.map(|alarms| alarms.stops.clone()).unwrap_or_default();
 
-        for (writer, listed) in listed_stops(self.replica()) {
+        for (writer, listed) in listed_stops(self.replica(), self.roster(), now) {
             let Some(region) = self.replication.info_of(writer).map(|info| &info.region) else { continue };
             let is_running = *writer == self.me.node || topology.is_running(writer);
             let unconfirmed = listed.unconfirmed_stops.into_iter();

@@ -452,14 +452,14 @@ fn the_return_of_the_probes_for_which_a_room_rings_is_no_further_excursion() {
 #[ignore = "long"]
 fn a_room_that_a_minority_cannot_end_sends_its_next_excursion() {
     let mut fleet = store(FLAT);
-    report(&mut fleet, "gw-1", &[7.0, 7.0, 7.0]);
+    report(&mut fleet, "gw-1", &[7.0; 7]);
     assert_eq!(fleet.causes(5).last(), Some(&ABOVE));
     fleet.lose_majority();
     fleet.states(100);
 
-    report(&mut fleet, "gw-1", &[3.0, 3.0, 3.0]);
+    report(&mut fleet, "gw-1", &[3.0; 7]);
     assert_eq!(fleet.states(20), []);
-    report(&mut fleet, "gw-1", &[9.0, 9.0, 9.0]);
+    report(&mut fleet, "gw-1", &[9.0; 7]);
     assert_eq!(fleet.causes(10), [ABOVE]);
 }
 

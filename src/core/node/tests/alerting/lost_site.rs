@@ -2,12 +2,19 @@
 
 use super::*;
 
+/// Replaces the built-in rule by one that does not ring during a test.
+fn delay_site_lost(params: &mut Params) {
+    let [_, of_regions] = lost_rules();
+    params.alarms.rules.push(Rule { name: "site lost".into(), for_ms: 3_600_000, ..of_regions });
+}
+
 /// A site whose alarm has been sent to `duty`. It repeats every 100 s, and after 150 s escalates to `boss` at `gw-2`.
 fn site_with_an_alarm() -> Fleet {
     let escalate = vec!["boss".into()];
     let rule = Rule { repeat_ms: Some(100_000), escalate, escalate_after_ms: Some(150_000), ..warm() };
     let mut fleet = Fleet::with(&[("hub", &THREE), ("shop", &["shop-1"])], rule, |params| {
         params.retain = SECONDS(3600);
+        delay_site_lost(params);
         params.fusion = Rules::new(FusionParams { ttl_ms: 3_600_000, ..FusionParams::default() }).unwrap();
         params.alarms.sends.extend((params.node.as_str() == "gw-2").then(|| "boss".to_owned()));
     });
@@ -87,6 +94,7 @@ fn an_alarm_that_another_sender_has_ended_is_not_repeated_when_its_site_dies() {
     let mut fleet =
         Fleet::with(&[("hub", &THREE), ("shop", &["shop-1"])], Rule { repeat_ms: Some(100_000), ..warm() }, |it| {
             it.retain = SECONDS(3600);
+            delay_site_lost(it);
             it.alarms.sends.extend((it.node.as_str() == "gw-2").then(|| "duty".to_owned()));
         });
     fleet.put("shop-1", 9.0);

@@ -262,6 +262,23 @@ fn in_a_region_of_two_the_next_leader_adopts_the_loss_also_if_the_survivor_has_r
 
 #[test]
 #[ignore = "long"]
+fn a_leader_that_has_just_started_gives_no_all_clear_for_a_gateway_that_is_still_lost() {
+    let mut fleet = Fleet::with(FLAT, any_probe(), add_store);
+    report(&mut fleet, "gw-3", &[3.0]);
+    fleet.world.pass(SECONDS(10));
+    fleet.lose_majority();
+    assert_eq!(fleet.causes(90), [CANNOT_TELL]);
+
+    fleet.restart("gw-1");
+    fleet.restart("gw-2");
+    assert!(!fleet.states(40).contains(&State::Over));
+    fleet.restart("gw-3");
+    assert!(!fleet.states(100).contains(&State::Over));
+    assert!(has_stopped(&fleet, "gw-2", "gw-3"));
+}
+
+#[test]
+#[ignore = "long"]
 fn nobody_records_a_split_of_two_or_the_outage_of_a_whole_region() {
     let mut fleet = Fleet::with(PAIR, any_probe(), add_store);
     ["gw-1", "gw-2"].into_iter().for_each(|node| report(&mut fleet, node, &[3.0]));
