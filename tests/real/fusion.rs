@@ -256,6 +256,11 @@ fn the_sensors_of_a_lost_gateway_do_not_outvote_the_live_one_in_alarms_or_in_fus
         written.status.success().then_some(())
     });
 
+    // Each wait is shorter than the 90 s after which the readings stop.
+    c.until("the lost gateway's readings are 45 s old", || {
+        let readings = c.json(&["--node", "gw-1", "get", "hall/b/heat"]);
+        (readings["readings"][0]["age_ms"].as_u64()? > 45_000).then_some(())
+    });
     c.until("the room rings", || {
         let alarm = &c.json(&["--node", "gw-1", "alarms"])["alarms"][0];
         (alarm["state"] == "ringing" && alarm["cause"] == "above" && alarm["value"] == 12.0).then_some(())

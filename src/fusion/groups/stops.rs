@@ -11,12 +11,15 @@ use crate::member::{Member, Terms};
 use sensorctl_values::id::NodeId;
 use sensorctl_values::time::Wall;
 
-/// The end of a gateway's readings.
+/// The time of a stop is derived from a monotonic clock, so it varies by less than this without a change.
+const JITTER_MS: u64 = 1000;
+
+/// The end of a gateway's readings. An estimate as of an earlier time still has them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// None of them counts.
-    All,
-    /// Only those count that were measured after this time.
+    /// From this time on, none of them counts.
+    All(Wall),
+    /// After this time, only those count that were measured later.
     UpTo(Wall),
 }
 
@@ -27,15 +30,29 @@ impl Stop {
     /// Whether a reading of this `time` has stopped.
     pub fn applies(self, time: Wall) -> bool {
         match self {
-            Self::All => true,
+            Self::All(_) => true,
             Self::UpTo(last) => time <= last,
         }
+    }
+
+    fn holds_at(self, at: Wall) -> bool {
+        match self {
+            Self::All(from) => from <= at,
+            Self::UpTo(last) => last < at,
+        }
+    }
+
+    fn is_like(self, other: Self) -> bool {
+        matches!((self, other), (Self::All(one), Self::All(other)) if one.millis_after(other).unsigned_abs() < JITTER_MS)
     }
 }
 
 impl Groups {
     /// Lets the readings of these gateways be stale, unless another gateway reads their device for the same group.
-    pub fn set_stops(&mut self, stops: Stops) {
+    pub fn set_stops(&mut self, mut stops: Stops) {
+        for (node, stop) in &mut stops {
+            *stop = self.stops.get(node).copied().filter(|former| former.is_like(*stop)).unwrap_or(*stop);
+        }
         if stops == self.stops {
             return;
         }
@@ -77,15 +94,15 @@ fn stopped<'a>(members: &'a mut [Member], stops: &Stops, terms: &Terms, at: Wall
     let live = members.iter().filter(|member| is_live(member, stops, terms, at));
     let still_read: BTreeSet<Arc<str>> = live.filter_map(|member| member.device.clone()).collect();
     let is_still_read = |member: &Member| member.device.as_ref().is_some_and(|device| still_read.contains(device));
-    members.iter_mut().filter(|member| is_stopped(member, stops) && !is_still_read(member)).collect()
+    members.iter_mut().filter(|member| is_stopped(member, stops, at) && !is_still_read(member)).collect()
 }
 
-fn is_stopped(member: &Member, stops: &Stops) -> bool {
-    stops.get(&member.sensor.node).is_some_and(|stop| stop.applies(member.time))
+fn is_stopped(member: &Member, stops: &Stops, at: Wall) -> bool {
+    stops.get(&member.sensor.node).is_some_and(|stop| stop.holds_at(at) && stop.applies(member.time))
 }
 
 /// Whether a member has a current value that may be true.
 fn is_live(member: &Member, stops: &Stops, terms: &Terms, at: Wall) -> bool {
     let has_value = member.value.is_some() && (member.fault.is_none() || member.is_suspect());
-    has_value && !member.is_stale(terms, at) && !is_stopped(member, stops)
+    has_value && !member.is_stale(terms, at) && !is_stopped(member, stops, at)
 }

@@ -133,7 +133,7 @@ impl Loss {
     }
 
     fn stop(self) -> Stop {
-        if self.is_detected() { Stop::All } else { Stop::UpTo(self.began) }
+        if self.is_detected() { Stop::All(self.stopped) } else { Stop::UpTo(self.began) }
     }
 }
 

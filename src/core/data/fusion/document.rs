@@ -261,10 +261,7 @@ pub fn fuse_region(chosen: &Chosen, at: Wall) -> Fused {
         estimate(key.subject(Some(region), part.unit), &partial, &terms, at).naming(REJECTED_MAX)
     });
     let params = rules.recorded();
-    let stops = chosen.stops.iter().map(|(node, stop)| match stop {
-        Stop::UpTo(began) => (node.clone(), *began),
-        Stop::All => (node.clone(), Wall::from_millis(u64::MAX)),
-    });
+    let stops = chosen.stops.iter().map(|(node, Stop::All(time) | Stop::UpTo(time))| (node.clone(), *time));
     Fused {
         params,
         members: None,

@@ -50,7 +50,9 @@ fn finding_after(loss: Loss, rule: Rule, readings: &[(Key, Reading)]) -> Finding
     let lost = readings.iter().map(|(key, _)| key.origin.clone()).filter(|node| node.as_str() != "live");
     let losses = Losses::from_iter(lost.map(|node| (node, loss)));
 
-    let scene = Scene { losses: &losses, ..Scene::of_readings(NOW, region, rules, readings) };
+    // An evaluation as of the beginning of a loss still has its readings.
+    let at = NOW.max(loss.began + Duration::from_millis(1));
+    let scene = Scene { losses: &losses, ..Scene::of_readings(at, region, rules, readings) };
     evaluate(&[rule.check().unwrap()], &scene).into_values().next().unwrap()
 }
 
