@@ -96,8 +96,8 @@ class Tab {
   }
 
   /** Waits until an expression is truthy on the page, and gives its value. */
-  async until(expression) {
-    for (const end = Date.now() + TIMEOUT_MS; Date.now() < end; await this.pause()) {
+  async until(expression, ms = TIMEOUT_MS) {
+    for (const end = Date.now() + ms; Date.now() < end; await this.pause()) {
       const value = await this.get(expression).catch(() => null);
       if (value) return value;
     }

@@ -8,6 +8,8 @@ import { AXE, browser, check, eventually, inspect, lineOf, needsOf, roomAt, star
 import { Cluster } from './cluster.mjs';
 
 const HOUR = 3600e3;
+// A lost gateway's values count for 90 s.
+const OLD_WITHIN_MS = 150e3;
 
 startBrowser();
 const house = new Cluster('house', 0, '--nodes', '5');
@@ -87,7 +89,7 @@ let [outage, live] = [];
 await check('the past shows an outage as it was shown live, and a gateway that was only cut off has its values', async () => {
   const tab = await visit(page, 'Gateway gw-5 is offline');
   house.put([probe('shed', 'a', 8)], '--node', 'gw-4');
-  await tab.until(`/old/.test(${lineOf('main', 'kühlkeller')}.innerText) && /old/.test(${lineOf('main', 'shed')}.innerText)`);
+  await tab.until(`/old/.test(${lineOf('main', 'kühlkeller')}.innerText) && /old/.test(${lineOf('main', 'shed')}.innerText)`, OLD_WITHIN_MS);
   live = await needsOf(tab);
   // The events date a loss a moment after the gateway has noticed it.
   const noticed = Date.now();

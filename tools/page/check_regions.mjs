@@ -1,6 +1,6 @@
 // Old values, waiting alarms and leaders, in a cluster of two regions and at the sites of a hub. See run.
 //
-// A lost gateway's values count for 45 s, and those of a metered site for a minute. Other checks run meanwhile.
+// A lost gateway's values count for 90 s, and those of a metered site for a minute. Other checks run meanwhile.
 
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
@@ -10,7 +10,7 @@ import { AXE, authorize, browser, check, downloaded, inspect, lineOf, roomAt, st
 import { Cluster, Machine } from './cluster.mjs';
 
 const MINUTE = 60e3;
-const RESTART_MAX_MS = 45e3;
+const STOP_AFTER_MS = 90e3;
 const BATCH_MS = 48e3;
 
 startBrowser();
@@ -139,7 +139,7 @@ stores.kill('north-3');
 await check('nothing turns old while a gateway may be restarting', async () => {
   const tab = await visit(north, 'Gateway north-3 is offline');
   const isOld = await isGrey(tab, lineOf('north', 'kühlzelle'));
-  assert.ok(!isOld || Date.now() - killed > RESTART_MAX_MS);
+  assert.ok(!isOld || Date.now() - killed > STOP_AFTER_MS);
 });
 
 const hub = new Machine('hub-1', 1, ['init', 'greenhouse', '--region', 'hub']);
@@ -245,7 +245,7 @@ await check('the past has the alarms of other regions, and the sensors of that t
 
 await check('the values of a lost gateway are old on every screen, unless another gateway reads the sensor', async () => {
   const tab = await visit(north, 'answered at');
-  await shows(tab, lineOf('north', 'kühlzelle'), /−20\.0 °C, old \(/);
+  await tab.until(`/−20\\.0 °C, old \\(/.test(${lineOf('north', 'kühlzelle')}.innerText)`, MINUTE + STOP_AFTER_MS);
   await shows(tab, lineOf('north', 'fridge'), /±[^]*1 of 3 sensors offline/);
   assert.doesNotMatch(await tab.get(`${lineOf('north', 'dairy')}.innerText`), /old|offline/);
   await inspect('old', tab, AXE);
@@ -307,7 +307,7 @@ await check('a cut shows old values, no deposed leader, and whom a test entry do
   const token = stores.run('token', 'admin');
   stores.run('cluster', 'partition', home);
   const tab = await visit(roomAt(page, other, 'store'), 'answered at');
-  await tab.sees('°C, old', MINUTE + RESTART_MAX_MS);
+  await tab.sees('°C, old', MINUTE + STOP_AFTER_MS);
   await shows(tab, rowOf(`${other}-1:store/probe/temp`), /offline/);
   await tab.open(roomAt(page, home, 'store'));
   await tab.sees(`Raum store, temperature, ${home}`);
