@@ -1,5 +1,7 @@
 //! A node's observable state: a snapshot for status pages and tests, and single events for measurements.
 
+mod presence;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -13,6 +15,8 @@ use crate::interface::notice::Notice;
 use crate::interface::params::Params;
 use sensorctl_values::id::{ClusterId, GroupId, Hash, NodeId, RegionId, StoreId, Term, Voter};
 use sensorctl_values::time::{Mono, Wall};
+
+pub use presence::{Presence, PresenceState};
 
 /// A node's view of its cluster.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,6 +39,8 @@ pub struct View {
     pub regions: Vec<RegionView>,
     /// Everyone it knows of, itself included, by name.
     pub members: Vec<MemberView>,
+    /// Since when its region has reached no other. Gateways there may still count as alive.
+    pub cut_off_since: Option<Wall>,
     /// Entries held, all channels.
     pub entries: usize,
     /// Readings among them.
@@ -303,8 +309,9 @@ pub struct MemberView {
     pub wants_filtered: bool,
     /// Its key, if announced.
     pub key: Option<Hash>,
-    /// Its liveness state.
+    /// Its state by the viewer's failure detector, and since when. [`View::presence_of`] interprets them.
     pub liveness: Liveness,
+    pub since: Wall,
     /// Whether its machine has refused a connection since it was last alive.
     pub refuses_connections: bool,
     /// Whether it votes by the viewer's accepted document.

@@ -4,7 +4,7 @@
 
 use crate::alerting::listed_stops;
 use crate::data::alarm::losses::{Loss, Losses, StopRecords, keep_newest};
-use crate::interface::view::Liveness;
+use crate::interface::view::{Liveness, Presence};
 use crate::node::Node;
 use crate::node::topology::Topology;
 use sensorctl_fusion::groups::{Stop, Stops};
@@ -15,7 +15,10 @@ impl Node {
     /// The gateways whose readings have stopped by now.
     pub fn losses(&self, now: Now) -> Losses {
         let topology = self.topology();
-        let cut_off_since = self.cut_off_since(now);
+        // A view takes long to make, and no region is cut off while all gateways of the others run.
+        let mut remote = self.replica().members().map(|(node, _)| node).filter(|node| self.replication.is_remote(node));
+        let may_be_cut_off = remote.any(|node| self.liveness_of(node) == Some(Liveness::Dead));
+        let cut_off_since = if may_be_cut_off { self.view(now).cut_off_since } else { None };
 
         let detected = self.replica().origins().filter_map(|node| {
             // A site keeps the readings of other regions from before it had an uplink.
@@ -57,20 +60,6 @@ impl Node {
         let records = alarms.into_iter().flat_map(|alarms| &alarms.stops);
         records.map(|(node, record)| (node.clone(), Stop::UpTo(record.began))).collect()
     }
-
-    /// Since when this region has reached no other: the first death that followed the last entry from outside. A later
-    /// entry shows that some region is within reach, if only through another gateway of this one.
-    fn cut_off_since(&self, now: Now) -> Option<Wall> {
-        let remote = || self.replica().members().map(|(node, _)| node).filter(|node| self.replication.is_remote(node));
-        let dead = Vec::from_iter(remote().filter(|node| self.liveness_of(node) == Some(Liveness::Dead)));
-        if dead.is_empty() || !self.view(now).is_cut_off(&self.params) {
-            return None;
-        }
-
-        let last_entry = remote().filter_map(|node| self.replica().newest_of(node)).max()?.wall();
-        let deaths = dead.into_iter().filter_map(|node| in_state_since(self.topology(), node, now));
-        deaths.filter(|time| last_entry <= *time).min()
-    }
 }
 
 /// The loss of a gateway, once its readings have stopped. `cut_off_since` is set if its region is out of reach: it may
@@ -80,14 +69,15 @@ pub(super) fn loss_of(topology: Topology<'_>, node: &NodeId, cut_off_since: Opti
         return None;
     }
 
-    let loss = match topology.replication.liveness_of(node) {
-        Some(Liveness::Alive | Liveness::Suspect) => Loss::lost(cut_off_since?),
-        Some(Liveness::Dead) => Loss::lost(in_state_since(topology, node, now).into_iter().chain(cut_off_since).min()?),
-        Some(Liveness::Left) => Loss::shut_down(in_state_since(topology, node, now)?),
+    let presence = match topology.replication.liveness_of(node) {
+        Some(liveness) => Presence::of_gateway(liveness, topology.in_state_since(node, now)?, cut_off_since),
         // Its readings have outlasted its `@node`, or have come before it.
-        None => Loss::lost(topology.replica().newest_of(node)?.wall().max(topology.replication.began()?)),
+        None => {
+            let since = topology.replica().newest_of(node)?.wall().max(topology.replication.began()?);
+            Presence::of_gateway(Liveness::Dead, since, None)
+        }
     };
-    (loss.stopped <= now.wall).then_some(loss)
+    presence.loss(now.wall)
 }
 
 /// When a gateway has last started. A link tells that before its `@node` does.
@@ -95,8 +85,4 @@ pub(super) fn start_of(topology: Topology<'_>, node: &NodeId) -> Option<Wall> {
     let peer = topology.any_link_of(node).and_then(|link| topology.sessions.peer_on(link));
     let announced = topology.replication.info_of(node).map(|info| info.start);
     Some(announced.max(peer.map(|peer| peer.start))?.wall())
-}
-
-fn in_state_since(topology: Topology<'_>, node: &NodeId, now: Now) -> Option<Wall> {
-    Some(now.wall - now.mono.since(topology.replication.liveness.since(node)?))
 }

@@ -21,6 +21,7 @@ use crate::interface::view::Liveness;
 use crate::node::region::Region;
 use crate::node::replication::Replication;
 use sensorctl_values::id::{LinkId, NodeId, RegionId, Voter};
+use sensorctl_values::time::{Now, Wall};
 
 /// Number of preferred regions: the first regions, which campaign first and to whose leaders all other leaders keep a
 /// link.
@@ -170,6 +171,11 @@ impl<'a> Topology<'a> {
 
     pub(crate) fn is_down(&self, node: &NodeId) -> bool {
         *node != self.me.node && matches!(self.replication.liveness_of(node), Some(Liveness::Dead | Liveness::Left))
+    }
+
+    /// When a gateway came into its state by this one's failure detector.
+    pub(crate) fn in_state_since(&self, node: &NodeId, now: Now) -> Option<Wall> {
+        Some(now.wall - now.mono.since(self.replication.liveness.since(node)?))
     }
 
     pub(crate) fn runs_in(&self, region: &RegionId, gateway: &Voter) -> bool {

@@ -17,7 +17,7 @@ use crate::node::topology::Topology;
 use crate::node::{Node, new_disks, rules};
 use sensorctl_values::id::{GroupId, NodeId, RegionId, Term, Voter};
 use sensorctl_values::spelling::check_label;
-use sensorctl_values::time::Now;
+use sensorctl_values::time::{Now, Wall};
 
 /// A flush of the history that takes longer shows that the disk hangs, unless the disk is known to be slow.
 const HISTORY_FLUSH_MAX: Duration = Duration::from_secs(10);
@@ -25,7 +25,7 @@ const HISTORY_FLUSH_MAX: Duration = Duration::from_secs(10);
 impl Node {
     /// A plain copy of what this node knows, as of now.
     pub fn view(&self, now: Now) -> View {
-        View {
+        let mut view = View {
             cluster: self.sessions.cluster(),
             waiting_for: self.sessions.waiting_for(),
             refused: self.sessions.refused().map(str::to_owned),
@@ -35,6 +35,7 @@ impl Node {
             top: top_view(self.topology(), &self.quiet),
             regions: region_views(self.topology(), &self.quiet, &self.metering, now),
             members: member_views(self.topology(), now),
+            cut_off_since: None,
             entries: self.replica().len(),
             readings: self.replica().iter().filter(|(key, _)| !key.channel.is_system()).count(),
             converged: self.replication.gossip.converged(),
@@ -45,7 +46,22 @@ impl Node {
             metered: self.replication.is_metered(),
             border_links: self.replication.gossip().border_peers(),
             anti_entropy: self.replication.anti_entropy().clone(),
+        };
+        view.cut_off_since = self.cut_off_since(&view);
+        view
+    }
+
+    /// Since when this region has reached no other: the first death that followed the last entry from outside. A later
+    /// entry shows that some region is within reach, if only through another gateway of this one.
+    fn cut_off_since(&self, view: &View) -> Option<Wall> {
+        let remote = || view.members.iter().filter(|member| self.replication.is_remote(&member.node));
+        let deaths = || remote().filter(|member| member.liveness == Liveness::Dead).map(|member| member.since);
+        if deaths().next().is_none() || !view.is_cut_off(&self.params) {
+            return None;
         }
+
+        let last_entry = remote().filter_map(|member| self.replica().newest_of(&member.node)).max()?.wall();
+        deaths().filter(|time| last_entry <= *time).min()
     }
 
     /// This node's own health.
@@ -291,6 +307,7 @@ fn member_views(topology: Topology<'_>, now: Now) -> Vec<MemberView> {
                 version: info.version.clone(),
                 key: info.key,
                 liveness: if own { Liveness::Alive } else { state },
+                since: topology.in_state_since(node, now).or(topology.replication.began()).unwrap_or(now.wall),
                 refuses_connections: topology.replication.liveness.refuses_connections(node),
                 entries: topology.replica().count_of(node),
                 last_heard: topology.sessions.heard(node).map(|last_seen| now.mono.since(last_seen)),

@@ -10,7 +10,7 @@ use crate::status::rooms::is_automatic;
 use sensorctl_api::events::Event;
 use sensorctl_api::kinds::EventKind;
 use sensorctl_core::data::roster::Roster;
-use sensorctl_core::interface::view::{Liveness, View};
+use sensorctl_core::interface::view::View;
 use sensorctl_fusion::estimate::{Contribution, Status};
 use sensorctl_fusion::rejection::Rejection;
 use sensorctl_values::spelling::written;
@@ -83,13 +83,12 @@ impl Evidence<'_> {
         if self.membership.removed.contains(name) || (member.is_none() && !is_expected) {
             return Outcome::Unlisted(format!("{name} is no longer listed as a gateway"));
         }
-        recovered_if(member.is_some_and(|member| member.liveness == Liveness::Alive))
+        recovered_if(member.is_some_and(|member| self.view.presence_of(member).is_running()))
     }
 
     fn of_region(&self, name: &str) -> Outcome {
-        if self.view.regions.iter().any(|region| region.id.as_str() == name) {
-            let mut members = self.view.members.iter().filter(|member| member.region.as_str() == name);
-            recovered_if(members.any(|member| member.liveness == Liveness::Alive))
+        if let Some(region) = self.view.regions.iter().find(|region| region.id.as_str() == name) {
+            recovered_if(self.view.presence_of_region(&region.id).is_running())
         } else if self.view.top.is_some() {
             Outcome::Unlisted(format!("{name} is no longer listed as a region"))
         } else {

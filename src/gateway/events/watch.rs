@@ -23,7 +23,7 @@ use crate::status::rooms::{by_region, candidates, is_automatic};
 use sensorctl_api::events::Event;
 use sensorctl_api::kinds::{EventKind, EventLevel, RegionState};
 use sensorctl_core::interface::notice::Notice;
-use sensorctl_core::interface::view::{Liveness, View};
+use sensorctl_core::interface::view::{Liveness, PresenceState, View};
 use sensorctl_core::node::Node;
 use sensorctl_fusion::estimate::{Contribution, Status};
 use sensorctl_fusion::params::Rules;
@@ -245,7 +245,8 @@ fn of_gateways(view: &View) -> Vec<Condition> {
         covered: false,
     });
 
-    let lost = view.members.iter().filter(|member| member.liveness == Liveness::Dead);
+    let in_state = |state| view.members.iter().filter(move |member| view.presence_of(member).state == state);
+    let lost = in_state(PresenceState::Dead);
     let gateways = lost.map(|member| {
         let node = &member.node;
         let start_event = event(EventLevel::Bad, EventKind::GatewayLost, &member.region, format!("{node} is offline"));
@@ -257,7 +258,7 @@ fn of_gateways(view: &View) -> Vec<Condition> {
         }
     });
 
-    let left = view.members.iter().filter(|member| member.liveness == Liveness::Left);
+    let left = in_state(PresenceState::ShutDown);
     let stops = left.map(|member| Condition {
         start_event: stopped(&member.node, &member.region),
         end_event: (EventKind::GatewayStarted, format!("{} has started", member.node)),

@@ -32,7 +32,7 @@ pub(crate) struct Freshness {
     at: Wall,
     rules: Arc<Rules>,
     losses: Losses,
-    /// The regions in which all gateways are lost.
+    /// The regions that have been down or out of reach for as long as it takes to stop a gateway's readings.
     lost_regions: BTreeSet<RegionId>,
     /// For each metered site, the time up to which its readings are due here.
     received_until: BTreeMap<RegionId, Wall>,
@@ -89,10 +89,9 @@ impl FreshnessInput {
 impl Freshness {
     /// As of a time at which the readings of these gateways had stopped.
     pub(crate) fn with_lost(view: &View, losses: Losses, rules: Arc<Rules>, at: Wall) -> Self {
-        let (gone, running): (Vec<_>, Vec<_>) = view.members.iter().partition(|member| losses.is_lost(&member.node));
-        let running: BTreeSet<&RegionId> = running.into_iter().map(|member| &member.region).collect();
-        let lost_regions =
-            gone.into_iter().map(|member| &member.region).filter(|region| !running.contains(region)).cloned().collect();
+        let regions = view.presence_of_regions().into_iter();
+        let lost = regions.filter(|(_, presence)| presence.loss(at).is_some());
+        let lost_regions = lost.map(|(region, _)| region.clone()).collect();
 
         Self { at, rules, losses, lost_regions, received_until: BTreeMap::new(), replaced: BTreeSet::new() }
     }
@@ -107,7 +106,7 @@ impl Freshness {
         &self.losses
     }
 
-    /// Whether all gateways of a region are lost.
+    /// Whether a whole region is lost.
     pub(crate) fn is_region_lost(&self, region: &str) -> bool {
         self.lost_regions.iter().any(|lost| lost.as_str() == region)
     }

@@ -5,7 +5,7 @@ use sensorctl_core::data::system;
 use sensorctl_core::interface::view::{Liveness, MemberView, View};
 use sensorctl_core::node::Node;
 use sensorctl_values::id::{NodeId, RegionId, StoreId};
-use sensorctl_values::time::Now;
+use sensorctl_values::time::{Now, Wall};
 
 /// Gateways whose clocks differ may seem to have admitted each other in a circle.
 const ADMITTERS_MAX: usize = 8;
@@ -75,6 +75,7 @@ fn silent_member(node: &Node, view: &View, name: &NodeId) -> Option<MemberView> 
         wants_filtered: false,
         key: node.roster().keys_of(name).next(),
         liveness: Liveness::Dead,
+        since: Wall::default(),
         refuses_connections: false,
         voter: voter.is_some(),
         entries: 0,

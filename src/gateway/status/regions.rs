@@ -23,14 +23,16 @@ pub(crate) fn voters_alive(view: &View, region: &RegionView) -> u64 {
     alive.filter(votes).count() as u64
 }
 
-/// Whether any gateway of a region is alive.
+/// Whether a region is known to run.
 pub(crate) fn is_answering(view: &View, region: &RegionId) -> bool {
-    view.members.iter().any(|member| member.region == *region && member.liveness == Liveness::Alive)
+    view.presence_of_region(region).is_running()
 }
 
 /// Whether none of a region's several gateways responds. A region's only gateway counts just as a lost gateway.
 fn is_unreachable(view: &View, region: &RegionView) -> bool {
-    let mut in_region =
-        view.members.iter().filter(|member| member.region == region.id && member.liveness != Liveness::Left);
-    in_region.clone().count() > 1 && in_region.all(|member| member.liveness == Liveness::Dead)
+    let dead = view.members.iter().filter(|member| member.region == region.id && member.liveness == Liveness::Dead);
+    view.presence_of_region(&region.id).is_down() && dead.count() > 1
 }
+
+#[cfg(test)]
+mod tests;

@@ -149,7 +149,8 @@ impl From<StopRecord> for Loss {
 
 impl Losses {
     /// Whether a gateway is lost or shut down now, and none of its readings counts.
-    pub fn is_lost(&self, node: &NodeId) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_lost(&self, node: &NodeId) -> bool {
         self.0.get(node).is_some_and(|loss| loss.is_detected())
     }
 

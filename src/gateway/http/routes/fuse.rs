@@ -25,7 +25,7 @@ use sensorctl_api::model::{ContributionRow, EstimateRow, Estimates, FromRow, Rej
 use sensorctl_api::request::Call;
 use sensorctl_api::{endpoints, rfc3339};
 use sensorctl_core::data::fusion::document::groups_of;
-use sensorctl_core::interface::view::Liveness;
+use sensorctl_core::interface::view::PresenceState;
 use sensorctl_fusion::estimate::Contribution;
 use sensorctl_fusion::partial::Rejected;
 use sensorctl_values::id::{GroupId, RegionId};
@@ -123,10 +123,9 @@ fn order(row: &EstimateRow) -> (&str, Option<&str>, &str, Option<&str>) {
 /// The estimates from the latest readings that this gateway holds, and their time.
 async fn of_held_readings(api: &Api, wanted: &EstimateFilter, explain: bool) -> Result<(Wall, Estimates), Failure> {
     let _turn = api.answers.turn().await;
-    let (now, mut gone) = api.node.inspect(|node, now| (now.wall, members::view(node, now).members)).await?;
-    gone.retain(|member| {
-        matches!(member.liveness, Liveness::Dead | Liveness::Left) && is_wanted(wanted, &member.region)
-    });
+    let (now, view) = api.node.inspect(|node, now| (now.wall, members::view(node, now))).await?;
+    let down = view.members.iter().filter(|member| view.presence_of(member).is_down());
+    let mut gone = Vec::from_iter(down.filter(|member| is_wanted(wanted, &member.region)));
 
     // Only the contributions tell whether an estimate uses a gateway that is gone.
     let mut estimates = Vec::new();
@@ -140,7 +139,8 @@ async fn of_held_readings(api: &Api, wanted: &EstimateFilter, explain: bool) -> 
     }
 
     gone.retain(|member| {
-        member.liveness == Liveness::Dead && !regions::was_closed(api, &member.region, regions::PRESENT)
+        view.presence_of(member).state == PresenceState::Dead
+            && !regions::was_closed(api, &member.region, regions::PRESENT)
     });
     let answer = Estimates {
         schema: Estimates::SCHEMA.into(),

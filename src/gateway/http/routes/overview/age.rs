@@ -118,7 +118,7 @@ mod tests {
     use crate::http::routes::overview::rooms;
     use sensorctl_core::data::alarm::losses::{Loss, Losses, STOP_AFTER_LOSS};
     use sensorctl_core::data::state::entry::Key;
-    use sensorctl_core::interface::view::MemberView;
+    use sensorctl_core::interface::view::{Liveness, MemberView};
     use sensorctl_fusion::params::{FusionParams, GroupRule, Rules};
     use sensorctl_values::id::{Channel, NodeId};
     use sensorctl_values::reading::Reading;
@@ -229,6 +229,10 @@ mod tests {
         let released = serde_json::to_string(&room(&[("a", -20.0, 10)], &plain())).unwrap();
         let old_since = |lost: &[&str]| {
             let rules = Rules::new(FusionParams::default()).unwrap().into();
+            let mut view = view.clone();
+            for member in view.members.iter_mut().filter(|member| lost.contains(&member.node.as_str())) {
+                (member.liveness, member.since) = (Liveness::Dead, NOW - STOP_AFTER_LOSS);
+            }
             let mut row: RoomRow = serde_json::from_str(&released).unwrap();
             mark_if_region_is_lost(&mut row, &Freshness::with_lost(&view, losses(lost), rules, NOW), NOW);
             row.old.map(|old| old.time)

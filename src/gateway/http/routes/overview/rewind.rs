@@ -55,6 +55,7 @@ impl<'a> Log<'a> {
             region.top_voters.retain(|voter| has_record && !later.contains(&voter.node));
         }
 
+        view.cut_off_since = None;
         let mut outages = BTreeMap::new();
         for member in &mut view.members {
             let outage = self.outage_of(member);
@@ -63,6 +64,7 @@ impl<'a> Log<'a> {
                 Some(_) => Liveness::Dead,
                 None => self.liveness_without_outage(member),
             };
+            member.since = self.at;
             member.last_heard = None;
             outages.extend(outage.map(|outage| (member.node.clone(), outage)));
         }

@@ -109,6 +109,7 @@ pub(super) async fn measured(
         let has_measured = latest::has_measured(&mut history, &member.node, period).await?;
         member.refuses_connections = !has_measured;
         if !has_measured {
+            member.since = outage.start;
             outages.insert(member.node.clone(), *outage);
         }
     }
