@@ -19,7 +19,7 @@ use sensorctl_core::node::Node;
 use sensorctl_fusion::estimate::Contribution;
 use sensorctl_fusion::params::Rules;
 use sensorctl_fusion::rejection::Rejection;
-use sensorctl_values::id::RegionId;
+use sensorctl_values::id::{NodeId, RegionId};
 use sensorctl_values::reading::Reading;
 use sensorctl_values::time::{Now, Wall};
 
@@ -50,25 +50,13 @@ pub(crate) struct FreshnessInput {
 impl FreshnessInput {
     /// As of now. `view` is that of [`super::members::view`].
     pub(crate) fn of(node: &Node, view: &View, rules: Arc<Rules>, now: Now) -> Self {
-        let home = &node.params().region;
-        let mut freshness = Freshness::with_lost(view, node.losses(now), rules, now.wall);
-        if view.metered {
-            // A site gets no readings of other regions, so all count as lost here. It has their rooms from those that do.
-            freshness.lost_regions.clear();
-        }
-
-        let metered = view.regions.iter().filter(|region| region.id != *home && region.pays_for_traffic());
-        let overdue = now.wall - (BATCH_INTERVAL + BATCH_TRANSIT_MAX);
-        freshness.received_until = metered.map(|region| (region.id.clone(), overdue)).collect();
-
         let regions = Regions::known_to(node);
+        let freshness = Freshness::of(node, view, rules, now);
+
         let mut of_devices: BTreeMap<RegionId, Vec<(Key, Value)>> = BTreeMap::new();
         for (key, entry) in node.replica().iter().filter(|(key, _)| !key.channel.is_system()) {
-            let region = regions.get(key.origin).unwrap_or(home);
-            if let Some(until) = freshness.received_until.get_mut(region) {
-                *until = entry.stamp.wall().min(now.wall).max(*until);
-            }
             if entry.value.as_str().contains("device") {
+                let region = regions.get(key.origin).unwrap_or(&node.params().region);
                 of_devices.entry(region.clone()).or_default().push((key.to_key(), entry.value.clone()));
             }
         }
@@ -87,6 +75,26 @@ impl FreshnessInput {
 }
 
 impl Freshness {
+    /// As of now. It knows of no channel that another gateway has taken over: [`FreshnessInput`] finds those.
+    pub(crate) fn of(node: &Node, view: &View, rules: Arc<Rules>, now: Now) -> Self {
+        let home = &node.params().region;
+        let mut freshness = Self::with_lost(view, node.losses(now), rules, now.wall);
+        if view.metered {
+            // A site gets no readings of other regions, so all count as lost here. It has their rooms from those that do.
+            freshness.lost_regions.clear();
+        }
+
+        let metered = view.regions.iter().filter(|region| region.id != *home && region.pays_for_traffic());
+        let overdue = now.wall - (BATCH_INTERVAL + BATCH_TRANSIT_MAX);
+        freshness.received_until = metered.map(|region| (region.id.clone(), overdue)).collect();
+        for member in &view.members {
+            let Some(until) = freshness.received_until.get_mut(&member.region) else { continue };
+            let readings = node.replica().of_origin(&member.node).filter(|(key, _)| !key.channel.is_system());
+            *until = readings.map(|(_, entry)| entry.stamp.wall().min(now.wall)).fold(*until, Wall::max);
+        }
+        freshness
+    }
+
     /// As of a time at which the readings of these gateways had stopped.
     pub(crate) fn with_lost(view: &View, losses: Losses, rules: Arc<Rules>, at: Wall) -> Self {
         let regions = view.presence_of_regions().into_iter();
@@ -119,6 +127,11 @@ impl Freshness {
     /// `None` if a reading is current.
     pub(crate) fn of_reading(&self, region: &RegionId, key: &Key, reading: &Reading) -> Option<Stopped> {
         self.in_scene(region, &[], |scene| scene.has_stopped(key, reading)).then(|| self.stopped(key))
+    }
+
+    /// Whether a gateway's reading has stopped, for callers that remember its `ttl`.
+    pub(crate) fn has_stopped(&self, region: &RegionId, gateway: &NodeId, reading: &Reading, ttl_ms: u64) -> bool {
+        self.in_scene(region, &[], |scene| scene.has_stopped_with_ttl(gateway, reading, ttl_ms))
     }
 
     /// `None` if a sensor's part in an estimate is current.

@@ -42,7 +42,13 @@ impl<'a> Scene<'a> {
 
     /// Whether a reading has outlasted its `ttl`, or its gateway. Another gateway may still read its sensor.
     pub fn has_stopped(&self, key: &Key, reading: &Reading) -> bool {
-        self.loss_of(key, reading).is_some() || !self.is_current(key, reading)
+        let ttl_ms = self.rules.ttl_of(self.region, &key.origin, &key.channel, reading.interval_s);
+        self.has_stopped_with_ttl(&key.origin, reading, ttl_ms)
+    }
+
+    /// Like [`Scene::has_stopped`], given the reading's `ttl`.
+    pub fn has_stopped_with_ttl(&self, gateway: &NodeId, reading: &Reading, ttl_ms: u64) -> bool {
+        self.losses.of_reading(gateway, reading.time).is_some() || !self.is_within(reading, ttl_ms)
     }
 
     /// The loss that has stopped a reading.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::membership::regions::Regions;
-use sensorctl_core::data::alarm::losses::Losses;
+use crate::status::freshness::Freshness;
 use sensorctl_core::data::hlc::Hlc;
 use sensorctl_core::data::state::entry::Entry;
 use sensorctl_core::node::Node;
@@ -40,7 +40,7 @@ pub(super) struct Snapshot {
     /// The region of gateways that have published none.
     pub home: RegionId,
     pub rules: Arc<Rules>,
-    pub losses: Losses,
+    pub freshness: Freshness,
     pub now: Wall,
 }
 
@@ -49,12 +49,13 @@ impl Snapshot {
         let entries = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
         let entries = entries
             .map(|(key, entry)| (Sensor { node: key.origin.clone(), channel: key.channel.clone() }, entry.clone()));
+        let rules = node.fusion_rules().clone();
         Self {
             entries: entries.collect(),
+            freshness: Freshness::of(node, &node.view(now), rules.clone(), now),
             regions: Regions::known_to(node),
             home: node.params().region.clone(),
-            rules: node.fusion_rules().clone(),
-            losses: node.losses(now),
+            rules,
             now: now.wall,
         }
     }
@@ -163,9 +164,8 @@ impl Latest {
         }
     }
 
-    fn is_stale_in(&self, sensor: &Sensor, Snapshot { losses, now, .. }: &Snapshot) -> bool {
-        let time = self.reading.time;
-        now.millis_after(time) > self.ttl_ms as i64 || losses.of_reading(&sensor.node, time).is_some()
+    fn is_stale_in(&self, sensor: &Sensor, snapshot: &Snapshot) -> bool {
+        snapshot.freshness.has_stopped(&self.region, &sensor.node, &self.reading, self.ttl_ms)
     }
 
     /// What 1 stands for, if the sensor is known to be on or off.
@@ -223,6 +223,27 @@ impl Meters {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reading_of_a_metered_site_does_not_turn_stale_while_it_waits_for_its_batch() {
+        let now = Wall::from_millis(1_700_000_000_000);
+        let sensor = Sensor { node: "gw-1".parse().unwrap(), channel: "kühlraum/temp".parse().unwrap() };
+        let ago = |seconds| now - std::time::Duration::from_secs(seconds);
+        let latest = Latest { ttl_ms: 10_000, ..Latest::example(Reading::new(4.0, ago(30)), Kind::Amount) };
+
+        for (received_until, is_stale) in [(None, true), (Some(ago(29)), false), (Some(ago(15)), true)] {
+            let metered = Vec::from_iter(received_until.map(|time| (latest.region.clone(), time)));
+            let snapshot = Snapshot {
+                entries: Vec::new(),
+                regions: Regions::default(),
+                home: "hub".parse().unwrap(),
+                rules: Arc::default(),
+                freshness: Freshness::assuming(now, &[], &metered),
+                now,
+            };
+            assert_eq!(latest.is_stale_in(&sensor, &snapshot), is_stale, "{received_until:?}");
+        }
+    }
 
     #[test]
     fn a_jump_of_a_meter_is_published_only_if_the_next_reading_confirms_it() {

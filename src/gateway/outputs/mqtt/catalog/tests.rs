@@ -3,6 +3,7 @@ use std::time::Duration;
 use super::*;
 use crate::membership::regions::Regions;
 use crate::outputs::mqtt::latest::{LatestReadings, Snapshot};
+use crate::status::freshness::Freshness;
 use sensorctl_core::data::hlc::Hlc;
 use sensorctl_core::data::state::entry::{Entry, Scope, Value};
 use sensorctl_formats::announced::Announced;
@@ -83,7 +84,7 @@ impl Site {
         });
 
         let snapshot = Snapshot {
-            losses: Default::default(),
+            freshness: Freshness::assuming(self.now, &[], &[]),
             entries: self.entries.clone().into_iter().collect(),
             regions: Regions::default(),
             home: main_region(),
