@@ -55,10 +55,10 @@ impl Edition {
     pub(super) const UNEXCUSED_CONTRADICTIONS: Self = Self(7);
     /// The first in which the scatter of a record without a shared sigma is no stated uncertainty.
     pub(super) const PEER_RECORDS: Self = Self(7);
-    /// The newest that version 0.3.0 can recompute.
+    /// The newest that version 0.3.0 can recompute, and the edition of all estimates without stopped readings.
     pub const SEVENTH: Self = Self(7);
     /// The first in which a checkpoint's estimates leave out the readings that the loss of their gateway has stopped.
     pub const STOPPED_READINGS: Self = Self(8);
-    /// The edition of new ledgers.
+    /// The newest that this program can recompute.
     pub const NEWEST: Self = Self(8);
 }

@@ -83,7 +83,7 @@ impl FusionParams {
 impl Default for FusionParams {
     fn default() -> Self {
         Self {
-            edition: Edition::NEWEST,
+            edition: Edition::SEVENTH,
             ttl_ms: DEFAULT_TTL_MS,
             walk: DEFAULT_WALK,
             is_default_walk_set: false,

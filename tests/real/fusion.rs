@@ -76,7 +76,7 @@ fn one_answer_from_all_gateways_stands_in_checkpoints_that_anybody_can_recompute
     assert_eq!(agreed["contributions"].as_array().unwrap().len(), 5, "{agreed}");
     let verdict = c.json(&["checkpoint", "verify"]);
     assert!(verdict["ok"] == true && verdict["estimates_checked"].as_u64().unwrap() >= 2, "{verdict}");
-    assert!(c.ok(&["checkpoint", "export", &index]).contains(r#""fused":{"params":{"edition":8,"groups":[{"#));
+    assert!(c.ok(&["checkpoint", "export", &index]).contains(r#""fused":{"params":{"edition":7,"groups":[{"#));
     let unlisted = c.run(&["fuse", "no-such-quantity", "--at", &index]);
     assert!(
         String::from_utf8_lossy(&unlisted.stderr).contains(&format!("no estimate of checkpoint {index}")),

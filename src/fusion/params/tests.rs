@@ -24,13 +24,13 @@ fn a_rule_that_is_wrong_is_named() {
 #[test]
 fn defaults_are_not_written() {
     let read = |text: &str| serde_json::from_str::<FusionParams>(text).unwrap();
-    assert_eq!(serde_json::to_string(&FusionParams::default()).unwrap(), r#"{"edition":8}"#);
-    assert_eq!(read(r#"{"edition":8}"#), FusionParams::default());
+    assert_eq!(serde_json::to_string(&FusionParams::default()).unwrap(), r#"{"edition":7}"#);
+    assert_eq!(read(r#"{"edition":7}"#), FusionParams::default());
     assert_eq!(read(r#"{"edition":6}"#), FusionParams { edition: Edition::SIXTH, ..FusionParams::default() });
     assert_eq!(read(r#"{"edition":5}"#), FusionParams { edition: Edition::FIFTH, ..FusionParams::default() });
     assert_eq!(read("{}"), FusionParams { edition: Edition::FIRST, ..FusionParams::default() });
-    let newer = Rules::new(read(r#"{"edition":8}"#)).unwrap_err().to_string();
-    assert_eq!(newer, "fusion: edition 8 is newer than this program; take a newer one");
+    let newer = Rules::new(read(r#"{"edition":9}"#)).unwrap_err().to_string();
+    assert_eq!(newer, "fusion: edition 9 is newer than this program; take a newer one");
 }
 
 #[test]

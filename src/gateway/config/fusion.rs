@@ -55,7 +55,7 @@ pub(super) fn check(
     }
 
     let params = FusionParams {
-        edition: Edition::NEWEST,
+        edition: Edition::SEVENTH,
         ttl_ms: r.ttl.0.as_millis() as u64,
         walk,
         is_default_walk_set: r.walk == Some(FusionParams::default().walk),

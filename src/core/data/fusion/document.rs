@@ -201,10 +201,11 @@ impl Chosen {
         }
     }
 
-    /// Lets the stopped readings count as expired, in the editions that do so.
+    /// Lets the stopped readings count as expired. The eighth edition differs from the seventh in nothing else, so it
+    /// takes that one's place.
     #[must_use]
     pub fn with_stops(self, stops: Stops) -> Self {
-        if self.rules.params().edition < Edition::STOPPED_READINGS { self } else { Self { stops, ..self } }
+        if self.rules.params().edition < Edition::SEVENTH { self } else { Self { stops, ..self } }
     }
 
     /// The region's share of a group, in the unit that most of its sensors have, and how it is estimated.
@@ -260,7 +261,10 @@ pub fn fuse_region(chosen: &Chosen, at: Wall) -> Fused {
         let partial = Partial::of(region.clone(), part.share);
         estimate(key.subject(Some(region), part.unit), &partial, &terms, at).naming(REJECTED_MAX)
     });
-    let params = rules.recorded();
+    let mut params = rules.recorded();
+    if !chosen.stops.is_empty() {
+        params.edition = params.edition.max(Edition::STOPPED_READINGS);
+    }
     let stops = chosen.stops.iter().map(|(node, Stop::All(time) | Stop::UpTo(time))| (node.clone(), *time));
     Fused {
         params,
@@ -503,16 +507,21 @@ mod tests {
     }
 
     #[test]
-    fn stopped_readings_are_left_out_from_the_eighth_edition_on_and_every_edition_is_recomputed() {
+    fn only_estimates_that_leave_out_stopped_readings_have_the_eighth_edition_and_every_edition_is_recomputed() {
         let (eu, readings, at) = (region("eu"), entries(3, 0.0), NOW + std::time::Duration::from_secs(100));
         let of_edition = |edition| Rules::new(FusionParams { edition, ..everywhere().to_params() }).unwrap();
         let stops = [("gw-0", NOW), ("gw-1", NOW - std::time::Duration::from_millis(1))];
         let stops = Stops::from(stops.map(|(node, began)| (NodeId::new(node).unwrap(), Stop::UpTo(began))));
 
-        for (edition, used) in [(Edition::FIRST, 3), (Edition::SEVENTH, 3), (Edition::NEWEST, 2)] {
-            let chosen = Chosen::of(refs(&readings), &eu, &of_edition(edition)).with_stops(stops.clone());
+        for (edition, stops, recorded, used) in [
+            (Edition::FIRST, stops.clone(), Edition::FIRST, 3),
+            (Edition::SEVENTH, Stops::new(), Edition::SEVENTH, 3),
+            (Edition::SEVENTH, stops, Edition::STOPPED_READINGS, 2),
+        ] {
+            let chosen = Chosen::of(refs(&readings), &eu, &of_edition(edition)).with_stops(stops);
             let text = serde_json::to_string(&fuse_region(&chosen, at)).unwrap();
             let read: Fused = serde_json::from_str(&text).unwrap();
+            assert_eq!(read.params.edition, recorded);
             assert_eq!((read.estimates[0].used, text.contains("stops")), (used, used == 2), "{edition:?}");
             assert_eq!(verify(&read, refs(&readings), &eu, at), Ok(()));
 
