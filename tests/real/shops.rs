@@ -48,11 +48,15 @@ impl Site {
     }
 
     fn get(&self, path: &str) -> Value {
+        serde_json::from_str(&self.text(path)).unwrap()
+    }
+
+    fn text(&self, path: &str) -> String {
         let mut stream = TcpStream::connect(&self.api).unwrap();
         write!(stream, "GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
         let mut response = String::new();
         stream.read_to_string(&mut response).unwrap();
-        serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
+        response.split_once("\r\n\r\n").unwrap().1.to_owned()
     }
 
     fn put_freezer(&self, value: &str) {
@@ -203,6 +207,8 @@ fn after_a_restart_of_the_hub_events_miss_a_filtered_site_that_is_off_and_no_met
     let hub = Site::hub();
     let sites = [hub.admit("shop-1", "shop", &["--filtered"]), hub.admit("barn-1", "barn", &["--metered"])];
     until("the fleet is healthy", || hub.machine.run(&["status"]).status.success());
+    // The sites have only the built-in rule, and report nothing.
+    until("the alarms are known", || hub.text("/metrics").contains("\nsensorctl_cluster_alarms 0"));
     for site in &sites {
         site.machine.ok(&["cluster", "stop"]);
     }

@@ -7,7 +7,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use sensorctl_core::data::alarm::config::AlarmConfig;
-use sensorctl_core::data::alarm::rule::Severity;
+use sensorctl_core::data::alarm::rule::{CheckedRule, Severity};
 use sensorctl_core::data::alarm::state::{Alarms, State};
 use sensorctl_core::data::hlc::Hlc;
 use sensorctl_core::data::ledger::rules_report::{CHANNEL, RulesReport};
@@ -43,9 +43,12 @@ impl Firing {
         // What a gateway has on its disk at a start may be outdated.
         let knows_rules = view.group.checkpoint.is_some() && (view.group.leader.is_some() || own_evaluation.is_some());
         let has_rules_in_files = configs.iter().any(|(_, config)| !config.rules.is_empty());
-        let has_rules_here = LazyCell::new(|| !node.alarm_rules().is_empty());
+        let hubs = node.hub_regions();
+        let rules_here = LazyCell::new(|| node.alarm_rules());
         let has_rules = |region| {
-            has_rules_in_files || node.differing_alarm_rules(region).map_or(*has_rules_here, |rules| !rules.is_empty())
+            // With nothing but the built-in rule, only a hub reports that no alarm fires.
+            let counts = |rule: &CheckedRule| !rule.is_built_in() || hubs.contains(region);
+            has_rules_in_files || node.differing_alarm_rules(region).as_ref().unwrap_or(&rules_here).iter().any(counts)
         };
 
         let mut firing = Self { rules: Vec::new(), unknown: node.absent_regions().into_keys().collect() };

@@ -109,6 +109,11 @@ impl Node {
         leadership(self.topology()) == Leadership::None
     }
 
+    /// The regions that count as hubs. They report their alarms also if they have only the built-in rule.
+    pub fn hub_regions(&self) -> Vec<RegionId> {
+        self.topology().preferred_regions()
+    }
+
     /// The alarms that this node evaluates by itself, once nobody has led its region for a while.
     pub fn alarms_without_leader(&self) -> Option<&Alarms> {
         self.alerting.evaluated().filter(|_| self.are_alarms_unconfirmed())
