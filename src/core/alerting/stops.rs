@@ -207,7 +207,14 @@ impl StopRecorder {
 
         let mut undecided = Vec::new();
         for (node, stop) in listed.chain(own) {
-            if !without_majority.contains(&stop.stopped)
+            // The newest document may be a minute older than the majority's end, so that alone does not rule out a split.
+            let was_within_reach = if node == *inputs.me() {
+                stop.began + CLOCK_ERROR_MAX < without_majority.start
+            } else {
+                inputs.started < stop.began && !self.unconfirmed.contains_key(&node)
+            };
+            if was_within_reach
+                || !without_majority.contains(&stop.stopped)
                 || records.get(&node).is_some_and(|known| stop.began <= known.began)
             {
                 continue;

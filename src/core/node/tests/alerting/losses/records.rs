@@ -222,6 +222,31 @@ fn a_split_stops_only_the_readings_of_the_side_that_was_cut_off() {
 
 #[test]
 #[ignore = "long"]
+fn a_restart_of_the_majoritys_leader_soon_after_the_stop_confirms_no_loss_of_a_split() {
+    for (cut, restart_after) in THREE.into_iter().flat_map(|cut| [(cut, 85), (cut, 100)]) {
+        let mut fleet = Fleet::with(FLAT, any_probe(), |params| {
+            add_store(params);
+            params.consensus.checkpoint_interval = SECONDS(60);
+        });
+        let majority = Vec::from_iter(THREE.into_iter().filter(|node| *node != cut));
+        majority.iter().for_each(|node| report(&mut fleet, node, &[3.0]));
+        fleet.world.pass(SECONDS(2));
+
+        cut_off(&mut fleet, cut);
+        fleet.world.pass(SECONDS(restart_after));
+        let leader = majority.iter().find(|node| fleet.world.nodes[**node].is_leader()).unwrap();
+        fleet.restart(leader);
+        fleet.world.pass(SECONDS(22));
+
+        heal(&mut fleet);
+        fleet.world.pass(SECONDS(60));
+        let is_ringing = fleet.table().alarms.iter().any(|alarm| alarm.is_on());
+        assert!(fleet.table().stops.is_empty() && !is_ringing, "{cut} {restart_after}");
+    }
+}
+
+#[test]
+#[ignore = "long"]
 fn a_leader_records_no_gateway_that_is_the_last_to_reconnect_after_a_split_of_all() {
     let mut fleet = Fleet::with(FLAT, any_probe(), add_store);
     THREE.into_iter().for_each(|node| report(&mut fleet, node, &[3.0]));
