@@ -112,7 +112,7 @@ pub(crate) fn completed(mut problems: Vec<Problem>, node: &NodeHandle, view: &Vi
 
 /// The running gateways that are too old. This one refuses their links, but others may pass their entries on.
 fn of_old_versions(view: &View) -> impl Iterator<Item = Problem> {
-    let running = view.members.iter().filter(|member| matches!(member.liveness, Liveness::Alive | Liveness::Suspect));
+    let running = view.members.iter().filter(|member| !view.presence_of(member).is_down());
     running.filter_map(|member| {
         Some(of_member(Code::VersionTooOld, member, upgrade_advice(member.node.as_str(), &member.version)?))
     })
@@ -581,8 +581,7 @@ fn lacks_majority(region: &RegionView, missing: impl Fn(&Voter) -> bool) -> bool
 /// Whether a voter is dead, has left, or came back without its disk.
 fn is_gone(view: &View, voter: &Voter) -> bool {
     let member = view.members.iter().find(|member| member.node == voter.node);
-    member
-        .is_some_and(|member| member.store != voter.store || matches!(member.liveness, Liveness::Dead | Liveness::Left))
+    member.is_some_and(|member| member.store != voter.store || view.presence_of(member).is_down())
 }
 
 /// Notes on whether the region tolerates the loss of another voter, and on questionable rules.

@@ -53,7 +53,7 @@ pub(crate) async fn publish(
 /// What the other running gateways of open regions have published.
 pub(crate) fn of_others(node: &Node, view: &View) -> Vec<Problem> {
     let others = view.members.iter().filter(|member| {
-        let is_running = matches!(member.liveness, Liveness::Alive | Liveness::Suspect);
+        let is_running = !view.presence_of(member).is_down();
         is_running && member.node != node.params().node && !node.roster().is_region_closed(&member.region)
     });
     let warnings = others.flat_map(|member| {
