@@ -67,6 +67,7 @@ mod filling;
 mod tail_readings;
 mod queries;
 mod test_entries;
+mod leadership;
 mod losses;
 mod viewing;
 #[cfg(test)]

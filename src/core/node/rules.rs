@@ -27,7 +27,7 @@ use crate::interface::cx::Cx;
 use crate::interface::event::{RefusedCommand, Reply};
 use crate::interface::params::Params;
 use crate::node::Node;
-use crate::node::alarms::inputs::leadership;
+use crate::node::leadership::leadership;
 use crate::node::region::{DocumentRules, Recorded, Region};
 use crate::node::topology::{Topology, topology};
 use sensorctl_fusion::params::Rules;

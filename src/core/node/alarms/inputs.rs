@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::alerting::{Cluster, Inputs, Leadership, RegionState};
+use crate::alerting::{Cluster, Inputs, RegionState};
 use crate::cluster::consensus::Group;
 use crate::data::alarm::losses::Loss;
 use crate::data::alarm::state::Alarms;
 use crate::data::ledger::document::Document;
 use crate::data::system::Outline;
 use crate::interface::view::Liveness;
+use crate::node::leadership::leadership;
 use crate::node::losses;
 use crate::node::rules::RuleState;
 use crate::node::topology::Topology;
@@ -174,24 +175,4 @@ impl Cluster for ClusterState<'_> {
         }
         regions
     }
-}
-
-/// Who leads the region, as far as alerting can rely on it.
-pub(in crate::node) fn leadership(topology: Topology<'_>) -> Leadership<'_> {
-    match topology.region.leader() {
-        _ if topology.is_leader() => Leadership::Own,
-        Some(node) if topology.is_running(node) && !observes_lost_majority(topology) => Leadership::Other(node),
-        _ => Leadership::None,
-    }
-}
-
-/// Whether no leader is heard, and at least half of the voters are gone. The last leader may still run, and stays
-/// known: voters remember it until the next term, and other gateways from its published claim.
-fn observes_lost_majority(topology: Topology<'_>) -> bool {
-    let Some(voters) = topology.group().filter(|group| !group.hears_leader()).map(Group::voters) else { return false };
-    let running = voters.iter().filter(|voter| {
-        let info = topology.replica().member(&voter.node);
-        topology.is_running(&voter.node) && info.is_some_and(|info| info.store == voter.store)
-    });
-    2 * running.count() <= voters.iter().count()
 }
