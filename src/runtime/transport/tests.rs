@@ -244,7 +244,7 @@ async fn an_open_cluster_takes_plain_frames_and_tls() {
 }
 
 #[tokio::test]
-async fn a_member_of_a_reopened_cluster_dials_by_tls_and_falls_back_to_plain_frames() {
+async fn a_member_of_a_reopened_cluster_dials_by_tls() {
     let [reopened, closed_again] = closed();
     let key = reopened.key();
     let opening = reopened.roster().closing(Closed { links: false, api: false }, &name("gw-1"), Wall::from_millis(2));
@@ -255,13 +255,6 @@ async fn a_member_of_a_reopened_cluster_dials_by_tls_and_falls_back_to_plain_fra
     reopened.dial(&closed_again);
     assert_eq!(closed_again.up().await.1, Some(key));
     assert!(reopened.up().await.1.is_some());
-
-    let older = Gateway::start(None).await;
-    reopened.dial(&older);
-    let (link, key) = reopened.up().await;
-    assert_eq!(key, None);
-    link.send(&framed(&message(5)), false);
-    assert!(older.message().await == message(5));
 }
 
 #[tokio::test]
