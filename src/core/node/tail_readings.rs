@@ -55,10 +55,8 @@ impl TailReadings {
         last_seen: BTreeSet<NodeId>,
     ) -> Self {
         let unpublished = newer_than_entries(cx, me, replica, &segments);
-        // The store may have a restored reading of the last run, which the first repair replaces by an older one.
-        if unpublished.is_empty() && last_seen.is_empty() {
-            return Self::default();
-        }
+        // The segments are kept even if the store has all their readings. It may have a restored one of the last run, which
+        // the first repair replaces by an older one.
         Self { segments, unpublished, last_seen, restore_due: cx.now.mono + REPAIR_WAIT, ..Self::default() }
     }
 

@@ -523,7 +523,8 @@ impl Replication {
         entry: &Entry,
         unpublished: Option<Wall>,
     ) -> Option<()> {
-        let up_to = entry.stamp;
+        // Neighbours may hold a restored reading with its original stamp, which is later.
+        let up_to = if key.origin == self.me.node { entry.stamp.max(self.own.restored_until) } else { entry.stamp };
         let time = entry.value.reading().map(|reading| reading.time).max(unpublished);
         self.issue(cx)?;
         let forget = ForgetChannel { origin: key.origin.clone(), channel: key.channel.clone(), up_to, time };
