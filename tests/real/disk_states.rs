@@ -21,6 +21,7 @@ use crate::alarms::webhook;
 use crate::faulty_disk::{Fault, FaultyDisk};
 use crate::harness::{Cluster, TIMEOUT};
 use crate::mqtt_peer::Broker;
+use crate::processor_wait::ProcessorWait;
 use crate::single_gateway::ask;
 use crate::uploads::post;
 
@@ -175,13 +176,13 @@ impl Site {
     /// not count, since other tests run too.
     fn publish(&self, count: usize) {
         let mut due = Instant::now();
-        let mut processor = ProcessorWait::of(self);
+        let mut processor = ProcessorWait::of(&self.c);
         let mut published_while_away = 0;
         for _ in 0..count {
             published_while_away += usize::from(!self.is_connected());
             if published_while_away > RESTART_MESSAGES {
                 self.c.until("the gateway is back", || self.is_connected().then_some(()));
-                (due, processor, published_while_away) = (Instant::now(), ProcessorWait::of(self), 0);
+                (due, processor, published_while_away) = (Instant::now(), ProcessorWait::of(&self.c), 0);
             }
 
             due += MESSAGE_INTERVAL + processor.since_last_call();
@@ -270,26 +271,5 @@ impl Site {
             let counts: BTreeSet<String> = rows.map(|row| row.unwrap()["value"].to_string()).collect();
             (counts.len(), output.status.code())
         })
-    }
-}
-
-/// How long the gateway's main thread has waited for a processor, as far as Linux tells.
-struct ProcessorWait {
-    file: String,
-    last: Option<Duration>,
-}
-
-impl ProcessorWait {
-    fn of(site: &Site) -> Self {
-        let answer = || ask(&site.c.apis[0], "GET", "/v1/node", &[("Host", "localhost")], "");
-        let node: Value = serde_json::from_str(&site.c.until("the gateway answers", answer).1).unwrap();
-        Self { file: format!("/proc/{}/schedstat", node["pid"].as_u64().unwrap()), last: None }
-    }
-
-    fn since_last_call(&mut self) -> Duration {
-        let fields = std::fs::read_to_string(&self.file).unwrap_or_default();
-        let total = fields.split(' ').nth(1).and_then(|nanos| nanos.parse().ok()).map(Duration::from_nanos);
-        let last = std::mem::replace(&mut self.last, total);
-        total.zip(last).map_or(Duration::ZERO, |(total, last)| total - last)
     }
 }

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use crate::faulty_disk::{Fault, FaultyDisk};
 use crate::harness::{Cluster, free};
 use crate::mqtt_peer::{Mqtt, PINGREQ, PINGRESP, PUBACK, PUBREC};
+use crate::processor_wait::ProcessorWait;
 use crate::single_gateway::ask;
 use crate::uploads::{post, readings};
 
@@ -158,13 +159,14 @@ fn with_the_flushes_of_a_card_a_long_queue_is_stored_within_a_minute() {
     const MESSAGES: u16 = 10_000;
     let (c, _disk, mut broker) = with_queue(20, false);
 
-    let began = Instant::now();
     let first = jiff::Timestamp::now() - Duration::from_secs(20_000);
     let message = |id: u16| json!({"temp": id % 7, "time": (first + Duration::from_secs(id.into())).to_string()});
-    broker.hand_over((MESSAGES, WINDOW, MESSAGES), message);
-    // This write waits for the flush of all before it.
-    post(&c, "/v1/readings?ack=history", r#"{"channel": "live", "value": 1}"#);
-    assert!(began.elapsed() < Duration::from_secs(60), "{:?}", began.elapsed());
+    let took = ProcessorWait::time_without(&c, || {
+        broker.hand_over((MESSAGES, WINDOW, MESSAGES), message);
+        // This write waits for the flush of all before it.
+        post(&c, "/v1/readings?ack=history", r#"{"channel": "live", "value": 1}"#);
+    });
+    assert!(took < Duration::from_secs(60), "{took:?}");
 
     c.ok(&["cluster", "kill", "gw-1"]);
     c.run(&["cluster", "restart", "gw-1"]);
@@ -175,12 +177,13 @@ fn with_the_flushes_of_a_card_a_long_queue_is_stored_within_a_minute() {
 #[ignore = "long"]
 fn a_queue_waits_for_its_flushes_only_at_first_also_with_a_window_of_one() {
     for is_bridge in [false, true] {
-        let (_c, _disk, mut broker) = with_queue(300, is_bridge);
+        let (c, _disk, mut broker) = with_queue(300, is_bridge);
         let began = Instant::now();
         // Outside its queue, a bridge with a small window waits for flushes.
         let window = if is_bridge { 10 } else { 1 };
-        broker.hand_over((1000, window, 1000), an_hour_old);
-        assert!((4..30).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+        let took = ProcessorWait::time_without(&c, || broker.hand_over((1000, window, 1000), an_hour_old));
+        assert!(began.elapsed() >= Duration::from_secs(4), "{:?}", began.elapsed());
+        assert!(took < Duration::from_secs(30), "{took:?}");
     }
 }
 
@@ -203,9 +206,8 @@ fn a_devices_burst_of_live_messages_waits_for_no_flush_and_its_old_readings_do()
 
     // A flush for each window would take 25 s.
     disk.set(Fault::SlowByMs(400));
-    let began = Instant::now();
-    device.hand_over((1250, WINDOW, 1250), |id| json!({"temp": id}));
-    assert!(began.elapsed() < Duration::from_secs(20), "{:?}", began.elapsed());
+    let took = ProcessorWait::time_without(&c, || device.hand_over((1250, WINDOW, 1250), |id| json!({"temp": id})));
+    assert!(took < Duration::from_secs(20), "{took:?}");
 }
 
 #[test]

@@ -55,6 +55,7 @@ mod outcomes;
 mod pages;
 mod partitions;
 mod poll;
+mod processor_wait;
 mod readme;
 #[cfg(feature = "lab")]
 mod records;
