@@ -69,19 +69,19 @@ pub(crate) enum Fault {
 
 /// The disk of all gateways of a cluster. It works again once this is dropped.
 pub(crate) struct FaultyDisk {
-    library: PathBuf,
+    preload: PathBuf,
     switch: PathBuf,
 }
 
 impl FaultyDisk {
     /// Starts a cluster on a disk that works.
     pub(crate) fn start(c: &Cluster) -> Self {
-        let [source, library, switch] = ["disk.c", "disk.so", "fault"].map(|name| c.home.path().join(name));
+        let [source, preload, switch] = ["disk.c", "disk.so", "fault"].map(|name| c.home.path().join(name));
         std::fs::write(&source, LIBRARY).unwrap();
-        let built = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).arg("-ldl").status();
+        let built = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&preload, &source]).arg("-ldl").status();
         assert!(built.unwrap().success());
 
-        let disk = Self { library, switch };
+        let disk = Self { preload, switch };
         disk.run(c, &["cluster", "start", "--detach", "--config", &c.file()]);
         disk
     }
@@ -93,7 +93,7 @@ impl FaultyDisk {
 
     fn run(&self, c: &Cluster, args: &[&str]) {
         let output =
-            c.command(args).env("LD_PRELOAD", &self.library).env("FAULTY_DISK", &self.switch).output().unwrap();
+            c.command(args).env("LD_PRELOAD", &self.preload).env("FAULTY_DISK", &self.switch).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
 
