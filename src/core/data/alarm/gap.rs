@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use jiff::Timestamp;
+
 use crate::data::alarm::about::{DETAIL_CHARS_MAX, Observation};
 use crate::data::alarm::losses::LossState;
 use crate::data::alarm::rule::CheckedRule;
@@ -94,24 +96,9 @@ pub(super) fn describe_all(sensors: &[&(Key, Reading)], scene: &Scene<'_>) -> Op
 
 /// A time such as `2026-03-01 17:05 UTC`.
 fn utc_minute(time: Wall) -> String {
-    const DAYS_OF_400_YEARS: u64 = 146_097;
-    let minutes = time.as_millis() / 60_000;
-    let (days, minute) = (minutes / 1440, minutes % 1440);
-
-    let (mut year, mut month, mut day) = (1970 + 400 * (days / DAYS_OF_400_YEARS), 1, days % DAYS_OF_400_YEARS);
-    loop {
-        let is_leap_year = year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
-        let length = match month {
-            2 => 28 + u64::from(is_leap_year),
-            4 | 6 | 9 | 11 => 30,
-            _ => 31,
-        };
-        if day < length {
-            return format!("{year}-{month:02}-{:02} {:02}:{:02} UTC", day + 1, minute / 60, minute % 60);
-        }
-        day -= length;
-        (year, month) = if month == 12 { (year + 1, 1) } else { (year, month + 1) };
-    }
+    let millis = i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
+    let time = Timestamp::from_millisecond(millis).unwrap_or(Timestamp::MAX);
+    time.strftime("%F %R UTC").to_string()
 }
 
 /// A mean to four digits, with its unit.
