@@ -11,7 +11,7 @@ use sensorctl_api::problem::{Code, Problem};
 use sensorctl_api::text::{duration, first_few};
 use sensorctl_core::data::roster::{Closed, Roster};
 use sensorctl_core::data::system::{Addr, is_loopback, upgrade_advice};
-use sensorctl_core::interface::view::{CheckpointView, Liveness, MemberView, RegionView, View};
+use sensorctl_core::interface::view::{CheckpointView, Liveness, MemberView, PresenceState, RegionView, View};
 use sensorctl_runtime::runner::NodeHandle;
 use sensorctl_values::id::{NodeId, RegionId, Voter};
 use sensorctl_values::time::Now;
@@ -247,17 +247,20 @@ fn of_members(node: &NodeHandle, view: &View) -> Vec<Problem> {
         }
         let lost = if member.voter { Code::VoterLost } else { Code::GatewayLost };
         let offline = |code, text| Problem { offline: true, ..of_member(code, member, text) };
-        problems.push(match member.liveness {
-            Liveness::Dead if member.entries == 0 => {
+        problems.push(match view.presence_of(member).state {
+            PresenceState::Dead if member.entries == 0 => {
                 let problem = of_member(lost, member, format!("{voter}{name} has not been seen"));
                 with_last_resort(problem, view, format!("; if it is gone for good: `sensorctl remove {name}`"))
             }
-            Liveness::Dead => {
+            PresenceState::Dead => {
                 offline(lost, format!("{voter}{name} is {}{last_seen}", absence(&params.node, view, member)))
             }
-            Liveness::Suspect => offline(Code::GatewaySuspect, format!("{voter}{name} is suspect{last_seen}")),
-            Liveness::Left if member.voter => of_member(Code::VoterLeft, member, format!("voter {name} has left")),
-            Liveness::Left | Liveness::Alive => continue,
+            PresenceState::Suspect => offline(Code::GatewaySuspect, format!("{voter}{name} is suspect{last_seen}")),
+            PresenceState::ShutDown if member.voter => {
+                of_member(Code::VoterLeft, member, format!("voter {name} has left"))
+            }
+            // One problem names the cut that has put other regions out of reach.
+            PresenceState::ShutDown | PresenceState::Running | PresenceState::OutOfReach => continue,
         });
     }
 

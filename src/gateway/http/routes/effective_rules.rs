@@ -25,7 +25,7 @@ use sensorctl_core::data::ledger::rules::{ALARM, GROUP, RuleSet, Table};
 use sensorctl_core::data::ledger::rules_report::RulesReport;
 use sensorctl_core::data::state::entry::Key;
 use sensorctl_core::data::system;
-use sensorctl_core::interface::view::{Liveness, View};
+use sensorctl_core::interface::view::View;
 use sensorctl_core::node::Node;
 use sensorctl_fusion::params::{FusionParams, GroupRule, Rules};
 use sensorctl_values::id::{Channel, NodeId};
@@ -97,7 +97,7 @@ fn receivers(view: &View, gateway: &NodeId, config: &AlarmConfig) -> Vec<Receive
     let statuses = config.sends.iter().map(|name| ReceiverStatus {
         name: name.clone(),
         gateway: gateway.to_string(),
-        online: view.members.iter().any(|member| member.node == *gateway && member.liveness == Liveness::Alive),
+        online: view.members.iter().any(|member| member.node == *gateway && view.presence_of(member).is_running()),
         failed: report.receivers.unreachable().find(|(failing, _)| *failing == name).map(|(_, why)| why.clone()),
     });
     statuses.collect()

@@ -25,7 +25,7 @@ use sensorctl_core::data::alarm::config::AlarmConfig;
 use sensorctl_core::data::ledger::rules::{ALARM, ByName, DERIVED, GROUP, RuleSet, SENSOR, Table};
 use sensorctl_core::data::system;
 use sensorctl_core::interface::event::RefusedCommand;
-use sensorctl_core::interface::view::Liveness;
+use sensorctl_core::interface::view::PresenceState;
 use sensorctl_core::node::Node;
 use sensorctl_runtime::task;
 use sensorctl_values::vec_map::VecSet;
@@ -59,7 +59,8 @@ pub(super) async fn show(State(api): State<Api>, Query(query): Query<ShowQuery>)
         by: change.by,
         what: change.what,
     });
-    let offline = view.members.iter().filter(|member| matches!(member.liveness, Liveness::Dead | Liveness::Suspect));
+    let is_offline = |state| !matches!(state, PresenceState::Running | PresenceState::ShutDown);
+    let offline = view.members.iter().filter(|member| is_offline(view.presence_of(member).state));
     Ok(Json(AgreedRules {
         schema: AgreedRules::SCHEMA.into(),
         answered_by: api.node.params().node.to_string(),
