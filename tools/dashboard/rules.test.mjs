@@ -140,6 +140,10 @@ for (const [name, role] of [['gateway', []], ['leader', [LEADER]]]) {
   ]);
 }
 
+play('a suspected gateway fires nothing, and so fails no `load`', [
+  { minutes: 3, scraped: hub(problem('gateway_suspect', 'hub', 'hub-3')), firing: [] },
+]);
+
 play('an ignored gateway that the others do not miss is named too', [{
   minutes: 7,
   scraped: { ...hub(), 'hub-3': alone('hub-1', 'hub-2') },
