@@ -175,7 +175,9 @@ impl Session {
     /// Sends messages, of which the first `repeated` were sent before.
     fn fill_window(&mut self, repeated: usize) {
         let Some(link) = &mut self.link else { return };
-        while let Some((_, packet)) = self.unacknowledged.get(self.open).filter(|_| self.open < self.window) {
+        while self.open < self.window
+            && let Some((_, packet)) = self.unacknowledged.get(self.open)
+        {
             let flags = if self.open < repeated { DUP | 2 } else { 2 };
             // The reader notices a broken connection.
             let _ = link.try_send(PUBLISH | flags, packet);

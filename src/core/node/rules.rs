@@ -271,8 +271,10 @@ impl RuleState {
         let ringing = firing_by_rule(firing(), rules_report::FIRING_BYTES_MAX);
         let silenced = firing_by_rule(firing().filter(|alarm| alarm.silenced), rules_report::SILENCED_BYTES_MAX);
 
-        let has_other_leader = matches!(leadership(topology), Leadership::Other(_));
-        let recorded = topology.committed_alarms().filter(|_| !has_other_leader).map(|alarms| &alarms.stops);
+        let recorded = match leadership(topology) {
+            Leadership::Other(_) => None,
+            Leadership::Own | Leadership::None => topology.committed_alarms().map(|alarms| &alarms.stops),
+        };
 
         let mut report = RulesReport {
             number: self.set.number,

@@ -211,7 +211,10 @@ impl Mailer {
     /// are dropped: they would arrive out of order. `None` if there is only one mail.
     async fn submit_newest(&self, send: &SendConfig, to: &str, new: Option<&Mail>) -> Option<Result<(), Failure>> {
         let mut mails = self.backlog.mails(&send.name, to).await;
-        let mut newest = new.cloned().or_else(|| mails.pop()).filter(|_| !mails.is_empty())?;
+        let mut newest = new.cloned().or_else(|| mails.pop())?;
+        if mails.is_empty() {
+            return None;
+        }
         newest.count_as_dropped(&mails);
 
         let outcome = self.submit(send, to, &newest).await;

@@ -58,7 +58,8 @@ impl Log {
 
     /// The oldest event that is kept, if older ones were dropped.
     pub(super) fn oldest_after_dropped(&self) -> Option<&Event> {
-        self.events.front().filter(|_| self.events.len() == EVENTS_MAX && self.next > EVENTS_MAX as u64)
+        let has_dropped = self.events.len() == EVENTS_MAX && self.next > EVENTS_MAX as u64;
+        if has_dropped { self.events.front() } else { None }
     }
 
     pub(super) fn add(&mut self, event: Event) -> u64 {

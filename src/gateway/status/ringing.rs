@@ -56,7 +56,7 @@ impl Firing {
             firing.unknown.extend(node.params().initial_voters.keys().chain([home]).cloned());
         }
         for region in view.regions.iter().filter(|region| !node.roster().is_region_closed(&region.id)) {
-            let own = own_evaluation.filter(|_| region.id == *home).map(counts_of);
+            let own = if region.id == *home { own_evaluation.map(counts_of) } else { None };
             match own.or_else(|| last_report(view, region, &stamps)) {
                 Some(report) => firing.add(node, &region.id, report, configs),
                 // A leader without rules evaluates nothing.

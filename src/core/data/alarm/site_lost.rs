@@ -28,7 +28,7 @@ impl Alarms {
         }
 
         // A rule of one region does not run while that region is lost.
-        let only = |regions: &BTreeSet<RegionId>| regions.first().filter(|_| regions.len() == 1).cloned();
+        let only = |regions: &BTreeSet<RegionId>| if regions.len() == 1 { regions.first().cloned() } else { None };
         let regional = regional.filter_map(|(pattern, regions)| OtherWatcher::new(pattern, only(regions)));
         let others = of_all_regions.into_iter().filter_map(|pattern| OtherWatcher::new(pattern, None));
         let others: Arc<[OtherWatcher]> = others.chain(regional).collect();

@@ -78,7 +78,8 @@ impl View {
     /// Whether a gateway runs.
     pub fn presence_of(&self, member: &MemberView) -> Presence {
         let is_local = matches!(&self.group.id, GroupId::Region(own) if *own == member.region);
-        Presence::of_gateway(member.liveness, member.since, self.cut_off_since.filter(|_| !is_local))
+        let cut_off_since = if is_local { None } else { self.cut_off_since };
+        Presence::of_gateway(member.liveness, member.since, cut_off_since)
     }
 
     /// Whether a region runs. One of which no gateway is known has been dead for ever.

@@ -117,7 +117,7 @@ impl Node {
 
     /// The alarms that this node evaluates by itself, once nobody has led its region for a while.
     pub fn alarms_without_leader(&self) -> Option<&Alarms> {
-        self.alerting.evaluated().filter(|_| self.are_alarms_unconfirmed())
+        if self.are_alarms_unconfirmed() { self.alerting.evaluated() } else { None }
     }
 }
 
