@@ -111,10 +111,10 @@ fn the_last_living_voter_takes_the_border_when_the_other_counts_as_dead() {
     assert_eq!(fleet.sim.border_gateway(0), Some(4));
 }
 
-#[test]
-#[ignore = "long"]
-fn twelve_sites_with_a_hundred_sensors_each_are_repaired_soon_after_the_takeover() {
-    let mut fleet = Fleet::around_hub(39, 13, 1, true);
+/// Lets twelve sites write a hundred readings each just as the hub's border gateway hangs. Returns the time until all
+/// other gateways have them, in µs.
+fn time_to_repair_twelve_sites(seed: u64) -> u64 {
+    let mut fleet = Fleet::around_hub(39, 13, seed, true);
     let channels: Vec<Channel> = (0..100).map(|n| Channel::new(&format!("sensor-{n}")).unwrap()).collect();
     let sites = 1..=12;
     let write = |fleet: &mut Fleet, value: f64| {
@@ -144,7 +144,15 @@ fn twelve_sites_with_a_hundred_sensors_each_are_repaired_soon_after_the_takeover
             fleet.pass(SECOND / 20);
         }
     }
-    let waited_us = fleet.sim.now() - failed_us;
-    println!("all readings have arrived after {waited_us} µs");
-    assert!(waited_us <= 7 * SECOND / 2, "{waited_us} µs");
+    fleet.sim.now() - failed_us
+}
+
+#[test]
+#[ignore = "long"]
+fn twelve_sites_with_a_hundred_sensors_each_are_repaired_soon_after_the_takeover() {
+    for seed in 1..=4 {
+        let waited_us = time_to_repair_twelve_sites(seed);
+        println!("seed {seed}: all readings have arrived after {waited_us} µs");
+        assert!(waited_us <= 7 * SECOND / 2, "seed {seed}: {waited_us} µs");
+    }
 }

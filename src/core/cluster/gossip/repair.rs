@@ -35,7 +35,7 @@ use crate::interface::notice::Notice;
 use crate::interface::params::Params;
 use sensorctl_values::id::{LinkId, NodeId};
 use sensorctl_values::time::{Mono, Wall};
-use sensorctl_values::vec_map::VecMap;
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 use stale::Suspects;
 
@@ -111,6 +111,8 @@ struct Partner {
     /// True if its link has ceased to be a border link, and the peer has sent no digest since. It may hang, so exchanges
     /// with it hold up no others (B4).
     is_former_border: bool,
+    /// True if its link is the only border link of its region. Other peers hardly have what it has to send (B4).
+    is_leaf: bool,
 }
 
 /// An exchange from its opener's side.
@@ -209,6 +211,7 @@ impl Repair {
             answers: VecDeque::new(),
             sending: false,
             is_former_border: false,
+            is_leaf: false,
         };
         self.partners.insert(peer.link, partner);
         // If both ends opened one, the same differences would be sent twice.
@@ -240,6 +243,13 @@ impl Repair {
         if let Some(partner) = self.partners.get_mut(&link) {
             partner.is_former_border = true;
             self.schedule_first_repair(cx);
+        }
+    }
+
+    /// Sets the links that are the only border link of the region at their other end.
+    pub(super) fn set_leaf_links(&mut self, links: &VecSet<LinkId>) {
+        for (link, partner) in self.partners.iter_mut() {
+            partner.is_leaf = links.contains(link);
         }
     }
 
@@ -327,8 +337,8 @@ impl Repair {
 
     /// Once no peer fills our replica, answers the exchanges that were opened meanwhile on border links (B4).
     ///
-    /// When a hub's border changes hands, all sites open one at once, and each holds entries that no other has. Other
-    /// peers wait for their next repair.
+    /// When a border changes hands, all linked regions open one at once, and each may hold entries that no other has.
+    /// Other peers wait for their next repair.
     pub(super) fn answer_deferred(
         &mut self,
         cx: &mut Cx<'_>,
@@ -707,8 +717,11 @@ impl Repair {
         cx.congestion.backlog_since(now, link, direction).is_some_and(|start| now.since(start) < HELD_OFF_MAX)
     }
 
+    /// True while another peer sends what the one on `link` would send too. Before their first exchange, even a leaf may
+    /// hold much that we lack and that others have.
     fn is_filled_by_another(&self, cx: &Cx<'_>, link: LinkId) -> bool {
-        self.partners.keys().any(|other| *other != link && self.is_filled(cx, *other))
+        let has_only_own_news = self.partners.get(&link).is_some_and(|it| it.is_leaf && it.equal.is_some());
+        !has_only_own_news && self.partners.keys().any(|other| *other != link && self.is_filled(cx, *other))
     }
 
     /// True if the peer on `link` has not abandoned its exchange, whose last message came at `last_seen`.

@@ -116,6 +116,13 @@ impl Routes {
         borders.map(|(link, (node, _))| (*link, node))
     }
 
+    /// Our border links to regions that have no other, such as a hub's links to sites behind NAT.
+    fn leaf_links(&self) -> VecSet<LinkId> {
+        let is_leaf =
+            |link: &LinkId| self.borders.get(&self.remote_links[link].1).is_some_and(|far| far.listed.len() == 1);
+        self.border_links().map(|(link, _)| link).filter(is_leaf).collect()
+    }
+
     /// Takes the new border links. Returns the regions whose entries now enter ours on another link.
     fn replace(&mut self, borders: BorderMap) -> VecSet<RegionId> {
         let former = std::mem::replace(&mut self.borders, borders);
@@ -161,6 +168,7 @@ impl Gossip {
         }
         let former_links: Vec<LinkId> = self.routes.border_links().map(|(link, _)| link).collect();
         let changed = self.routes.replace(borders);
+        self.repair.set_leaf_links(&self.routes.leaf_links());
         if changed.is_empty() {
             return;
         }
@@ -326,6 +334,14 @@ mod tests {
                 assert!(chosen.iter().all(|other| peers[*other].contains(&own)));
             }
         }
+    }
+
+    #[test]
+    fn a_region_with_a_second_border_link_is_no_leaf() {
+        let mut routes =
+            routes_of(&[("a1", &["b", "x", "y"]), ("b1", &["a", "y"]), ("x1", &["a"]), ("y1", &["a", "b"])]);
+        routes.remote_links = (1..).map(LinkId).zip(["b1", "x1", "x2", "y1"].map(end)).collect();
+        assert_eq!(routes.leaf_links().iter().collect::<Vec<_>>(), [&LinkId(2)]);
     }
 
     #[test]

@@ -64,6 +64,20 @@ fn entry(n: usize, age_ms: u64, scope: Scope) -> KeyedEntry {
     }
 }
 
+/// A further peer of the first node, which never answers.
+fn second_peer(home: &str) -> Peer {
+    Peer {
+        link: LinkId(2),
+        node: node(2_000),
+        store: StoreId(2),
+        region: region(home),
+        start: Hlc::ZERO,
+        addr: "c:1".into(),
+        dialed: None,
+        founding: false,
+    }
+}
+
 impl Pair {
     fn new(regions: [&str; 2]) -> Self {
         let side = |n: usize| {
@@ -558,16 +572,7 @@ fn chunks_are_as_long_as_they_should_be_whatever_the_names_of_origins() {
 fn an_open_exchange_holds_up_the_next_unless_it_is_on_a_former_border_link() {
     for is_border_lost in [false, true] {
         let mut pair = Pair::new(["site", "hub"]);
-        let successor = Peer {
-            link: LinkId(2),
-            node: node(2_000),
-            store: StoreId(2),
-            region: region("hub"),
-            start: Hlc::ZERO,
-            addr: "c:1".into(),
-            dialed: None,
-            founding: false,
-        };
+        let successor = second_peer("hub");
 
         pair.act(0, |side, cx| {
             side.repair.on_link_up(cx, side.replica, &successor);
@@ -589,16 +594,7 @@ fn an_exchange_that_is_opened_during_a_filling_is_answered_afterwards_only_on_a_
         let mut pair = Pair::new(["hub", "south"]);
         pair.put(&[0], [entry(1, LONG_AGO, Scope::Global)]);
         pair.put(&[1], [entry(2, LONG_AGO, Scope::Global)]);
-        let filler = Peer {
-            link: LinkId(2),
-            node: node(2_000),
-            store: StoreId(2),
-            region: region("north"),
-            start: Hlc::ZERO,
-            addr: "c:1".into(),
-            dialed: None,
-            founding: false,
-        };
+        let filler = second_peer("north");
         let answer_deferred = |pair: &mut Pair| {
             let borders = is_border.then_some(LINK).into_iter();
             pair.act(0, |side, cx| side.repair.answer_deferred(cx, side.replica, borders));
@@ -622,5 +618,28 @@ fn an_exchange_that_is_opened_during_a_filling_is_answered_afterwards_only_on_a_
         let sent = pair.sent.len();
         answer_deferred(&mut pair);
         assert_eq!(pair.sent.len(), sent, "it is answered once");
+    }
+}
+
+#[test]
+fn a_filling_holds_up_no_leaf_unless_it_was_never_compared() {
+    for (is_leaf, was_compared) in [(true, true), (true, false), (false, true)] {
+        let mut pair = Pair::new(["hub", "south"]);
+        pair.put(&[0, 1], (0..100).map(|n| entry(n, LONG_AGO, Scope::Global)));
+        if was_compared {
+            pair.repair();
+        }
+
+        // So many entries differ that the two exchange filters.
+        pair.put(&[1], (100..1_000).map(|n| entry(n, LONG_AGO, Scope::Global)));
+        pair.act(0, |side, cx| {
+            side.repair.on_link_up(cx, side.replica, &second_peer("north"));
+            side.repair.partners.get_mut(&LinkId(2)).unwrap().filling = Some(cx.now.mono);
+            side.repair.set_leaf_links(&is_leaf.then_some(LINK).into_iter().collect());
+        });
+        pair.act(1, |side, cx| side.repair.start_with(cx, side.replica, LINK));
+        pair.deliver(10);
+
+        assert_eq!(pair.sides[0].brought > 850, is_leaf && was_compared, "{is_leaf}, {was_compared}");
     }
 }
