@@ -540,7 +540,8 @@ impl Push {
             Offer::Own { confirm } => (None, if confirm { Travel::ToConfirm } else { Travel::OnTree }),
             Offer::From { link, repaired } => (Some(link), if repaired { Travel::Overtaking } else { Travel::OnTree }),
         };
-        // An entry that bypassed the tree will reach the parent anyway (P14).
+        // An entry that bypassed the tree will reach the parent anyway (P14). That does not hold across a border link,
+        // which is the only way into the other region.
         let parent = if mark == Travel::Overtaking { self.origins[number as usize].parent } else { None };
         // Own entries and system entries end an overload pause: a late refutation would get a living gateway declared
         // dead (L3).
@@ -555,7 +556,7 @@ impl Push {
 
             // A writer that waits for peers asks every neighbour to confirm, also one that has pruned it: any of them
             // may be the one that answers (P13).
-            let is_unwanted = push_link.pruned.has(number) || parent == Some(*link);
+            let is_unwanted = push_link.pruned.has(number) || (parent == Some(*link) && !push_link.is_border);
             let is_wanted = mark == Travel::ToConfirm || !is_unwanted;
             let is_in_scope = scope.is_global() || !push_link.foreign;
             if !is_wanted || !is_in_scope || push_link.node == key.origin || skip(*link) {

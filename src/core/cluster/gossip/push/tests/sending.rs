@@ -168,3 +168,19 @@ fn a_site_that_moves_its_uplink_here_is_pushed_to_neighbours_that_had_pruned_it(
     world.push.offer(&key, entry.scope, Offer::From { link: LinkId(9), repaired: false }, |_| false);
     assert_eq!(world.sent_kinds(), [(1, "SENSOR_UPDATE")]);
 }
+
+#[test]
+fn an_entry_that_bypassed_its_tree_skips_the_parent_unless_that_is_a_border_link() {
+    for (border_links, expected) in [(&[][..], &[][..]), (&[LinkId(1)], &["z:t"])] {
+        let mut world = World::new(&["a", "b"]);
+        world.news(1, "z");
+        world.flush();
+        world.ready();
+        world.push.set_border_links(border_links);
+
+        let (key, entry) = world.put("z", "t");
+        world.push.offer(&key, entry.scope, Offer::From { link: LinkId(2), repaired: true }, |_| false);
+
+        assert_eq!(keys(&world.flush(), 1), expected);
+    }
+}
