@@ -6,6 +6,7 @@
 //! Invariant: a pair of regions has a border link only while both of its ends say so, and neither is dead.
 
 mod direct_links;
+mod succession;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use crate::data::state::entry::{Key, Scope};
 use crate::data::system::{self, BorderClaim};
 use crate::interface::cx::Cx;
 use crate::node::borders::direct_links::{DirectLinks, single_uplinks};
+use crate::node::borders::succession::{Incumbent, is_first_claimant};
 use crate::node::replication::Replication;
 use crate::node::topology::Topology;
 use sensorctl_values::id::{NodeId, RegionId};
@@ -44,6 +46,8 @@ const UPTIME_MIN: Duration = Duration::from_secs(5);
 pub(crate) struct Borders {
     claims: VecMap<NodeId, BorderClaim>,
     direct_links: DirectLinks,
+    /// The border gateway of our region, if that is another gateway.
+    incumbent: Option<Incumbent>,
 }
 
 /// The gateways of other regions to which this node keeps links.
@@ -96,6 +100,33 @@ impl Borders {
         self.claims.contains_key(node)
     }
 
+    /// Takes note of the border gateway of our region. Call before [`Borders::claim_to_publish`].
+    pub(crate) fn observe_incumbent(&mut self, now: Mono, topology: Topology<'_>) {
+        let highest = self.claimants(topology).get(&topology.params.region).copied();
+        let Some((node, term)) = highest.map(|(node, claim)| (node.clone(), claim.term)) else {
+            return self.forget_incumbent();
+        };
+        if node == topology.me.node {
+            return self.forget_incumbent();
+        }
+
+        self.incumbent.take_if(|incumbent| !incumbent.holds(&node, term));
+        self.incumbent.get_or_insert_with(|| Incumbent::new(now, node, term)).observe(now, topology);
+    }
+
+    pub(crate) fn forget_incumbent(&mut self) {
+        self.incumbent = None;
+    }
+
+    pub(crate) fn has_incumbent(&self) -> bool {
+        self.incumbent.is_some()
+    }
+
+    /// When [`Borders::observe_incumbent`] is due.
+    pub(crate) fn deadline(&self) -> Mono {
+        self.incumbent.as_ref().map_or(Mono::NEVER, Incumbent::deadline)
+    }
+
     /// The claim that this node has to publish now, if any.
     pub(crate) fn claim_to_publish(&self, cx: &Cx<'_>, topology: Topology<'_>) -> Option<BorderClaim> {
         let me = &topology.me.node;
@@ -121,7 +152,8 @@ impl Borders {
     /// This node's claim, if it is the border gateway or is to take over. An empty one if its region may have none.
     fn claim_of_border_gateway(&self, now: Mono, topology: Topology<'_>) -> Option<BorderClaim> {
         let me = &topology.me.node;
-        if !self.has_claim_of(me) && !topology.group().is_some_and(Group::is_voter) {
+        let takes_over = self.incumbent.as_ref().is_some_and(|incumbent| incumbent.is_to_be_replaced(topology));
+        if !takes_over && !self.has_claim_of(me) && !topology.group().is_some_and(Group::is_voter) {
             return None;
         }
 
@@ -130,10 +162,8 @@ impl Borders {
             Some((node, claim)) if *node == me => claim.term,
             // Until its first repair, a gateway that has restarted does not know the claims of others.
             _ if !topology.replication.is_filled() => return None,
-            Some((node, claim)) if has_failed(topology, node) && is_next_voter(topology, Some(node)) => {
-                claim.term.saturating_add(1)
-            }
-            None if is_next_voter(topology, None) => 1,
+            Some((_, claim)) if takes_over => claim.term.saturating_add(1),
+            None if is_first_claimant(topology) => 1,
             Some(_) | None => return None,
         };
         if !may_have_border(topology, &claimants) {
@@ -293,28 +323,6 @@ fn key_of(node: &NodeId) -> Key {
 fn sorted(mut claim: BorderClaim) -> BorderClaim {
     Arc::make_mut(&mut claim.links).sort_unstable();
     claim
-}
-
-/// True if the border gateway of our region is down, or if this node and a second gateway of the region suspect it (B1).
-///
-/// A voter that is cut off suspects all others, and a bad uplink makes other regions suspect it. Neither is enough.
-fn has_failed(topology: Topology<'_>, border: &NodeId) -> bool {
-    let me = &topology.me.node;
-    let is_second = |accuser: &NodeId| {
-        let is_local = topology.replication.info_of(accuser).is_some_and(|info| info.region == topology.params.region);
-        accuser != me && is_local && !topology.is_outpost(accuser)
-    };
-
-    let accusers = || topology.replication.accusers_of(border);
-    topology.is_down(border) || (accusers().any(|accuser| accuser == me) && accusers().any(is_second))
-}
-
-/// True if this node is the first living voter of its region, apart from the `former` border gateway.
-fn is_next_voter(topology: Topology<'_>, former: Option<&NodeId>) -> bool {
-    let Some(group) = topology.group().filter(|group| group.is_voter()) else { return false };
-    let voters = group.voters();
-    let mut others = voters.iter().filter(|voter| Some(&voter.node) != former);
-    others.find(|voter| topology.runs_in(&topology.params.region, voter)) == Some(topology.me)
 }
 
 /// True if this node's region is not among the first regions.

@@ -19,9 +19,8 @@ impl Node {
         self.sessions.on_frame(cx, link);
         self.replication.liveness.on_frame(cx, link);
 
-        // The sender cannot see it, since its frame may have left for a buffer long ago. An uplink has long timeouts
-        // anyway, and each of its bytes may cost money.
-        if !self.replication.gossip().is_uplink(link) {
+        // The sender cannot see it, since its frame may have left for a buffer long ago.
+        if self.replication.gossip_mut().on_receiving(cx.now.mono, link) {
             cx.send(link, SessionMessage::Keepalive(Keepalive { receiving: true }));
         }
         self.on_congested(cx, link, Direction::Inbound);

@@ -22,8 +22,8 @@
 //!
 //! The methods of [`Node`] connect the parts: [`agreement`] for groups and archive, [`spreading`] for gossip,
 //! [`succession`] for leaders that are gone, [`access`] for the roster, [`history`] for the history, [`alarms`] for
-//! alerting, [`top`] and [`epochs`] for the top level, [`reporting`], [`uplink`] and [`hub_time`] for traffic between
-//! regions, [`test_entries`] for measuring propagation, and [`commands`] for clients.
+//! alerting, [`top`] and [`epochs`] for the top level, [`reporting`], [`uplink`], [`hub_senders`] and [`hub_time`]
+//! for traffic between regions, [`test_entries`] for measuring propagation, and [`commands`] for clients.
 //!
 //! Large handlers off the hot path of readings are never inlined: they would spread that path over many code pages.
 
@@ -47,6 +47,7 @@ mod joining;
 mod agreement;
 mod ledgers;
 mod epochs;
+mod hub_senders;
 mod hub_time;
 mod reading_times;
 mod uplink;
@@ -430,6 +431,7 @@ impl Node {
             self.archive.deadline(),
             self.region.deadline(),
             self.hierarchy.as_ref().map_or(Mono::NEVER, Hierarchy::deadline),
+            self.borders.deadline(),
             self.clients.deadline(),
             self.test_entries.deadline(),
             self.history.as_ref().map_or(Mono::NEVER, History::deadline),
@@ -473,6 +475,9 @@ impl Node {
         }
         if is_tick_due {
             self.tick(cx);
+        }
+        if self.borders.deadline() <= cx.now.mono {
+            self.update_borders(cx);
         }
 
         if self.leave_due <= cx.now.mono {
@@ -609,6 +614,7 @@ impl Node {
         let is_accepted = greeted_peer(cx, &self.sessions, link, kind).is_some() && is_in_use;
         if is_accepted {
             self.replication.liveness.on_frame(cx, link);
+            self.replication.gossip.on_heard(cx.now.mono, link);
         }
         is_accepted
     }

@@ -122,6 +122,14 @@ impl Node {
             self.on_goodbye(cx, node);
         }
 
+        if let liveness::Fact::Seek { node } = &fact {
+            self.ask_hub_if_sender(node);
+        } else if let liveness::Fact::Publish { channel, .. } = &fact
+            && let Some(suspect) = system::suspect_in(channel)
+        {
+            self.tell_sites_if_sender(&suspect);
+        }
+
         let is_about_border = match &fact {
             liveness::Fact::Changed { node, .. } => self.borders.has_claim_of(node),
             // Our own suspicion changes no state if that of another gateway came first.
@@ -241,6 +249,7 @@ impl Node {
             SystemValue::ForgetChannel(forget) => self.replication.on_channel_forgotten(cx, forget),
             SystemValue::Suspect(node, suspicion) => {
                 self.replication.on_suspicion(cx, &key.origin, entry.stamp, node, suspicion);
+                self.tell_sites_if_sender(node);
                 // It may be the second suspicion, at which this node takes over (B1).
                 if self.borders.has_claim_of(node) && !self.replication.is_remote(node) {
                     self.update_borders(cx);
@@ -252,6 +261,7 @@ impl Node {
                     self.update_borders(cx);
                 }
             }
+            SystemValue::Unknown if key.channel.as_str() == system::UPLINK => self.on_uplink_report(cx, &key.origin),
             SystemValue::Reading(_) | SystemValue::Summary(_) | SystemValue::Health(_) => {}
             // The leader reads these when it evaluates alarms.
             SystemValue::Alarms(_) | SystemValue::Receipts(_) | SystemValue::Delegations(_) | SystemValue::Unknown => {}
@@ -289,20 +299,26 @@ impl Node {
     /// Publishes this node's claim to be the border gateway if that has changed, and tells gossip the border links (B1, B2).
     pub(super) fn update_borders(&mut self, cx: &mut Cx<'_>) {
         if self.hierarchy.is_none() {
-            return;
+            return self.borders.forget_incumbent();
         }
 
         // After a restart, peers return the earlier claim (S4).
         self.borders.load(&self.replication, &self.me.node);
+        self.borders.observe_incumbent(cx.now.mono, topology!(self));
         if let Some(claim) = self.borders.claim_to_publish(cx, self.topology()) {
             // The routes change first. By the former ones, a successor's links to other regions are all spares, which
             // would not carry its claim.
             let value = Value::of(&claim);
+            let is_successor = self.borders.has_incumbent() && claim.term > 0;
             self.borders.set_claim(&self.me.node, claim);
             self.set_routes(cx);
 
             self.replication.publish(cx, system::channel(system::BORDER), value);
             self.borders.load(&self.replication, &self.me.node);
+            // An observer has no link yet on which its claim could leave the region.
+            if is_successor && !self.region.part().votes {
+                self.pin_voters(cx.now.wall);
+            }
         }
         self.set_routes(cx);
     }

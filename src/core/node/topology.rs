@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::cluster::access::Access;
 use crate::cluster::consensus::Group;
+use crate::cluster::gossip::HubGateway;
 use crate::cluster::hierarchy::{Claim, Hierarchy};
 use crate::cluster::session::Sessions;
 use crate::data::alarm::state::Alarms;
@@ -232,7 +233,7 @@ impl<'a> Topology<'a> {
         self.replication.gossip().uplink_of(&self.params.region)
     }
 
-    /// The gateways that a metered region may dial: the voters of the first regions.
+    /// The voters of the first regions.
     pub(crate) fn hubs(&self) -> Vec<NodeId> {
         let Some(hierarchy) = self.hierarchy else { return Vec::new() };
         let regions = self.preferred_regions();
@@ -241,6 +242,20 @@ impl<'a> Topology<'a> {
             .iter()
             .filter_map(|region| hierarchy.regions().voters(region).or_else(|| listed.regions().get(region)));
         voters.flatten().map(|voter| voter.node.clone()).collect()
+    }
+
+    /// The gateways that a metered region may dial: all of the first regions but outposts (M3).
+    pub(crate) fn hub_gateways(&self) -> Vec<HubGateway> {
+        let (regions, voters) = (self.preferred_regions(), self.hubs());
+        let members = self.replication.members().filter(|(_, info)| regions.contains(&info.region));
+        let observers = members.map(|(node, _)| node).filter(|node| !voters.contains(node) && !self.is_outpost(node));
+
+        let describe = |node: &NodeId| HubGateway {
+            node: node.clone(),
+            votes: voters.contains(node),
+            liveness: self.replication.liveness_of(node),
+        };
+        voters.iter().chain(observers).map(describe).collect()
     }
 
     /// The hub that a live gateway has a link to, by its report.

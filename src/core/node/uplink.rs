@@ -1,4 +1,4 @@
-//! Routes the messages of uplinks, and acts on the decisions of `metering` (rules M1 to M8 of the protocol page).
+//! Routes the messages of uplinks, and acts on the decisions of `metering` (rules M1 to M9 of the protocol page).
 
 use crate::cluster::gossip::Gossip;
 use crate::cluster::session::Sessions;
@@ -34,11 +34,16 @@ impl Node {
             let is_wanted = self.metering.wants_uplink(topology!(self), cx.now.mono);
             let regions = self.topology().preferred_regions();
             let outposts = self.access.roster().outposts().cloned().collect();
-            let hubs = self.topology().hubs();
+            let hubs = self.topology().hub_gateways();
 
             let gossip = self.replication.gossip_mut();
             gossip.set_hub_regions(regions, outposts);
             gossip.want_uplink(cx, is_wanted, hubs);
+
+            // Only the gateway that has the uplink sees the hub's answers.
+            if self.topology().uplink_end(&self.params.region).is_some_and(|holder| holder != self.me.node) {
+                self.stop_waiting_for_senders();
+            }
         }
 
         if (self.params.uplink.metered || self.params.uplink.filtered)
@@ -50,6 +55,16 @@ impl Node {
         self.choose_host(cx);
         for node in self.metering.take_suspects(topology!(self), cx.now.mono) {
             self.replication.suspect(cx.now.mono, &node);
+        }
+    }
+
+    /// A site's gateway has published its `@uplink`. If it has left this gateway, its last message on the former link
+    /// may never arrive (M9).
+    pub(super) fn on_uplink_report(&mut self, cx: &mut Cx<'_>, node: &NodeId) {
+        let hub = self.replica().system(node).and_then(|report: UplinkReport| report.hub);
+        if self.replication.is_remote(node) && hub.is_some_and(|(hub, _)| hub != self.me.node) {
+            self.replication.gossip_mut().on_site_moved(cx, node);
+            self.replication.liveness.on_site_moved(node);
         }
     }
 
@@ -186,7 +201,8 @@ impl Node {
                 self.replication.on_batched(cx, link, update);
             }
         }
-        self.replication.gossip_mut().on_batch_end(link, batch.poll);
+        self.replication.gossip_mut().on_batch_end(cx.now.mono, link, batch.poll);
+        self.stop_waiting_for_senders();
     }
 }
 

@@ -28,13 +28,19 @@ mod convergence;
 mod phases;
 mod processor;
 #[cfg(test)]
+mod border_tests;
+#[cfg(test)]
 mod new_disk_tests;
 #[cfg(test)]
 mod slow_disk_tests;
 #[cfg(test)]
 mod slow_link_tests;
 #[cfg(test)]
+mod test_fleet;
+#[cfg(test)]
 mod test_site;
+#[cfg(test)]
+mod uplink_tests;
 
 mod slowdown;
 mod week;

@@ -43,7 +43,7 @@ impl Site {
         Scenario { voters: 1, observers, history: true, timing, ..scenario }
     }
 
-    fn scenario(checkpoint_ms: u64) -> Scenario {
+    pub(super) fn scenario(checkpoint_ms: u64) -> Scenario {
         let load = Load { channels: 0, puts_per_s: 0.0, reads_per_s: 0.0, ..Load::default() };
         let timing = Timing { checkpoint_ms, voter_replace_after_ms: 600_000, ..Timing::default() };
         Scenario { swarm: false, load, timing, ..Scenario::default() }
@@ -53,7 +53,7 @@ impl Site {
         Self::run(Self::cluster(&scenario, seed))
     }
 
-    fn cluster(scenario: &Scenario, seed: u64) -> Cluster {
+    pub(super) fn cluster(scenario: &Scenario, seed: u64) -> Cluster {
         Cluster::new(&Plan::draw(scenario, seed, &Cut::default()), Trace::default())
     }
 

@@ -1,6 +1,6 @@
 //! The part of [`Gossip`] that opens uplinks, and passes entries between them and push.
 
-use crate::cluster::gossip::{Gossip, Mechanism};
+use crate::cluster::gossip::{Gossip, HubGateway, Mechanism};
 use crate::cluster::session::Peer;
 use crate::data::replica::Replica;
 use crate::data::state::entry::{Key, Scope};
@@ -10,6 +10,7 @@ use crate::interface::message::gossip::SensorUpdate;
 use crate::interface::message::uplink::UplinkSync;
 use crate::interface::message::{Message, UplinkMessage};
 use sensorctl_values::id::{LinkId, NodeId, RegionId};
+use sensorctl_values::time::Mono;
 
 impl Gossip {
     /// Sets whether our region is metered.
@@ -34,10 +35,11 @@ impl Gossip {
 
     /// Sets whether this gateway should maintain its metered region's uplink, and which hubs it may dial. An uplink
     /// to an outpost or to a gateway outside the hubs' regions is closed, unless that peer stands in for the hubs.
-    pub(crate) fn want_uplink(&mut self, cx: &mut Cx<'_>, is_wanted: bool, hubs: Vec<NodeId>) {
+    pub(crate) fn want_uplink(&mut self, cx: &mut Cx<'_>, is_wanted: bool, hubs: Vec<HubGateway>) {
         let peer = self.uplinks.own().and_then(|link| self.peers.get(&link));
         let is_usable = peer.is_none_or(|peer| self.overlay.may_be_hub(&peer.node, &peer.region, peer.dialed.as_ref()));
         let is_wanted = is_wanted && is_usable;
+        self.uplinks.set_may_move(peer.is_some_and(|peer| hubs.iter().any(|hub| hub.node != peer.node)));
 
         self.overlay.want_uplink(is_wanted, hubs);
         if !is_wanted && let Some(link) = self.uplinks.own() {
@@ -48,12 +50,18 @@ impl Gossip {
     /// A link to another region is up while ours is metered. It becomes the uplink or is closed.
     pub(super) fn on_hub_up(&mut self, cx: &mut Cx<'_>, replica: &Replica, peer: Peer) {
         // A site pays for each link, so it keeps only one, which it has dialed itself (M3).
-        if peer.dialed.is_none() || !self.overlay.lacks_uplink() {
+        let unanswered = self.overlay.unanswered_uplink();
+        let is_replacement = unanswered.is_some() && self.overlay.is_hub(&peer.node);
+        if peer.dialed.is_none() || !(is_replacement || self.overlay.lacks_uplink()) {
             return self.decline(cx, peer.link);
         }
 
         self.overlay.on_uplink(peer.link);
-        self.uplinks.open(peer.link, self.params.region.clone(), true, self.params.uplink.filtered);
+        self.uplinks.open(cx.now.mono, peer.link, self.params.region.clone(), true, self.params.uplink.filtered);
+        if let Some(former) = unanswered {
+            self.uplinks.succeed(peer.link, former);
+            self.decline(cx, former);
+        }
         self.uplinks.ask(cx, replica, peer.link, true);
 
         // Offer our `@node` entry now. A hub that does not know that we are metered dials us, and its link may replace
@@ -76,7 +84,7 @@ impl Gossip {
         let Some(peer_fingerprints) = sync.held else { return self.overlay.part(cx, link) };
 
         if !self.uplinks.has(link) {
-            self.uplinks.open(link, peer.region.clone(), false, sync.prompt);
+            self.uplinks.open(cx.now.mono, link, peer.region.clone(), false, sync.prompt);
             self.overlay.on_uplink(link);
             // The link began as an ordinary one. From now on the uplink does the work of push and repair.
             self.repair.on_link_down(cx, link);
@@ -100,8 +108,41 @@ impl Gossip {
     }
 
     /// A batch was handled. With `poll`, its sender waits for ours.
-    pub(crate) fn on_batch_end(&mut self, link: LinkId, poll: bool) {
-        self.uplinks.on_batch(link, poll);
+    pub(crate) fn on_batch_end(&mut self, now: Mono, link: LinkId, poll: bool) {
+        self.uplinks.on_batch(now, link, poll);
+    }
+
+    /// A frame has come on a link in use, or a part of one. On our uplink, that is an answer (M9).
+    #[inline]
+    pub(crate) fn on_heard(&mut self, now: Mono, link: LinkId) {
+        if self.is_metered() {
+            self.uplinks.on_heard(now, link);
+            self.overlay.set_unanswered(link, false);
+        }
+    }
+
+    /// Part of a long frame has come. Returns true if its sender is to be told (L11).
+    pub(crate) fn on_receiving(&mut self, now: Mono, link: LinkId) -> bool {
+        self.on_heard(now, link);
+        !self.uplinks.has(link) || self.uplinks.on_receiving(now, link)
+    }
+
+    /// Closes the uplink of a site's gateway that has a newer one elsewhere, if it ends here.
+    pub(crate) fn on_site_moved(&mut self, cx: &mut Cx<'_>, node: &NodeId) {
+        let link = self.peers.iter().find(|(_, peer)| peer.node == *node).map(|(link, _)| *link);
+        if let Some(link) = link.filter(|link| self.uplinks.has_had_batch(*link)) {
+            self.overlay.part(cx, link);
+        }
+    }
+
+    /// True if the uplink of a metered site ends here.
+    pub(crate) fn has_batching_sites(&self) -> bool {
+        self.uplinks.has_batching_sites()
+    }
+
+    /// Sends the sites the suspicions of a gateway at once, and their end (M10).
+    pub(crate) fn hasten_suspicions_of(&mut self, suspect: &NodeId) {
+        self.uplinks.hasten_suspicions_of(suspect);
     }
 
     /// Handles the hub's digest of the entries that the site should have by now.

@@ -5,6 +5,7 @@
 //! do not know each other. [`merge`] takes the entries that come, and tells the node which of them were new.
 //! [`routes`] keeps push off the spare links between regions.
 
+mod answers;
 mod border_map;
 #[cfg(test)]
 mod congestion_tests;
@@ -41,6 +42,7 @@ use sensorctl_values::time::Mono;
 use sensorctl_values::vec_map::VecMap;
 
 pub(crate) use border_map::{Border, BorderMap};
+pub(crate) use overlay::HubGateway;
 pub(crate) use push::SharedTreeState;
 
 /// Something that the node has to act on.
@@ -436,6 +438,9 @@ impl Gossip {
 
     /// Acts on whatever is due.
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
+        if let Some(link) = self.uplinks.take_unanswered(cx.now.mono) {
+            self.overlay.set_unanswered(link, true);
+        }
         self.overlay.on_deadline(cx);
         for link in self.overlay.take_made_permanent() {
             self.push.on_permanent(link);

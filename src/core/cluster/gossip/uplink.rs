@@ -8,18 +8,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::cluster::gossip::answers::{AnswerTimer, Arrivals};
 use crate::data::alarm::receipt::Receipts;
 use crate::data::hlc::Hlc;
 use crate::data::replica::{Replica, Share};
 use crate::data::state::entry::{Key, KeyRef, KeyedEntry};
 use crate::data::state::filter::Filter;
 use crate::data::system;
-use crate::data::system::{TopClaim, policy};
+use crate::data::system::{TopClaim, policy, suspect_in};
 use crate::interface::cx::Cx;
 use crate::interface::message::gossip::{Rest, SensorUpdate};
 use crate::interface::message::uplink::{BATCH_INTERVAL, UplinkBatch, UplinkDigest, UplinkSync};
 use crate::interface::message::{GossipMessage, HistoryMessage, Message, NewsMessage, UplinkMessage};
-use sensorctl_values::id::{Channel, LinkId, NodeId, RegionId, Term};
+use sensorctl_values::id::{LinkId, NodeId, RegionId, Term};
 use sensorctl_values::time::Mono;
 use sensorctl_values::vec_map::{VecMap, VecSet};
 
@@ -65,6 +66,10 @@ struct Uplink {
     top: Option<(Term, u32)>,
     /// Number of regions reported to the site as stale. Their recovery must reach it immediately.
     stale: usize,
+    /// True at the site's end, if the hub has another gateway. Otherwise answers are not timed (M9).
+    may_move: bool,
+    timer: AnswerTimer,
+    arrivals: Arrivals,
 }
 
 /// The regions for which an entry of `@told` has receipts. These regions wait for the receipts before they send their
@@ -72,11 +77,6 @@ struct Uplink {
 fn regions_with_receipts(replica: &Replica, key: &Key) -> BTreeSet<RegionId> {
     let marks: Receipts = replica.held(key).and_then(|entry| entry.value.read().ok()).unwrap_or_default();
     marks.marks.into_iter().chain(marks.unconfirmed).filter_map(|mark| mark.region).collect()
-}
-
-/// The gateway that a channel of suspicions is about.
-fn suspect_in(channel: &Channel) -> Option<NodeId> {
-    NodeId::new(channel.as_str().strip_prefix(system::SUSPECT)?).ok()
 }
 
 /// The key of the suspect's `@node`, if `key` is that of a suspicion which this entry already refutes.
@@ -137,6 +137,15 @@ impl Uplinks {
         self.0.get(&link).is_some_and(|uplink| !uplink.is_prompt)
     }
 
+    /// True once a batch has come on an uplink. A site's first one has its `@uplink`.
+    pub(super) fn has_had_batch(&self, link: LinkId) -> bool {
+        self.0.get(&link).is_some_and(|uplink| uplink.is_filled)
+    }
+
+    pub(super) fn has_batching_sites(&self) -> bool {
+        self.0.values().any(|uplink| !uplink.is_own && !uplink.is_prompt)
+    }
+
     /// The link of our own region, if it ends here.
     pub(super) fn own(&self) -> Option<LinkId> {
         self.0.iter().find(|(_, uplink)| uplink.is_own).map(|(link, _)| *link)
@@ -152,7 +161,7 @@ impl Uplinks {
         self.0.values().any(|uplink| uplink.is_own && uplink.is_filled)
     }
 
-    pub(super) fn open(&mut self, link: LinkId, site: RegionId, is_own: bool, is_prompt: bool) {
+    pub(super) fn open(&mut self, now: Mono, link: LinkId, site: RegionId, is_own: bool, is_prompt: bool) {
         let uplink = Uplink {
             site,
             is_own,
@@ -168,8 +177,43 @@ impl Uplinks {
             suspected: BTreeSet::new(),
             top: None,
             stale: 0,
+            may_move: false,
+            timer: AnswerTimer::new(now, is_prompt),
+            arrivals: Arrivals::default(),
         };
         self.0.insert(link, uplink);
+    }
+
+    /// Our own `link` replaces the `former` one, which gave no answer.
+    pub(super) fn succeed(&mut self, link: LinkId, former: LinkId) {
+        if let Some(former) = self.0.remove(&former)
+            && let Some(uplink) = self.0.get_mut(&link)
+        {
+            uplink.timer.succeed(&former.timer);
+        }
+    }
+
+    /// Sets whether our own link could end at another gateway.
+    pub(super) fn set_may_move(&mut self, may_move: bool) {
+        for uplink in self.0.values_mut().filter(|uplink| uplink.is_own) {
+            uplink.may_move = may_move;
+        }
+    }
+
+    pub(super) fn on_heard(&mut self, now: Mono, link: LinkId) {
+        if let Some(uplink) = self.0.get_mut(&link) {
+            uplink.timer.on_heard(now);
+        }
+    }
+
+    /// Returns our own link once, when an answer has become overdue on it.
+    pub(super) fn take_unanswered(&mut self, now: Mono) -> Option<LinkId> {
+        self.0.iter_mut().find_map(|(link, uplink)| uplink.timer.take_overdue(now).then_some(*link))
+    }
+
+    /// Part of a long frame has come. Returns true if it is time to tell the site. The hub needs no such report.
+    pub(super) fn on_receiving(&mut self, now: Mono, link: LinkId) -> bool {
+        self.0.get_mut(&link).is_some_and(|uplink| !uplink.is_own && uplink.arrivals.on_receiving(now))
     }
 
     pub(super) fn close(&mut self, link: LinkId) {
@@ -227,10 +271,10 @@ impl Uplinks {
     }
 
     /// A batch has come. With `poll`, ours is due.
-    pub(crate) fn on_batch(&mut self, link: LinkId, poll: bool) {
+    pub(crate) fn on_batch(&mut self, now: Mono, link: LinkId, poll: bool) {
         if let Some(uplink) = self.0.get_mut(&link) {
             uplink.is_filled = true;
-            if poll && !uplink.is_own {
+            if !uplink.is_own && uplink.arrivals.on_batch(now, poll) {
                 uplink.due = Mono::ZERO;
             }
         }
@@ -326,6 +370,17 @@ impl Uplinks {
         }
     }
 
+    /// Makes the suspicions of a gateway urgent for all sites: those that wait, and those to come until it refutes them.
+    pub(super) fn hasten_suspicions_of(&mut self, suspect: &NodeId) {
+        let channel = system::suspect_channel(suspect);
+        for uplink in self.0.values_mut().filter(|uplink| !uplink.is_own) {
+            uplink.suspected.insert(suspect.clone());
+            if uplink.keys.keys().any(|key| key.channel == channel) {
+                uplink.due = Mono::ZERO;
+            }
+        }
+    }
+
     /// The network has taken the last batch.
     pub(crate) fn on_ready(&mut self, link: LinkId) {
         if let Some(uplink) = self.0.get_mut(&link) {
@@ -334,14 +389,15 @@ impl Uplinks {
     }
 
     pub(super) fn deadline(&self) -> Mono {
-        self.0.values().map(Uplink::deadline).fold(Mono::NEVER, Mono::min)
+        self.0.values().map(|uplink| uplink.batch_due().min(uplink.timer.overdue_at())).fold(Mono::NEVER, Mono::min)
     }
 
     /// Sends the batches that are due.
     pub(super) fn flush(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
         let now = cx.now.mono;
-        for (link, uplink) in self.0.iter_mut().filter(|(_, uplink)| uplink.deadline() <= now) {
+        for (link, uplink) in self.0.iter_mut().filter(|(_, uplink)| uplink.batch_due() <= now) {
             let entries = uplink.take_entries(replica);
+            let polls = uplink.decide_poll(now, !entries.is_empty());
             let update = (!entries.is_empty()).then(|| GossipMessage::SensorUpdate(SensorUpdate { entries }).into());
             let mut messages: Vec<Message> = update.into_iter().chain(uplink.messages.drain(..)).collect();
 
@@ -362,15 +418,29 @@ impl Uplinks {
             if uplink.is_prompt {
                 uplink.paused_until = now + PROMPT_PAUSE;
             }
-            let polls = is_drained && uplink.is_own && !uplink.is_prompt;
+            uplink.arrivals.on_answered();
             cx.send_then_notify(*link, UplinkMessage::UplinkBatch(UplinkBatch::of(&messages, polls)));
         }
     }
 }
 
 impl Uplink {
-    fn deadline(&self) -> Mono {
-        if self.is_sending { Mono::NEVER } else { self.due.max(self.paused_until) }
+    fn batch_due(&self) -> Mono {
+        let poll_due = if self.may_move { self.timer.poll_due() } else { Mono::NEVER };
+        if self.is_sending { Mono::NEVER } else { self.due.min(poll_due).max(self.paused_until) }
+    }
+
+    /// Whether the batch whose entries were just taken asks for an answer. Starts the timer if that answer is timed (M9).
+    fn decide_poll(&mut self, now: Mono, has_entries: bool) -> bool {
+        if self.is_prompt {
+            return self.may_move && self.timer.on_prompt_batch(now, has_entries);
+        }
+
+        let is_timed = self.may_move && self.due == Mono::ZERO;
+        if is_timed {
+            self.timer.on_poll(now);
+        }
+        is_timed || (self.is_own && self.keys.is_empty())
     }
 
     /// Takes the newest global entries of the keys that wait, as many as a batch holds.
@@ -413,7 +483,7 @@ mod tests {
             let value = Value::of(&system::Suspicion { of: Hlc::from_bits(of), refused: false });
             replica.insert_own(suspicion.clone(), entry(value, 30));
             let mut uplinks = Uplinks::default();
-            uplinks.open(LinkId(1), RegionId::new("shop").unwrap(), false, false);
+            uplinks.open(Mono::ZERO, LinkId(1), RegionId::new("shop").unwrap(), false, false);
             uplinks.offer(&replica, &suspicion, false, Some(LinkId(1)), false);
             let uplink = uplinks.0.get(&LinkId(1)).unwrap();
             assert_eq!(uplink.keys.contains_key(&description) && uplink.due == Mono::ZERO, is_outdated);

@@ -100,6 +100,8 @@ struct FailureEvidence {
     refuted: u32,
     /// True once we have contacted the suspect directly, in case its refutation was lost.
     is_probed: bool,
+    /// True if a refutation would not wait for a batch, so that a metered site need not wait either (M10).
+    is_wait_skipped: bool,
     /// When another node last suspected it while we had a link to it (L5).
     suspected_while_linked: Option<Mono>,
     /// Its deadline, as it stands in [`FailureDetector::due`].
@@ -113,6 +115,7 @@ impl Default for FailureEvidence {
             broken: None,
             refuted: 0,
             is_probed: false,
+            is_wait_skipped: false,
             suspected_while_linked: None,
             due: Mono::NEVER,
         }
@@ -240,6 +243,7 @@ impl FailureDetector {
             member.since = now;
             if let Some(evidence) = &mut member.evidence {
                 evidence.is_probed = false;
+                evidence.is_wait_skipped = false;
             }
             for watched in self.links.values_mut().filter(|watched| watched.node == *node) {
                 watched.is_suspected = state != Liveness::Alive;
@@ -335,6 +339,31 @@ impl FailureDetector {
     pub(crate) fn suspect(&mut self, now: Mono, node: &NodeId) {
         if !self.is_linked(node) {
             self.raise_suspicion(now, &self.params.node.clone(), node, SuspicionCause::Silent);
+        }
+    }
+
+    /// A site's gateway has an uplink to another gateway, so the loss of the one to us is no sign of its death (M9).
+    pub(crate) fn on_site_moved(&mut self, node: &NodeId) {
+        if let Some(evidence) = self.members.get_mut(node).and_then(|member| member.evidence.as_mut()) {
+            evidence.broken = None;
+            self.schedule(node);
+        }
+    }
+
+    /// The suspects that have had half of their time, and for whose refutation a metered site would wait longer (M7).
+    pub(crate) fn awaited_suspects(&self) -> Vec<NodeId> {
+        let is_awaited = |node: &&NodeId| {
+            let evidence = self.members.get(*node).and_then(|member| member.evidence.as_ref());
+            evidence.is_some_and(|evidence| evidence.is_probed && !evidence.is_wait_skipped)
+        };
+        self.due.iter().map(|(_, node)| node).filter(is_awaited).cloned().collect()
+    }
+
+    /// Gives a suspect no more than the usual time (M10).
+    pub(crate) fn stop_waiting_for(&mut self, node: &NodeId) {
+        if let Some(evidence) = self.members.get_mut(node).and_then(|member| member.evidence.as_mut()) {
+            evidence.is_wait_skipped = true;
+            self.schedule(node);
         }
     }
 
@@ -592,7 +621,7 @@ impl FailureDetector {
                 let timeout = self.params.liveness.suspicion_timeout;
                 // A site may be switching hubs just when the refutation arrives, and has no link to another site (M7).
                 let is_indirect = member.is_metered || !evidence.suspicions.contains_key(&self.params.node);
-                let waits = self.params.uplink.metered && member.is_foreign && is_indirect;
+                let waits = self.params.uplink.metered && member.is_foreign && is_indirect && !evidence.is_wait_skipped;
                 let longer = if waits { BATCH_INTERVAL } else { Duration::ZERO };
                 member.since + if evidence.is_probed { timeout + longer } else { timeout / 2 }
             }

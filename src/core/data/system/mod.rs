@@ -409,6 +409,11 @@ pub(crate) fn suspect_channel(node: &NodeId) -> Channel {
     channel(&format!("{SUSPECT}{node}"))
 }
 
+/// The gateway that a channel of suspicions is about.
+pub(crate) fn suspect_in(channel: &Channel) -> Option<NodeId> {
+    NodeId::new(channel.as_str().strip_prefix(SUSPECT)?).ok()
+}
+
 /// The channel that says that `node` is forgotten.
 pub fn forget_channel(node: &NodeId) -> Channel {
     channel(&format!("{FORGET}{node}"))

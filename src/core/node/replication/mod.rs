@@ -461,14 +461,13 @@ impl Replication {
 
     /// A suspicion must reach the suspect so that it can refute it (L2). Other regions may rely on it too (L10).
     fn scope_of_suspicion(&self, channel: &Channel, part: Part) -> Scope {
-        let suspect = channel.as_str().strip_prefix(system::SUSPECT).and_then(|name| NodeId::new(name).ok());
+        let suspect = system::suspect_in(channel);
         let published =
             suspect.as_ref().and_then(|node| self.replica.get(&Key::new(node.clone(), system::node_channel())));
         let is_known_remotely = published.is_some_and(|entry| entry.scope.is_global());
 
         // Other regions assign notifications to it for as long as they take it for alive (W5).
-        let config = suspect.as_ref().and_then(|node| self.replica.system::<AlarmConfig>(node));
-        let has_receivers = config.is_some_and(|config| !config.sends.is_empty());
+        let has_receivers = suspect.as_ref().is_some_and(|node| self.has_receivers(node));
 
         let is_needed_remotely = is_known_remotely && (self.is_metered() || part.votes || has_receivers);
         if is_needed_remotely || suspect.is_some_and(|node| self.is_remote(&node)) {
@@ -476,6 +475,11 @@ impl Replication {
         } else {
             self.params.scope
         }
+    }
+
+    /// True if a gateway has a `[[send]]`.
+    pub(crate) fn has_receivers(&self, node: &NodeId) -> bool {
+        self.replica.system::<AlarmConfig>(node).is_some_and(|config| !config.sends.is_empty())
     }
 
     /// True if this node asks a suspect directly (L3). For suspects of other regions only voters do, or every node

@@ -111,7 +111,7 @@ impl Cluster {
     }
 
     /// Writes a setting of the fleet into all rosters.
-    fn set_everywhere(&mut self, setting: Setting<'_>, is_on: bool) {
+    pub(super) fn set_everywhere(&mut self, setting: Setting<'_>, is_on: bool) {
         let first = &self.members[0];
         let (token, grant) = first.disk.store().roster.setting_note(setting, is_on);
         let line = Line::new(grant, &first.id, Wall::default());

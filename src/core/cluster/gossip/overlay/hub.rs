@@ -1,17 +1,40 @@
 //! A metered region's single uplink. Its gateways make no other cross-region dials, and other regions never dial them
-//! (M3).
+//! (M3, M9).
 
 use crate::cluster::gossip::overlay::Overlay;
 use crate::cluster::gossip::overlay::dials::Retry;
 use crate::data::system::Addr;
 use crate::interface::cx::Cx;
+use crate::interface::view::Liveness;
 use sensorctl_values::id::{LinkId, NodeId, RegionId};
 use sensorctl_values::time::Mono;
+
+/// A gateway at which the uplink may end.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct HubGateway {
+    pub node: NodeId,
+    pub votes: bool,
+    pub liveness: Option<Liveness>,
+}
+
+impl HubGateway {
+    /// Lower ranks are dialed first.
+    fn rank(&self) -> (u8, bool) {
+        let doubt = match self.liveness {
+            Some(Liveness::Alive) => 0,
+            Some(Liveness::Suspect) | None => 1,
+            Some(Liveness::Dead | Liveness::Left) => 2,
+        };
+        (doubt, !self.votes)
+    }
+}
 
 /// The gateways that a metered region may dial.
 #[derive(Debug, Default)]
 pub(super) struct Hubs {
-    nodes: Vec<NodeId>,
+    gateways: Vec<HubGateway>,
+    /// Those that have had their turn in this round of dials.
+    tried: Vec<NodeId>,
     /// The regions of those gateways. Empty while they are unknown.
     regions: Vec<RegionId>,
     /// All outposts. An uplink that ended at one would carry no reports or queries.
@@ -19,6 +42,22 @@ pub(super) struct Hubs {
     /// True if another gateway of the region has the link, or is to make it.
     is_uplink_elsewhere: bool,
     retry: Retry,
+}
+
+impl Hubs {
+    /// The gateways of the best rank among those that have not had their turn. None is left out of a round: after the
+    /// site's own outage, all look dead.
+    fn next_in_turn(&mut self, is_linked: impl Fn(&NodeId) -> bool) -> Vec<HubGateway> {
+        let mut waiting: Vec<HubGateway> = self.gateways.iter().filter(|hub| !is_linked(&hub.node)).cloned().collect();
+        if waiting.iter().all(|hub| self.tried.contains(&hub.node)) {
+            self.tried.clear();
+        }
+        waiting.retain(|hub| !self.tried.contains(&hub.node));
+
+        let best = waiting.iter().map(HubGateway::rank).min();
+        waiting.retain(|hub| Some(hub.rank()) == best);
+        waiting
+    }
 }
 
 impl Overlay {
@@ -47,14 +86,14 @@ impl Overlay {
     }
 
     /// Sets whether this gateway should maintain the uplink, and which nodes it may dial.
-    pub(crate) fn want_uplink(&mut self, is_wanted: bool, nodes: Vec<NodeId>) {
+    pub(crate) fn want_uplink(&mut self, is_wanted: bool, gateways: Vec<HubGateway>) {
         let Some(hubs) = &mut self.hubs else { return };
-        if hubs.is_uplink_elsewhere == is_wanted || hubs.nodes != nodes {
+        if hubs.is_uplink_elsewhere == is_wanted || hubs.gateways != gateways {
             hubs.is_uplink_elsewhere = !is_wanted;
-            hubs.nodes = nodes.clone();
+            hubs.gateways = gateways.clone();
             self.due = Mono::ZERO;
-            for node in &nodes {
-                self.note_seen(node);
+            for hub in &gateways {
+                self.note_seen(&hub.node);
             }
         }
     }
@@ -97,8 +136,23 @@ impl Overlay {
             && !self.links.iter().any(|(_, n)| n.uplink && !n.is_closing)
     }
 
-    pub(super) fn is_hub(&self, node: &NodeId) -> bool {
-        self.hubs.as_ref().is_some_and(|hubs| hubs.nodes.contains(node))
+    /// Sets whether an answer is overdue on our uplink. While it is, other gateways of the hub are dialed (M9).
+    pub(crate) fn set_unanswered(&mut self, link: LinkId, is_unanswered: bool) {
+        if let Some(neighbour) = self.links.get_mut(link)
+            && neighbour.is_unanswered != is_unanswered
+        {
+            neighbour.is_unanswered = is_unanswered;
+            self.due = Mono::ZERO;
+        }
+    }
+
+    /// Our uplink, if an answer is overdue on it.
+    pub(crate) fn unanswered_uplink(&self) -> Option<LinkId> {
+        self.links.iter().find(|(_, n)| n.is_unanswered && !n.is_closing).map(|(link, _)| link)
+    }
+
+    pub(crate) fn is_hub(&self, node: &NodeId) -> bool {
+        self.hubs.as_ref().is_some_and(|hubs| hubs.gateways.iter().any(|hub| hub.node == *node))
     }
 
     /// False if a link to this node would lead into a metered region, or out of one.
@@ -111,10 +165,11 @@ impl Overlay {
         self.may_dial(node) || self.lacks_uplink()
     }
 
-    /// Dials one of the hubs, if the link is missing.
+    /// Dials a gateway of the hub, if the uplink is missing or gives no answer.
     pub(super) fn dial_hub(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         let lacks_uplink = self.lacks_uplink();
+        let is_unanswered = self.unanswered_uplink().is_some();
         let is_lasting = self.links.iter().any(|(_, n)| n.uplink && n.up + self.params.gossip.redial_max <= now);
         let least = self.params.gossip.redial_min * 10;
         let most = self.params.gossip.redial_max;
@@ -122,27 +177,29 @@ impl Overlay {
         let Some(hubs) = &mut self.hubs else { return };
         // Only a link that has lasted resets the backoff. Otherwise a hub that accepts and closes at once would be
         // redialed in a tight loop, at the site's cost.
-        if is_lasting {
+        if is_lasting && !is_unanswered {
             hubs.retry = Retry::default();
+            hubs.tried.clear();
         }
-        if !lacks_uplink {
+        if !lacks_uplink && !is_unanswered {
             return;
         }
 
         // The hub that was lost is dialed first, and has a moment to answer.
-        let is_due = hubs.retry.due != Mono::ZERO && hubs.retry.due <= now;
+        let is_due = hubs.retry.due <= now && (is_unanswered || hubs.retry.due != Mono::ZERO);
         if hubs.retry.due <= now {
             hubs.retry.back_off(now, cx.rng, least, most);
         }
-        // The draw is made even if no dial is due.
-        let drawn = cx.rng.pick(&hubs.nodes).cloned();
         let due = hubs.retry.due;
-        if is_due
-            && let Some(node) = &drawn
-            && let Some(addr) = self.members.addr(node)
-            && !self.is_busy(&addr)
-        {
-            self.dials.dial(cx, addr, drawn);
+
+        // The draw is made even if no dial is due.
+        let drawn = cx.rng.pick(&hubs.next_in_turn(|node| self.links.has(node))).cloned();
+        if is_due && let Some(hub) = drawn {
+            hubs.tried.push(hub.node.clone());
+            if let Some(addr) = self.members.addr(&hub.node).filter(|addr| !self.is_busy(addr)) {
+                // Without the name, a failure raises no suspicion. An observer need not be reachable from sites.
+                self.dials.dial(cx, addr, (hub.votes && lacks_uplink).then_some(hub.node));
+            }
         }
         self.wait_for(due);
     }

@@ -30,6 +30,8 @@ pub(super) struct Neighbour {
     pub is_closing: bool,
     /// True for the link between a metered region and its hub. It counts as no neighbour.
     pub uplink: bool,
+    /// True for our own uplink while an answer is overdue on it (M9).
+    pub is_unanswered: bool,
 }
 
 impl Neighbour {

@@ -48,6 +48,8 @@ use sensorctl_values::rng::Rng;
 use sensorctl_values::time::Mono;
 use sensorctl_values::vec_map::{VecMap, VecSet};
 
+pub(crate) use hub::HubGateway;
+
 /// Time between rounds that correct the number of neighbours. Others dial us as well, and need this time to do so.
 const SETTLE: Duration = Duration::from_secs(1);
 /// A lost neighbour that accepts a connection and drops it is dialed again after these times.
@@ -196,6 +198,7 @@ impl Overlay {
             temporary: false,
             is_closing: false,
             uplink: false,
+            is_unanswered: false,
         };
         self.links.insert(peer.link, neighbour);
         let wanted = self.wanted.contains_key(&peer.node) && !self.is_pinned(&peer.node);
