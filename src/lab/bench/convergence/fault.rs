@@ -101,6 +101,11 @@ pub(super) fn find_victim(sim: &ScaleSim, victim: Victim, nodes: usize, seed: u6
     found.ok_or_else(|| CliError::failed(format!("cannot find {} of the first region", victim.words())))
 }
 
+/// True if a fleet's hub has no gateway but this one.
+pub(super) fn is_whole_hub(setting: &Setting, gateway: usize) -> bool {
+    setting.hub && gateway == HUB && setting.nodes <= setting.regions
+}
+
 /// The CSV of `--samples`. No cell needs quotes. `run` counts the rows of the table from 1.
 pub(super) fn samples_csv<'a>(runs: impl Iterator<Item = (&'a Setting, Option<&'a Recovery>)>) -> String {
     let mut csv = "run,nodes,regions,fault,victim,repetition,writer,written_us,delay_us\n".to_owned();
@@ -135,6 +140,13 @@ mod tests {
         let accepts = |nodes| settings(&[Setting { nodes, ..flat }], &[Fault::Kill], &[]).is_ok();
         assert!(accepts(3) && !accepts(2));
         assert!(settings(&[Setting { transport: Transport::Tcp, ..regions }], &[Fault::Kill], &[]).is_err());
+    }
+
+    #[test]
+    fn only_the_gateway_of_a_hub_of_one_is_a_whole_hub() {
+        let fleet = Setting { hub: true, nodes: 3, regions: 3, ..Setting::default() };
+        assert!(is_whole_hub(&fleet, 0) && !is_whole_hub(&fleet, 1));
+        assert!(!is_whole_hub(&Setting { nodes: 4, ..fleet }, 0) && !is_whole_hub(&Setting { hub: false, ..fleet }, 0));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use indicatif::ProgressBar;
 
 use crate::bench::convergence::cities::Cities;
-use crate::bench::convergence::fault::{Recovery, Sample, Trial, find_victim};
+use crate::bench::convergence::fault::{Recovery, Sample, Trial, find_victim, is_whole_hub};
 use crate::bench::convergence::pairs::{self, Pair, PairTimes};
 use crate::bench::convergence::phases::{Phase, Phases, RunOptions, warm_up_rate};
 use crate::bench::convergence::result::{BetweenPlaces, Healed, Healing, Repetition, Run};
@@ -202,7 +202,9 @@ impl<'a> Cluster<'a> {
         let substitute = writers.map(|writer| setting.gateway_of_writer(writer)).find(|gateway| *gateway != victim);
         self.fault = substitute.map(|substitute| PlannedFault { victim, failure, substitute });
         if self.fault.is_none() || !(0..setting.nodes).any(|node| self.is_awaited(node)) {
-            return Err(CliError::failed("the victim is the only gateway that writes or receives; use more --nodes"));
+            let what =
+                if is_whole_hub(&setting, victim) { "whole hub" } else { "only gateway that writes or receives" };
+            return Err(CliError::failed(format!("the victim is the {what}; use more --nodes")));
         }
         Ok(())
     }
@@ -228,7 +230,7 @@ impl<'a> Cluster<'a> {
         self.await_delivery(&updates);
         received.add(&self.take_traffic());
 
-        let (times, to_all_us) = self.take_times(&updates)?;
+        let (times, to_all_us) = self.take_times(&updates).map_err(|error| self.explain_loss(error))?;
         let repetition = Repetition {
             times,
             received,
@@ -256,6 +258,17 @@ impl<'a> Cluster<'a> {
         let region_of = |index| self.plan.region_of(index);
         let times = Times::of_each(updates.iter().copied(), self.plan.nodes, &logs, region_of, on_update)?;
         Ok((times, to_all_us))
+    }
+
+    /// Adds the cause to the error of a missing reading, if that is the loss of the whole hub.
+    fn explain_loss(&self, error: CliError) -> CliError {
+        match self.fault {
+            Some(fault) if is_whole_hub(&self.phases.setting, fault.victim) => {
+                let message = format!("the victim is the whole hub, so {}; use more --nodes", error.message);
+                CliError { message, ..error }
+            }
+            Some(_) | None => error,
+        }
     }
 
     /// What the fault has cost these updates; `None` without a fault.
@@ -485,6 +498,7 @@ mod tests {
         let setting = with_fault(Setting { hub: true, ..setting(3, 3) }, Fault::Kill, Victim::Border);
         let error = crowd(setting, options(), None, &ProgressBar::hidden()).unwrap_err();
         assert!(error.message.contains("did not receive reading"), "{error:?}");
+        assert!(error.message.starts_with("the victim is the whole hub"), "{error:?}");
     }
 
     #[test]
