@@ -28,6 +28,7 @@ const BUILT_IN: &[(&str, &str)] = &[
     ("third", include_str!("../scenarios/third.toml")),
     ("churn", include_str!("../scenarios/churn.toml")),
     ("weather", include_str!("../scenarios/weather.toml")),
+    ("weather-regions", include_str!("../scenarios/weather-regions.toml")),
     ("partitions", include_str!("../scenarios/partitions.toml")),
     ("history", include_str!("../scenarios/history.toml")),
     ("history-clocks", include_str!("../scenarios/history-clocks.toml")),

@@ -1,14 +1,15 @@
 //! Shows the [filling oracle](crate::oracles::filling) what is on the disks, and what gateways say of a new one.
 
-use crate::cluster::state::Cluster;
+use crate::cluster::state::{Cluster, Gateway};
 use crate::oracles::filling::Stored;
 use crate::oracles::history::times;
 use sensorctl_core::history::replicas_among;
 use sensorctl_core::interface::effect::Effect;
 use sensorctl_core::interface::event::Event;
 use sensorctl_core::interface::keeping::Keep;
+use sensorctl_core::interface::view::RegionView;
 use sensorctl_series::Kind;
-use sensorctl_values::id::{GroupId, NodeId};
+use sensorctl_values::id::NodeId;
 
 /// The rounds of a long scenario that a filling may take.
 const FILLING_ROUNDS: u64 = 10;
@@ -67,7 +68,7 @@ impl Cluster {
             && self.expelled.is_empty()
             && self.episodes.iter().all(Option::is_none)
             && self.net.blocked().is_empty();
-        if !is_whole || self.awaits_loss_of_vote(m) {
+        if !is_whole || !self.has_its_links(m) {
             return self.oracles.filling.on_obstacle(now);
         }
 
@@ -81,16 +82,19 @@ impl Cluster {
         }
     }
 
-    /// True for a metered gateway until the top has committed the loss of its region's vote. Only then does the
-    /// gateway get the uplink on which it asks the hub (M1). Convergence demands that commit.
-    fn awaits_loss_of_vote(&self, m: usize) -> bool {
-        let params = &self.members[m].params;
-        if !params.uplink.metered || self.layout.len() < 2 {
+    /// True once a gateway has the links on which it asks for copies: into its region, and its site's uplink.
+    /// Convergence demands that they come up.
+    fn has_its_links(&self, m: usize) -> bool {
+        let Gateway { params, node: Some(node), clock, .. } = &self.members[m] else { return false };
+        let is_local = |other: usize| other != m && self.members[other].params.region == params.region;
+        let mut peers = self.net.links_of(m).into_iter().filter_map(|link| self.net.peer(m, link));
+        if (0..self.members.len()).any(is_local) && !peers.any(is_local) {
             return false;
         }
 
-        let global = self.oracles.ledger.newest(&GroupId::Top).and_then(|at| self.oracles.quorums.known(&at.hash));
-        !global.is_some_and(|global| global.header().metered.contains_key(&params.region))
+        let needs_uplink = self.layout.len() > 1 && (params.uplink.metered || params.uplink.filtered);
+        let has_uplink = |region: &RegionView| region.id == params.region && region.uplink.is_some();
+        !needs_uplink || node.view(clock.now(self.queue.now())).regions.iter().any(has_uplink)
     }
 
     /// Tells a gateway of the damage that its store has found.

@@ -41,7 +41,7 @@ impl Filling {
         self.at_start.contains_key(store)
     }
 
-    /// Some gateway does not run, or is cut off.
+    /// Some gateway does not run, is cut off, or lacks its links.
     pub(crate) fn on_obstacle(&mut self, now: u64) {
         self.obstructed = now;
     }
