@@ -18,7 +18,7 @@ use crate::alerting::incidents::Incidents;
 use crate::alerting::intake::Intake;
 use crate::alerting::other_readers::SupersededQueues;
 use crate::alerting::presence::Presence;
-use crate::alerting::replay::{RecentReadings, ReplayedEpisodes};
+use crate::alerting::replay::RecentReadings;
 use crate::alerting::stops::StopRecorder;
 use crate::alerting::{Fact, Inputs, Leadership};
 use crate::data::alarm::cache::Cache;
@@ -161,7 +161,7 @@ impl Evaluator {
             return self.pause();
         };
 
-        self.recent.replay_once(cx.now, inputs, superseded, alarms);
+        let replay = self.recent.due_replay(cx.now, inputs, superseded, alarms);
         self.recent.expire(cx.now.mono);
 
         inputs.update_configs(alarms);
@@ -177,7 +177,7 @@ impl Evaluator {
         if matches!(&rules[..], [only] if only.is_built_in()) && alarms.alarms.is_empty() {
             if cx.now.mono < self.idle_until {
                 self.next = cx.now.mono + INTERVAL / 2;
-                return;
+                return self.recent.finish_replay();
             }
             self.idle_until = cx.now.mono + IDLE_INTERVAL;
         }
@@ -191,11 +191,13 @@ impl Evaluator {
             alarms.units.clear();
             self.warnings = None;
             self.next = cx.now.mono + INTERVAL;
+            self.recent.finish_replay();
             return self.pause();
         }
         note_departing(alarms, inputs, cx.now.wall);
         let alarmed = alarms.active().into_iter().collect();
-        self.start(cx, inputs, superseded, rules, alarmed, losses);
+        let input = self.snapshot(cx.now.wall, inputs, superseded, rules, alarmed, losses);
+        self.start(cx, EvaluationInput { replay, ..input });
     }
 
     fn follow_leadership(&mut self, now: Mono, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
@@ -218,6 +220,8 @@ impl Evaluator {
         self.leaderless_since = None;
         if inputs.leadership == Leadership::Own {
             self.leading_mut(inputs);
+        } else {
+            self.recent.on_other_leader();
         }
         self.is_outdated |= self.branch.take().is_some();
 
@@ -238,16 +242,16 @@ impl Evaluator {
             inputs.has_other_regions && inputs.local_members().find(|node| inputs.is_alive(node)) == Some(inputs.me());
     }
 
-    /// Starts an evaluation with a snapshot of the rules' inputs.
-    fn start(
+    /// Copies the rules' inputs.
+    fn snapshot(
         &mut self,
-        cx: &mut Cx<'_>,
+        at: Wall,
         inputs: &Inputs<'_>,
         superseded: &SupersededQueues,
         rules: Vec<CheckedRule>,
         alarmed: AlarmedSubjects,
         losses: Losses,
-    ) {
+    ) -> EvaluationInput {
         let mut entries = Vec::new();
         if rules.iter().any(|rule| !rule.watches_gateways()) {
             let local = inputs
@@ -267,8 +271,8 @@ impl Evaluator {
         let evaluated = std::mem::replace(&mut readings.expired_evaluated, readings.expired.len());
 
         let is_local = |(key, _): &(Key, Entry)| !inputs.cluster.is_remote(&key.origin);
-        let snapshot = EvaluationInput {
-            at: cx.now.wall,
+        EvaluationInput {
+            at,
             region: inputs.params.region.clone(),
             fusion: (**inputs.fusion).clone(),
             changes: changes
@@ -286,11 +290,14 @@ impl Evaluator {
             cache: self.cache.take().unwrap_or_default(),
             alarmed,
             entries,
-        };
+            replay: None,
+        }
+    }
 
+    fn start(&mut self, cx: &mut Cx<'_>, input: EvaluationInput) {
         self.is_running = true;
         self.is_outdated = false;
-        cx.fx.push(Effect::Compute { work: Work::Evaluate(Box::new(snapshot)) });
+        cx.fx.push(Effect::Compute { work: Work::Evaluate(Box::new(input)) });
     }
 
     /// Advances the alarms by one step. The leader requests a document, immediately if a notification is due (W3).
@@ -313,13 +320,13 @@ impl Evaluator {
         self.next = now.mono + (INTERVAL / 2 + INTERVAL * (inputs.replica.len() / READINGS_PER_INTERVAL) as u32);
         self.presence.apply(&evaluation.rules, &mut evaluation.found);
         let intake = Intake::new(inputs, finder, &mut evaluation);
-        let replayed = std::mem::take(&mut self.recent.replayed);
+        self.recent.finish_replay();
 
         if let Some(branch) = &mut self.branch {
             // The branch evaluates these readings and lists the results, so they need no replay.
             self.recent.clear();
             branch.prepare(now, receipts(inputs), &mut evaluation);
-            apply(&mut branch.alarms, inputs, &self.presence, &intake, replayed, evaluation, now.wall);
+            apply(&mut branch.alarms, inputs, &self.presence, &intake, evaluation, now.wall);
             branch.finish(inputs, now.wall);
             return incidents.set_unsent(&inputs.params.region, branch.incidents(inputs));
         }
@@ -330,7 +337,7 @@ impl Evaluator {
 
         alarms.apply_receipts(&receipts(inputs).marks);
         let has_written_rule = evaluation.rules.iter().any(|rule| !rule.is_built_in());
-        apply(alarms, inputs, &self.presence, &intake, replayed, evaluation, now.wall);
+        apply(alarms, inputs, &self.presence, &intake, evaluation, now.wall);
 
         warnings.undelivered = RuleWarnings::listed(alarms.undelivered(now.wall));
         warnings.reaches_others = !warnings.undelivered.is_empty() && !alarms.reaches_nobody(now.wall);
@@ -421,11 +428,11 @@ fn apply(
     inputs: &Inputs<'_>,
     presence: &Presence,
     intake: &Intake<'_>,
-    replayed: ReplayedEpisodes,
     mut evaluation: EvaluationOutput,
     now: Wall,
 ) {
     let rules = evaluation.rules.clone();
+    let replayed = std::mem::take(&mut evaluation.replayed);
     intake.prepare(alarms, &mut evaluation);
     let before = flapping::Baseline::new(alarms, &rules, &evaluation.found, intake.aliases());
     step(alarms, inputs, presence, evaluation);

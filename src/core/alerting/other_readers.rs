@@ -172,6 +172,10 @@ impl SupersededQueues {
         }
     }
 
+    pub(super) fn channels(&self) -> impl Iterator<Item = &Key> {
+        self.decided.keys()
+    }
+
     pub(super) fn contains(&self, key: &Key) -> bool {
         self.decided.contains_key(key)
     }

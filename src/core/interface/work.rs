@@ -11,6 +11,7 @@ use crate::data::alarm::evaluation::ARCHIVE_AGE;
 use crate::data::alarm::finding::Findings;
 use crate::data::alarm::losses::Losses;
 use crate::data::alarm::queued;
+use crate::data::alarm::replay::{Replay, ReplayedEpisodes};
 use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::selection::{AlarmedSubjects, Aliases, DiscardedFindings, FindingFilter, SelectedFindings};
@@ -96,6 +97,8 @@ pub struct EvaluationInput {
     pub(crate) finders: BTreeSet<NodeId>,
     /// The subjects that have an alarm.
     pub(crate) alarmed: AlarmedSubjects,
+    /// Set until a new evaluator has applied the result of a replay.
+    pub(crate) replay: Option<Replay>,
     /// What the last evaluation has kept.
     pub(crate) cache: Box<Cache>,
 }
@@ -115,6 +118,8 @@ pub struct EvaluationOutput {
     pub(crate) aliases: Aliases,
     /// Limit violations since the last evaluation.
     pub excursions: Findings,
+    /// What the replay has found, if there was one.
+    pub(crate) replayed: ReplayedEpisodes,
     /// What is kept for the next evaluation.
     pub(crate) cache: Box<Cache>,
 }
@@ -210,7 +215,9 @@ impl Work {
             }
             // At worst, each reading is assigned to its group and included in its estimate, or compared with each rule.
             Self::Evaluate(input) => {
-                (input.entries.len() + input.changes.len()).saturating_mul((input.rules.len() * 100).max(3000))
+                let replayed = input.replay.as_ref().map_or(0, |replay| input.entries.len() + replay.recent.len());
+                let count = input.entries.len() + input.changes.len() + replayed;
+                count.saturating_mul((input.rules.len() * 100).max(3000))
             }
         };
         nanos as u64 / 1000
@@ -232,6 +239,8 @@ impl fmt::Debug for EvaluationInput {
 impl EvaluationInput {
     fn evaluate(self) -> EvaluationOutput {
         let Self { mut rules, mut cache, at, .. } = self;
+        let replayed = self.replay.map(|replay| replay.run(&self.entries)).unwrap_or_default();
+
         let readings = recent_readings(&self.entries);
         let scene = Scene {
             at,
@@ -255,7 +264,7 @@ impl EvaluationInput {
 
         cache.keep(readings);
         let SelectedFindings { found, discarded, aliases } = selected;
-        EvaluationOutput { found, discarded, aliases, excursions, at, rules, cache }
+        EvaluationOutput { found, discarded, aliases, excursions, replayed, at, rules, cache }
     }
 }
 

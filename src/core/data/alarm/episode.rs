@@ -195,6 +195,13 @@ pub(crate) struct Limits {
     watchers: Watchers,
 }
 
+/// The watchers follow from the other fields.
+impl PartialEq for Limits {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.rules, &self.region, &self.fusion) == (&other.rules, &other.region, &other.fusion)
+    }
+}
+
 impl Limits {
     pub(crate) fn new(rules: Vec<CheckedRule>, region: RegionId, fusion: Arc<Rules>) -> Self {
         Self { watchers: Watchers::new(rules.clone(), &fusion), rules, region, fusion }

@@ -15,6 +15,7 @@
 //! - `cache`: what one evaluation keeps for the next.
 //! - [`state`]: the state machine of pending, firing and resolved alarms, and the hold of those that flap.
 //! - `episode`: cuts a series of readings into excursions.
+//! - `replay`: the episodes of groups that a new evaluator finds in recent readings.
 //! - `adoption`: turns episodes into alarms.
 //! - [`notification`]: notifications and their senders.
 //! - [`receipt`]: the record that a notification was sent or given up.
@@ -48,6 +49,7 @@ pub(crate) mod incident;
 pub(crate) mod merge;
 pub mod state;
 pub(crate) mod episode;
+pub(crate) mod replay;
 pub(crate) mod adoption;
 pub mod notification;
 pub mod receipt;

@@ -18,6 +18,7 @@ mod presence;
 mod queued;
 mod readers;
 mod readings;
+mod replay;
 mod restarts;
 mod silences;
 mod site_lost;

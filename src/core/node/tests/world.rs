@@ -55,6 +55,8 @@ pub(super) struct World {
     pub rejected: BTreeSet<(String, String)>,
     /// If set, background work is queued here. Otherwise it is done at once.
     pub waiting: Option<Vec<(String, Work)>>,
+    /// Like `waiting`, for the evaluations of alarms alone.
+    pub evaluations: Option<Vec<(String, Work)>>,
     /// If set, rollups are not computed, and the nodes that have asked for one are listed here.
     pub stuck_rollups: Option<Vec<String>>,
     /// Transforms each message between two nodes, or drops it by returning `None`.
@@ -154,6 +156,7 @@ impl World {
             undialable: BTreeSet::new(),
             rejected: BTreeSet::new(),
             waiting: None,
+            evaluations: None,
             stuck_rollups: None,
             tamper: Box::new(|_, _, message| Some(message)),
             configure: Box::new(|_| {}),
@@ -329,6 +332,9 @@ impl World {
                 let me = self.nodes[node].identity().chain();
                 let sums = self.pasts.get(node).and_then(|past| past.sum_up(&me, now));
                 self.queue.push_back((node.to_owned(), Event::SummedUp { sums }));
+            }
+            Effect::Compute { work: work @ Work::Evaluate(_) } if self.evaluations.is_some() => {
+                self.evaluations.as_mut().expect("it is there").push((node.to_owned(), work));
             }
             Effect::Compute { work } if self.waiting.is_some() => {
                 self.waiting.as_mut().expect("it is there").push((node.to_owned(), work));
