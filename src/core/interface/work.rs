@@ -239,7 +239,7 @@ impl fmt::Debug for EvaluationInput {
 impl EvaluationInput {
     fn evaluate(self) -> EvaluationOutput {
         let Self { mut rules, mut cache, at, .. } = self;
-        let replayed = self.replay.map(|replay| replay.run(&self.entries)).unwrap_or_default();
+        let replayed = self.replay.map(|replay| replay.run(&self.entries, &self.losses)).unwrap_or_default();
 
         let readings = recent_readings(&self.entries);
         let scene = Scene {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::data::alarm::episode::{Episode, Granularity, Limits, Series};
+use crate::data::alarm::losses::Losses;
 use crate::data::alarm::queued;
 use crate::data::state::entry::{Entry, Key, Value};
 use sensorctl_fusion::groups::Groups;
@@ -36,7 +37,7 @@ pub(crate) struct ReplayedEpisodes {
 
 impl Replay {
     /// `entries` are the region's newest readings, with substitutes for the superseded ones.
-    pub(crate) fn run(self, entries: &[(Key, Entry)]) -> ReplayedEpisodes {
+    pub(crate) fn run(self, entries: &[(Key, Entry)], losses: &Losses) -> ReplayedEpisodes {
         let Self { limits, recent, from, resumed, superseded } = self;
         let decoded = |key: &Key, value: &Value| {
             let reading = queued::as_state(limits.watch(key, true).then(|| value.reading())??);
@@ -58,6 +59,7 @@ impl Replay {
         before.extend(older.into_iter().chain(newer.drain(..newer.len().saturating_sub(EVALUATED_MAX))));
 
         let mut groups = Groups::new((*limits.fusion).clone());
+        groups.set_stops(losses.stops());
         for (key, reading) in &before {
             groups.put(&limits.region, &key.origin, &key.channel, reading);
         }

@@ -2,6 +2,9 @@
 
 use super::*;
 use crate::interface::work::Done;
+use sensorctl_fusion::params::GroupRule;
+
+const FIVE: &[(&str, &[&str])] = &[("main", &["gw-1", "gw-2", "gw-3", "gw-4", "gw-5"])];
 
 impl Fleet {
     fn move_leader(&mut self, node: &str) {
@@ -102,4 +105,37 @@ fn an_excursion_is_sent_once_although_the_first_evaluation_is_outdated() {
     assert_eq!(fleet.states(0), []);
     assert_eq!(fleet.finish(second), 1);
     assert_eq!(fleet.resume_evaluations(), [State::Ringing, State::Over]);
+}
+
+#[test]
+#[ignore = "long"]
+fn stopped_readings_neither_hide_nor_cause_an_excursion_in_a_replay() {
+    let add_store = |params: &mut Params| {
+        let store = GroupRule { name: "store".into(), channels: vec!["**/temp".into()], ..GroupRule::default() };
+        let fusion = FusionParams { ttl_ms: 7_200_000, groups: vec![store], ..FusionParams::default() };
+        params.fusion = Rules::new(fusion).unwrap();
+        params.retain = SECONDS(24 * 3600);
+    };
+
+    for (stopped, values, episodes) in [(1.0, [9.0, 1.0], 1), (9.0, [1.1, 1.0], 0)] {
+        let mut fleet = Fleet::with(FIVE, Rule { group: Some("store".into()), ..warm_room() }, add_store);
+        for channel in ["a/temp", "b/temp", "c/temp"] {
+            fleet.put_reading("gw-5", channel, Reading::new(stopped, fleet.world.now.wall));
+        }
+        fleet.put("gw-1", 1.0);
+        fleet.world.pass(SECONDS(2));
+        fleet.world.kill("gw-5");
+        fleet.world.pass(SECONDS(110));
+        fleet.put("gw-1", 1.0);
+        fleet.world.pass(SECONDS(2));
+        for number in fleet.table().alarms.iter().filter_map(|alarm| alarm.number).collect::<Vec<_>>() {
+            fleet.world.ask(&fleet.world.leader().unwrap(), Command::SeeAlarm { number });
+        }
+        fleet.states(70);
+
+        fleet.take_over_after(&values);
+        let first = fleet.next_evaluation();
+        assert_eq!(fleet.finish(first), episodes);
+        assert_eq!(fleet.resume_evaluations(), [State::Ringing, State::Over][..2 * episodes]);
+    }
 }
