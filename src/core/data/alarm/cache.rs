@@ -1,8 +1,11 @@
 //! What one evaluation keeps for the next, so that a room without a new reading costs next to nothing.
 //!
 //! Invariant: the findings are those of an evaluation without a cache. Only a good finding about a group without an alarm
-//! may have the value and sigma of an earlier time, and nobody is shown those.
+//! may have the value and sigma of an earlier time, and nobody is shown those. The finding about a silent group is kept
+//! too, but only to be counted: one that may become an alarm is made anew.
 
+#[cfg(test)]
+mod silence_tests;
 #[cfg(test)]
 mod tests;
 
@@ -10,10 +13,12 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
+use crate::data::alarm::about::About;
 use crate::data::alarm::evaluation::{GroupFindings, excursions, select_with_groups, update_groups};
 use crate::data::alarm::finding::Findings;
 use crate::data::alarm::index::IndexedRules;
 use crate::data::alarm::limit_units::NewUnits;
+use crate::data::alarm::losses::Losses;
 use crate::data::alarm::rule::CheckedRule;
 use crate::data::alarm::scene::Scene;
 use crate::data::alarm::selection::{FindingFilter, SelectedFindings};
@@ -31,6 +36,9 @@ pub(crate) struct Cache {
     readings: Vec<(Key, Reading)>,
     groups: Option<Groups>,
     findings: SteadyCache<GroupFindings>,
+    losses: Losses,
+    /// The groups whose findings were selected.
+    selected: BTreeSet<About>,
 }
 
 /// The result of an evaluation.
@@ -64,6 +72,13 @@ impl Cache {
     ) -> EvaluatedFindings {
         // An alarm shows its group's value, and so does its all-clear.
         self.findings.invalidate(|group| wanted.has_alarm_about(&group.about));
+
+        // The groups that were selected last time mostly are again, and would then take a second pass.
+        let has_same_losses = self.losses.is_like(scene.losses, scene.at);
+        self.losses.clone_from(scene.losses);
+        self.findings.invalidate(|group| {
+            group.silent_at.is_some() && (!has_same_losses || self.selected.contains(&group.about))
+        });
 
         let (evaluated, new_units) = self.evaluate_once(rules, scene, changes, wanted);
         if !new_units.assign(Arc::make_mut(rules)) {
@@ -105,8 +120,32 @@ impl Cache {
         }
 
         let wanted = wanted.clone().with(rules, excursions.keys());
-        let (selected, new_units) = select_with_groups(indexed, scene, &self.findings, expired, &wanted);
+        let (selected, new_units) = self.select(scene, expired, &wanted);
         (EvaluatedFindings { selected, excursions }, new_units)
+    }
+
+    /// Selects the findings. If a silent group's is from an earlier evaluation, makes that anew and selects again.
+    fn select(
+        &mut self,
+        scene: &Scene<'_>,
+        expired: &[(Key, Reading)],
+        wanted: &FindingFilter,
+    ) -> (SelectedFindings, NewUnits) {
+        let first = select_with_groups(&self.rules, scene, &self.findings, expired, wanted);
+        let Some(groups) = &self.groups else { return first };
+        let subjects = first.0.found.keys().map(|(_, about)| about);
+        self.selected = subjects.filter(|about| about.group.is_some()).cloned().collect();
+
+        let is_old = |group: &GroupFindings| {
+            group.silent_at.is_some_and(|time| time != scene.at) && self.selected.contains(&group.about)
+        };
+        if !self.findings.results().any(is_old) {
+            return first;
+        }
+
+        self.findings.invalidate(is_old);
+        update_groups(&self.rules, scene, groups, &mut self.findings);
+        select_with_groups(&self.rules, scene, &self.findings, expired, wanted)
     }
 
     /// Resets the cache if the alarm rules or the fusion rules have changed.

@@ -54,6 +54,12 @@ pub(super) fn held_until(key: &Key, reading: &Reading, scene: &Scene<'_>) -> Opt
     (scene.at < expiry).then(|| loss.held_until.min(expiry))
 }
 
+/// When the description or the hold of a stale reading next changes by time alone.
+pub(super) fn next_change(key: &Key, reading: &Reading, scene: &Scene<'_>) -> Option<Wall> {
+    let end_of_hold = scene.loss_of(key, reading).map(|loss| loss.held_until);
+    end_of_hold.into_iter().chain([scene.expiry(key, reading)]).filter(|time| scene.at < *time).min()
+}
+
 /// The observation of a reading whose value does not count, with the reason.
 pub(super) fn without_value(key: &Key, reading: &Reading, scene: &Scene<'_>) -> Observation {
     let detail = Some(describe(key, reading, scene).into());

@@ -159,6 +159,13 @@ impl Losses {
         self.0.get(node).copied().filter(|loss| loss.stop().applies(time))
     }
 
+    /// Whether the same gateways are in the same states, and hold back alarms alike after `now`. Their times are derived
+    /// from a monotonic clock, and vary a little without any change.
+    pub(super) fn is_like(&self, other: &Self, now: Wall) -> bool {
+        let outline = |(node, loss): (&NodeId, &Loss)| (node.clone(), loss.state, loss.held_until.max(now));
+        self.0.iter().map(outline).eq(other.0.iter().map(outline))
+    }
+
     /// The stopped gateways, as the argument of [`Groups::set_stops`](sensorctl_fusion::groups::Groups::set_stops).
     pub fn stops(&self) -> Stops {
         self.0.iter().map(|(node, loss)| (node.clone(), loss.stop())).collect()

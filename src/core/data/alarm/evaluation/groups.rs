@@ -34,6 +34,8 @@ pub(in crate::data::alarm) struct GroupFindings {
     /// Whether these findings count only if their subject has no other estimate. A failed sensor reports no unit, so it
     /// is grouped apart from the other sensors.
     pub(super) is_unitless: bool,
+    /// If all its sensors are silent: when these findings were made.
+    pub silent_at: Option<Wall>,
 }
 
 /// Evaluates each group of a scene.
@@ -157,16 +159,26 @@ fn evaluate_group<'a>(
         by_rule.push((index, same.unwrap_or_else(|| Arc::new(finding))));
     }
 
-    // Only good findings are cached, since the others state the ages of readings. Whether a queued value counts depends
-    // on its age too.
-    let is_good = by_rule.iter().all(|(_, finding)| finding.verdict == Verdict::Right);
-    let may_keep = is_good && !(has_queued && current.iter().any(|(_, reading)| reading.queued_s.is_some()));
-    let steady = may_keep.then(|| groups.steady(key, Some(scene.region), &estimate, scene.at)).flatten();
-    let steady =
-        steady.filter(|steady| by_rule.iter().all(|(index, _)| stays_right(&rules.all[*index], &estimate, steady)));
+    // Whether a queued value counts depends on its age.
+    let is_good = by_rule.iter().all(|(_, finding)| finding.verdict == Verdict::Right)
+        && !(has_queued && current.iter().any(|(_, reading)| reading.queued_s.is_some()));
+    let is_silent = is_partial && estimate.n == 0 && current.is_empty();
+
+    // Any other finding changes with the ages of its readings.
+    let steady = || groups.steady(key, Some(scene.region), &estimate, scene.at);
+    let steady = if is_silent {
+        let deadlines =
+            sensors(is_stale).into_iter().filter_map(|(key, reading)| gap::next_change(key, reading, scene));
+        steady().map(|steady| deadlines.fold(steady, |steady, time| steady.ending_by(time - Duration::from_millis(1))))
+    } else if is_good {
+        steady().filter(|steady| by_rule.iter().all(|(index, _)| stays_right(&rules.all[*index], &estimate, steady)))
+    } else {
+        None
+    };
 
     let is_unitless = key.measures.is_none() && estimate.status == Status::Insufficient;
-    (GroupFindings { about: about_group(key, scene.region), by_rule, is_unitless }, steady)
+    let silent_at = is_silent.then_some(scene.at);
+    (GroupFindings { about: about_group(key, scene.region), by_rule, is_unitless, silent_at }, steady)
 }
 
 /// Adds the members to the finding about a limit. If the group has no reliable value, some members may still show a
