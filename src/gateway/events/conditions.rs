@@ -6,7 +6,7 @@
 //!
 //! Invariant: a recovery is reported only on evidence, never because a condition is no longer seen.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sensorctl_api::events::Event;
@@ -18,10 +18,28 @@ use sensorctl_values::time::{Mono, Wall};
 /// Time for a covered condition to clear once its cause is gone.
 const GRACE: Duration = Duration::from_secs(30);
 
-/// What a condition is about: its kind, region, room, gateway and channel.
-type Key = (EventKind, [Option<String>; 4]);
+/// What a condition is about: its kind, and the names of its region, room, gateway and channel.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key(EventKind, String);
 
-/// A currently active condition.
+impl Key {
+    pub(super) fn new(kind: EventKind, names: [Option<&str>; 4]) -> Self {
+        Self(kind, names.map(Option::unwrap_or_default).join("\0"))
+    }
+}
+
+/// An active condition whose texts are made only if it gives an event.
+pub(super) trait Active {
+    fn key(&self) -> Key;
+    /// See [`Condition::delay`].
+    fn delay(&self) -> Duration;
+    /// See [`Condition::covered`].
+    fn is_covered(&self) -> bool;
+    /// Its start event, and the kind and text of its end.
+    fn describe(&self) -> (Event, (EventKind, String));
+}
+
+/// A currently active condition, with its texts.
 #[derive(Clone, Debug)]
 pub(super) struct Condition {
     /// The event to emit if it persists.
@@ -32,6 +50,24 @@ pub(super) struct Condition {
     pub delay: Duration,
     /// Whether a broader cause suppresses it.
     pub covered: bool,
+}
+
+impl Active for Condition {
+    fn key(&self) -> Key {
+        key(&self.start_event.kind, &self.start_event)
+    }
+
+    fn delay(&self) -> Duration {
+        self.delay
+    }
+
+    fn is_covered(&self) -> bool {
+        self.covered
+    }
+
+    fn describe(&self) -> (Event, (EventKind, String)) {
+        (self.start_event.clone(), self.end_event.clone())
+    }
 }
 
 /// What has become of a condition that is no longer active.
@@ -46,18 +82,24 @@ pub(super) enum Outcome {
 }
 
 /// What is known of a condition.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct State {
-    /// Whether its start was reported.
-    is_reported: bool,
+    /// Set once its start was reported.
+    reported: Option<Box<Reported>>,
     /// When its start or end will be reported.
     due: Mono,
     /// Whether it was active at the last evaluation, or may have been.
     is_active: bool,
+    /// Whether the running evaluation has got it.
+    is_listed: bool,
+    delay: Duration,
+}
+
+#[derive(Debug)]
+struct Reported {
     start_event: Event,
     /// `None` if it began before a restart, and has not been seen since.
     end_event: Option<(EventKind, String)>,
-    delay: Duration,
 }
 
 /// Tracks the active conditions.
@@ -67,65 +109,75 @@ pub(super) struct Debouncer(BTreeMap<Key, State>);
 impl Debouncer {
     /// Restores the state from past events, oldest first.
     pub(super) fn after<'a>(events: impl Iterator<Item = &'a Event>) -> Self {
-        let started = |event: &Event| State { is_reported: true, ..State::new(event, Mono::NEVER, GRACE) };
+        let started = |event: &Event| {
+            let reported = Some(Box::new(Reported { start_event: event.clone(), end_event: None }));
+            State { reported, ..State::new(Mono::NEVER, GRACE) }
+        };
         Self(standing(events).into_iter().map(|event| (key(&event.kind, event), started(event))).collect())
     }
 
     /// Takes all currently active conditions, and returns the events to emit. `outcome_of` gets the start event of
     /// each reported condition that is not among them.
-    pub(super) fn evaluate(
+    pub(super) fn evaluate<'a>(
         &mut self,
         now: Mono,
-        active: Vec<Condition>,
+        active: impl Iterator<Item = &'a dyn Active>,
         outcome_of: impl Fn(&Event) -> Outcome,
     ) -> Vec<Event> {
         let mut new_events = Vec::new();
-        let mut inactive: BTreeSet<Key> = self.0.keys().cloned().collect();
-
-        for Condition { start_event, end_event, delay, covered } in active {
-            let key = key(&start_event.kind, &start_event);
-            inactive.remove(&key);
-            let state = self.0.entry(key).or_insert_with(|| State::new(&start_event, now + delay, delay));
-            state.is_active = true;
-            state.delay = delay;
-            state.end_event = Some(end_event);
-
-            if covered {
-                state.due = now + delay.max(GRACE);
-            } else if !state.is_reported && now >= state.due {
-                state.is_reported = true;
-                new_events.push(start_event.clone());
-            }
-            state.start_event = start_event;
+        for condition in active {
+            let delay = condition.delay();
+            let state = self.0.entry(condition.key()).or_insert_with(|| State::new(now + delay, delay));
+            new_events.extend(state.continue_with(now, condition));
         }
 
-        for key in inactive {
-            let Some(state) = self.0.get_mut(&key) else { continue };
-            if !state.is_reported {
-                self.0.remove(&key);
-            } else if let Some(end) = state.end(now, outcome_of(&state.start_event)) {
-                // A sensor that is gone may end two conditions with the same event.
-                if !new_events.contains(&end) {
-                    new_events.push(end);
-                }
-                self.0.remove(&key);
+        self.0.retain(|_, state| {
+            if std::mem::take(&mut state.is_listed) {
+                return true;
             }
-        }
+            let Some(reported) = &state.reported else { return false };
+            let Some(end) = state.end(now, outcome_of(&reported.start_event)) else { return true };
+
+            // A sensor that is gone may end two conditions with the same event.
+            if !new_events.contains(&end) {
+                new_events.push(end);
+            }
+            false
+        });
         new_events
     }
 }
 
 impl State {
-    fn new(start_event: &Event, due: Mono, delay: Duration) -> Self {
-        Self { is_reported: false, due, is_active: true, start_event: start_event.clone(), end_event: None, delay }
+    fn new(due: Mono, delay: Duration) -> Self {
+        Self { reported: None, due, is_active: true, is_listed: false, delay }
     }
 
-    /// The event that ends the condition, once its outcome has been known for its delay.
+    /// Notes that the condition is active. Returns its start event if that is due.
+    fn continue_with(&mut self, now: Mono, condition: &dyn Active) -> Option<Event> {
+        self.is_active = true;
+        self.is_listed = true;
+        self.delay = condition.delay();
+        if condition.is_covered() {
+            self.due = now + self.delay.max(GRACE);
+        }
+
+        let begins = self.reported.is_none() && !condition.is_covered() && now >= self.due;
+        if !begins && self.reported.is_none() {
+            return None;
+        }
+
+        // The end is to have the newest labels.
+        let (start_event, end_event) = condition.describe();
+        let reported = self.reported.insert(Box::new(Reported { start_event, end_event: Some(end_event) }));
+        begins.then(|| reported.start_event.clone())
+    }
+
+    /// The event that ends a reported condition, once its outcome has been known for its delay.
     fn end(&mut self, now: Mono, outcome: Outcome) -> Option<Event> {
+        let Reported { start_event, end_event } = self.reported.as_deref()?;
         let (level, (kind, text)) = match outcome {
-            Outcome::Recovered => {
-                (EventLevel::Good, self.end_event.clone().unwrap_or_else(|| well_again(&self.start_event)))
-            }
+            Outcome::Recovered => (EventLevel::Good, end_event.clone().unwrap_or_else(|| well_again(start_event))),
             Outcome::Unlisted(text) => (EventLevel::Info, (EventKind::Unlisted, text)),
             Outcome::Unknown => {
                 self.is_active = true;
@@ -137,7 +189,7 @@ impl State {
             self.is_active = false;
             self.due = now + self.delay;
         }
-        (now >= self.due).then(|| Event { level, kind, text, ..self.start_event.clone() })
+        (now >= self.due).then(|| Event { level, kind, text, ..start_event.clone() })
     }
 }
 
@@ -242,8 +294,7 @@ pub(super) fn stopped(node: &NodeId, region: &RegionId) -> Event {
 }
 
 fn key(kind: &EventKind, event: &Event) -> Key {
-    let subject = [&event.region, &event.room, &event.gateway, &event.channel].map(Clone::clone);
-    (kind.clone(), subject)
+    Key::new(kind.clone(), [&event.region, &event.room, &event.gateway, &event.channel].map(Option::as_deref))
 }
 
 /// Kind and text of the recovery from a condition that began before a restart and has not been seen since.
@@ -254,6 +305,7 @@ fn well_again(Event { kind, region, room, gateway, channel, .. }: &Event) -> (Ev
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
     use std::ops::Range;
 
     use super::*;
@@ -281,7 +333,42 @@ mod tests {
 
     fn events_with(debouncer: &mut Debouncer, seconds: Range<u64>, active: &[Condition], end: &Outcome) -> Vec<Event> {
         let at = |second| Mono::ZERO + Duration::from_secs(second);
-        seconds.flat_map(|second| debouncer.evaluate(at(second), active.to_vec(), |_| end.clone())).collect()
+        let all = || active.iter().map(|it| it as &dyn Active);
+        seconds.flat_map(|second| debouncer.evaluate(at(second), all(), |_| end.clone())).collect()
+    }
+
+    /// A condition that counts how often its texts are made.
+    struct Counted(Condition, Cell<usize>);
+
+    impl Active for Counted {
+        fn key(&self) -> Key {
+            self.0.key()
+        }
+
+        fn delay(&self) -> Duration {
+            self.0.delay
+        }
+
+        fn is_covered(&self) -> bool {
+            self.0.covered
+        }
+
+        fn describe(&self) -> (Event, (EventKind, String)) {
+            self.1.update(|count| count + 1);
+            self.0.describe()
+        }
+    }
+
+    #[test]
+    fn only_a_condition_that_gives_an_event_gets_texts() {
+        for (covered, seconds, expected) in [(true, 100, 0), (false, 4, 0), (false, 5, 1)] {
+            let (mut debouncer, condition) = (Debouncer::default(), Counted(lost("a", covered), Cell::new(0)));
+            let events = (0..seconds).flat_map(|second| {
+                let active = [&condition as &dyn Active].into_iter();
+                debouncer.evaluate(Mono::ZERO + Duration::from_secs(second), active, |_| Outcome::Unknown)
+            });
+            assert_eq!((events.count(), condition.1.get()), (expected, expected), "{covered}, {seconds} s");
+        }
     }
 
     #[test]

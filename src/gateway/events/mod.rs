@@ -14,6 +14,7 @@ mod log_file;
 mod merge;
 mod outages;
 mod recovery;
+mod sensors;
 mod alarms;
 pub mod alarm_record;
 mod watch;

@@ -2,6 +2,7 @@
 //!
 //! A condition also vanishes when its subject is removed, expires, or cannot be observed. None of these is a recovery.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::events::conditions::Outcome;
@@ -13,6 +14,7 @@ use sensorctl_core::data::roster::Roster;
 use sensorctl_core::interface::view::View;
 use sensorctl_fusion::estimate::{Contribution, Status};
 use sensorctl_fusion::rejection::Rejection;
+use sensorctl_values::id::{Channel, RegionId};
 use sensorctl_values::spelling::written;
 
 /// What a gateway sees now.
@@ -21,7 +23,7 @@ pub(super) struct Evidence<'a> {
     pub rooms: &'a [EstimateView],
     pub membership: &'a Membership,
     /// By gateway, the channels that were last reported as silent together.
-    pub silent_together: &'a BTreeMap<String, BTreeSet<String>>,
+    pub silent_together: &'a BTreeMap<String, Vec<Channel>>,
 }
 
 /// The gateways of a closed cluster by its roster, which keeps those whose entries have expired.
@@ -40,10 +42,16 @@ impl Membership {
     }
 }
 
+/// A region's display name.
+pub(super) fn region_name<'a>(view: &'a View, region: &'a RegionId) -> &'a str {
+    let label = view.regions.iter().find(|known| known.id == *region).and_then(|known| known.label.as_deref());
+    label.unwrap_or(region.as_str())
+}
+
 /// The name under which events list an estimate's room.
-pub(super) fn room_name(room: &EstimateView) -> String {
+pub(super) fn room_name(room: &EstimateView) -> Cow<'_, str> {
     let subject = &room.estimate.subject;
-    if is_automatic(room) { written(&subject.quantity).into_owned() } else { subject.group.clone() }
+    if is_automatic(room) { written(&subject.quantity) } else { Cow::from(&subject.group) }
 }
 
 impl Evidence<'_> {
@@ -121,13 +129,17 @@ impl Evidence<'_> {
 
     /// Sensors that stay silent are reported one by one from now on.
     fn of_silent_sensors(&self, gateway: &str) -> Outcome {
-        let is_back = |channel: &String| find(self.rooms.iter(), gateway, channel).is_some_and(is_online);
+        let parts = self.rooms.iter().flat_map(|room| &room.contributions);
+        let parts = parts.filter(|part| part.sensor.node.as_str() == gateway);
+
+        // Of a sensor in several rooms, the first counts.
+        let by_channel: BTreeMap<_, _> = parts.clone().rev().map(|part| (&part.sensor.channel, part)).collect();
+        let is_back = |channel| by_channel.get(channel).is_some_and(|part| is_online(part));
         if self.silent_together.get(gateway).is_some_and(|channels| channels.iter().all(is_back)) {
             return Outcome::Recovered;
         }
 
-        let parts = self.rooms.iter().flat_map(|room| &room.contributions);
-        let silent = parts.filter(|part| part.sensor.node.as_str() == gateway && !is_online(part));
+        let silent = parts.filter(|part| !is_online(part));
         Outcome::Unlisted(match silent.map(|part| &part.sensor).collect::<BTreeSet<_>>().len() {
             0 => format!("no sensor of {gateway} is listed as offline any more"),
             1 => format!("1 sensor of {gateway} is still offline"),
@@ -138,7 +150,7 @@ impl Evidence<'_> {
     fn rooms_of(&self, start: &Event) -> impl Iterator<Item = &EstimateView> {
         self.rooms.iter().filter(move |room| {
             let region = room.estimate.subject.region.as_ref().map(|region| region.as_str());
-            region == start.region.as_deref() && Some(room_name(room)) == start.room
+            region == start.region.as_deref() && Some(&*room_name(room)) == start.room.as_deref()
         })
     }
 }

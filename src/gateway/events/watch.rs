@@ -10,27 +10,24 @@ use tokio::time::MissedTickBehavior;
 use crate::alarms::Names;
 use crate::events::alarms::AlarmEvents;
 use crate::events::checkpoints::CheckpointCursor;
-use crate::events::conditions::{Condition, Debouncer, stopped};
+use crate::events::conditions::{Condition, stopped};
 use crate::events::elections::Elections;
 use crate::events::liveness::LivenessChanges;
-use crate::events::recovery::{Evidence, Membership, room_name};
+use crate::events::recovery::{Evidence, Membership, region_name};
+use crate::events::sensors::{Detector, SUSPECT_AFTER, drop_foreign_sensors};
 use crate::events::{Audit, Events};
-use crate::fusion::{EstimateView, Fuser};
+use crate::fusion::Fuser;
 use crate::offload::offload;
 use crate::status::reasons::stale_after;
 use crate::status::regions::region_state;
-use crate::status::rooms::{by_region, candidates, is_automatic};
+use crate::status::rooms::{by_region, candidates};
 use sensorctl_api::events::Event;
 use sensorctl_api::kinds::{EventKind, EventLevel, RegionState};
 use sensorctl_core::interface::notice::Notice;
-use sensorctl_core::interface::view::{Liveness, PresenceState, View};
+use sensorctl_core::interface::view::{PresenceState, View};
 use sensorctl_core::node::Node;
-use sensorctl_fusion::estimate::{Contribution, Status};
-use sensorctl_fusion::params::Rules;
-use sensorctl_fusion::rejection::Rejection;
 use sensorctl_runtime::runner::NodeHandle;
-use sensorctl_values::id::{NodeId, RegionId};
-use sensorctl_values::spelling::written;
+use sensorctl_values::id::RegionId;
 use sensorctl_values::time::{Now, Wall};
 use sensorctl_values::vec_map::VecSet;
 
@@ -44,16 +41,12 @@ const LOST_AFTER: Duration = Duration::from_secs(6);
 const REGION_LOST_AFTER: Duration = Duration::from_secs(2);
 /// A gateway that only restarts is back sooner, and records that itself.
 const STOPPED_AFTER: Duration = Duration::from_secs(2);
-/// Debounce time, since a sensor may be wrong only briefly.
-const SUSPECT_AFTER: Duration = Duration::from_secs(15);
-/// This many or more silent sensors of one gateway are reported as one event.
-const SILENT_TOGETHER: usize = 4;
 
 /// Notes what happens until the node stops.
 pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
     let mut notices = node.notices(is_of_leader_or_liveness).await;
     let before = events.list(|_| true);
-    let mut detector = Debouncer::after(before.iter());
+    let mut detector = Detector::after(before.iter());
     let mut alarm_events = AlarmEvents::after(before.iter());
     let last_alarm = before.iter().filter(|event| event.alarm.is_some()).filter_map(|event| event.time.wall()).max();
     let mut cursor = CheckpointCursor::after(last_alarm.unwrap_or_default());
@@ -61,7 +54,6 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
     let audit = Arc::new(Audit::new(events.clone()));
     let Ok(started) = node.inspect(|_: &Node, now| now.wall).await else { return };
     let mut elections = Elections::after(&before, started);
-    let mut silent_together = BTreeMap::new();
     let mut liveness = LivenessChanges::default();
     let mut regions = BTreeSet::new();
     drop(before);
@@ -106,15 +98,19 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
         let audit = audit.clone();
         offload(async move { audit.note_rules(&rule_set) }).await;
 
-        let fusing = fuser.clone();
-        let rooms = offload(async move { fusing.verdicts_of(candidates).await.map(by_region) });
-        let Ok(mut rooms) = rooms.await else { return };
-        drop_foreign_sensors(&mut rooms, &view, &node.params().region);
-        let mut active = of_gateways(&view);
-        active.extend(of_saving(&node, &view, now));
-        active.extend(of_sensors(&view, &rules, &rooms, &mut silent_together));
-        let evidence =
-            Evidence { view: &view, rooms: &rooms, membership: &membership, silent_together: &silent_together };
+        let mut of_cluster = of_gateways(&view);
+        of_cluster.extend(of_saving(&node, &view, now));
+
+        // This grows with the number of sensors.
+        let (fuser, own, labels) = (fuser.clone(), node.params().region.clone(), rules.clone());
+        let detecting = offload(async move {
+            let mut rooms = by_region(fuser.verdicts_of(candidates).await.ok()?);
+            drop_foreign_sensors(&mut rooms, &view, &own);
+            let detected = detector.update(now.mono, &view, &labels, &rooms, &membership, &of_cluster);
+            Some((detected, detector, view, membership))
+        });
+        let Some((detected, updated, view, membership)) = detecting.await else { return };
+        detector = updated;
 
         let mut changed = elections.update(&view);
         changed.extend(of_deletions(&node));
@@ -138,6 +134,8 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
 
             let region = node.params().region.as_str();
             let prefix = if view.regions.len() > 1 { format!("{region}:") } else { String::new() };
+            let evidence =
+                Evidence { view: &view, rooms: &[], membership: &membership, silent_together: &BTreeMap::new() };
             let is_watched = |rule: Option<&str>, event: &Event| {
                 let has_rule = rule.is_none_or(|rule| alarm_rules.iter().any(|known| known.rule().name == rule));
                 has_rule && !evidence.is_subject_gone(event)
@@ -149,7 +147,7 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
                 }
             }
         }
-        changed.extend(detector.evaluate(now.mono, active, |start| evidence.outcome_of(start)));
+        changed.extend(detected);
 
         liveness.forget_old(now.wall);
         for event in changed {
@@ -218,12 +216,6 @@ fn of_deletions(node: &NodeHandle) -> Option<Event> {
         gateway: Some(name.to_string()),
         ..event(EventLevel::Info, EventKind::HistoryFull, &node.params().region, text)
     })
-}
-
-/// A region's display name.
-fn region_name<'a>(view: &'a View, region: &'a RegionId) -> &'a str {
-    let label = view.regions.iter().find(|known| known.id == *region).and_then(|known| known.label.as_deref());
-    label.unwrap_or(region.as_str())
 }
 
 fn of_gateways(view: &View) -> Vec<Condition> {
@@ -299,162 +291,6 @@ fn of_saving(node: &NodeHandle, view: &View, now: Now) -> Vec<Condition> {
         covered: !has_leader,
     });
     leader.into_iter().chain(saved).collect()
-}
-
-/// Takes out the sensors whose readings stay in another region. This gateway may hold placeholders for them, which look
-/// like failures.
-fn drop_foreign_sensors(rooms: &mut Vec<EstimateView>, view: &View, own: &RegionId) {
-    let foreign = view.members.iter().filter(|member| member.regional && member.region != *own);
-    let foreign: VecSet<&NodeId> = foreign.map(|member| &member.node).collect();
-    rooms.retain_mut(|room| {
-        let is_of_sensors = !room.contributions.is_empty();
-        room.contributions.retain(|part| !foreign.contains(&&part.sensor.node));
-        !is_of_sensors || !room.contributions.is_empty()
-    });
-}
-
-/// Conditions on rooms and sensors. Notes in `silent_together` which channels of a gateway share a condition.
-fn of_sensors(
-    view: &View,
-    rules: &Rules,
-    rooms: &[EstimateView],
-    silent_together: &mut BTreeMap<String, BTreeSet<String>>,
-) -> Vec<Condition> {
-    let alive: VecSet<&NodeId> =
-        view.members.iter().filter(|member| member.liveness == Liveness::Alive).map(|member| &member.node).collect();
-    let mut active = Vec::new();
-    let mut seen = BTreeSet::new();
-    let mut silent = BTreeMap::<&NodeId, Vec<Condition>>::new();
-
-    let has_trouble = |room: &&EstimateView| {
-        room.estimate.status == Status::Inconsistent || room.contributions.iter().any(|part| part.reason.is_some())
-    };
-    for room in rooms.iter().filter(has_trouble) {
-        let subject = &room.estimate.subject;
-        let group = room_name(room);
-        let name = room.label(rules).unwrap_or_else(|| group.clone());
-        let room_event = |level: EventLevel, kind: EventKind, text: String| Event {
-            level,
-            kind,
-            region: subject.region.as_ref().map(ToString::to_string),
-            room: Some(group.clone()),
-            text,
-            ..Event::default()
-        };
-
-        let is_contradiction = room.estimate.status == Status::Inconsistent;
-        // Automatic groups may mix unrelated sensors, so their inconsistency is not reported.
-        if is_contradiction && !is_automatic(room) {
-            let name = match &subject.region {
-                Some(region) if view.regions.len() > 1 => format!("{name}, {}", region_name(view, region)),
-                _ => name.clone(),
-            };
-            let start_event = room_event(
-                EventLevel::Bad,
-                EventKind::SensorsDisagree,
-                format!("{name}: the sensors contradict each other"),
-            );
-            active.push(Condition {
-                start_event: Event { quantity: Some(written(&subject.quantity).into_owned()), ..start_event },
-                end_event: (EventKind::SensorsAgree, format!("{name}: the sensors agree again")),
-                delay: SUSPECT_AFTER,
-                covered: false,
-            });
-        }
-
-        for part in &room.contributions {
-            let Some(reason) = part.rejection().filter(|reason| *reason != Rejection::Copy) else { continue };
-            // A sensor may be in several rooms.
-            if !seen.insert(&part.sensor) {
-                continue;
-            }
-
-            let node = &part.sensor.node;
-            let channel = part.sensor.channel.written().into_owned();
-            let sensor = format!("{node} {channel}");
-            let of_sensor = |start_event: Event| Event {
-                gateway: Some(node.to_string()),
-                channel: Some(channel.clone()),
-                ..start_event
-            };
-            let is_lost = !alive.contains(node);
-
-            if reason == Rejection::Stale {
-                silent.entry(node).or_default().push(Condition {
-                    start_event: of_sensor(room_event(
-                        EventLevel::Warn,
-                        EventKind::SensorSilent,
-                        format!("{name}: {sensor} is offline"),
-                    )),
-                    end_event: (EventKind::SensorBack, format!("{name}: {sensor} is back online")),
-                    delay: SUSPECT_AFTER,
-                    covered: is_lost,
-                });
-            }
-
-            let why = why(part, reason, subject.unit.as_deref());
-            let is_in_contradiction = is_contradiction && reason == Rejection::Outlier;
-            active.push(Condition {
-                start_event: of_sensor(room_event(
-                    EventLevel::Warn,
-                    EventKind::SensorDoubted,
-                    format!("{name}: {sensor} is rejected, {why}"),
-                )),
-                end_event: (EventKind::SensorBelieved, format!("{name}: {sensor} is accepted again")),
-                delay: SUSPECT_AFTER,
-                // A sensor that goes stale neither starts nor ends a rejection event.
-                covered: is_lost || reason == Rejection::Stale || is_in_contradiction,
-            });
-        }
-    }
-
-    for (node, mut all) in silent {
-        if all.len() >= SILENT_TOGETHER {
-            active.push(together(node, &all));
-            let channels = all.iter().filter_map(|one| one.start_event.channel.clone());
-            silent_together.insert(node.to_string(), channels.collect());
-            for one in &mut all {
-                one.covered = true;
-            }
-        }
-        active.extend(all);
-    }
-    active
-}
-
-/// Why a sensor is rejected: how far off it is, or what its gateway says.
-fn why(part: &Contribution, reason: Rejection<'_>, unit: Option<&str>) -> String {
-    let off = part.residual.zip(part.sigma).map(|(residual, sigma)| residual * sigma).filter(|off| *off != 0.0);
-    if reason == Rejection::Outlier
-        && let Some(off) = off
-    {
-        let decimals = (1 - off.abs().log10().floor() as i32).clamp(0, 9) as usize;
-        let side = if off > 0.0 { "above" } else { "below" };
-        let unit = unit.map(|unit| format!(" {unit}")).unwrap_or_default();
-        format!("{:.decimals$}{unit} {side} the others", off.abs())
-    } else {
-        reason.to_string()
-    }
-}
-
-/// Merges many silent sensors of one gateway into one condition.
-fn together(node: &NodeId, all: &[Condition]) -> Condition {
-    let covered = all.iter().all(|one| one.covered);
-    let region = all.iter().find_map(|one| one.start_event.region.clone());
-    let start_event = Event {
-        level: EventLevel::Warn,
-        kind: EventKind::SensorSilent,
-        region,
-        gateway: Some(node.to_string()),
-        text: format!("several sensors of {node} are offline"),
-        ..Event::default()
-    };
-    Condition {
-        start_event,
-        end_event: (EventKind::SensorBack, format!("the sensors of {node} are back online")),
-        delay: SUSPECT_AFTER,
-        covered,
-    }
 }
 
 #[cfg(test)]

@@ -2,9 +2,12 @@ use serde_json::json;
 
 use super::*;
 use crate::config::{NodeConfig, Overrides};
+use crate::fusion::EstimateView;
 use crate::gateway::Gateway;
 use sensorctl_api::kinds::EventKind;
-use sensorctl_core::interface::view::MemberView;
+use sensorctl_core::interface::view::{Liveness, MemberView};
+use sensorctl_fusion::estimate::Status;
+use sensorctl_fusion::params::Rules;
 use sensorctl_runtime::task;
 use sensorctl_values::time::Mono;
 
@@ -72,6 +75,29 @@ async fn silent_sensors_are_back_if_they_report_and_not_if_they_are_forgotten() 
 }
 
 #[tokio::test]
+async fn a_restart_repeats_no_event_about_a_sensor_or_a_room() {
+    let mut scene = Scene::new().await;
+    let mut kitchen = room(&["stale", "failed", "", ""], Status::Inconsistent);
+    kitchen.estimate.subject.group = "Küche".into();
+    kitchen.contributions[0].sensor.channel = "küche/tür".parse().unwrap();
+    scene.rooms = vec![kitchen];
+
+    let Scene { view, rules, rooms, detector, .. } = &mut scene;
+    let mut at = |now| detector.update(now, view, rules, rooms, &Membership::default(), &[]);
+    let events = [at(Mono::ZERO), at(Mono::ZERO + SUSPECT_AFTER)].concat();
+    let texts: Vec<&str> = events.iter().map(|event| event.text.as_str()).collect();
+    let expected = [
+        "Küche: the sensors contradict each other",
+        "Küche: gw-1 s1 is rejected, failed",
+        "Küche: gw-1 küche/tür is offline",
+    ];
+    assert_eq!(texts, expected);
+
+    scene.detector = Detector::after(events.iter());
+    assert_eq!(scene.two_minutes(), [""; 0]);
+}
+
+#[tokio::test]
 async fn sensors_do_not_agree_because_one_of_them_is_silent() {
     let mut scene = Scene::new().await;
     scene.rooms = vec![room(&["", ""], Status::Inconsistent)];
@@ -102,8 +128,7 @@ struct Scene {
     view: View,
     rules: Arc<Rules>,
     rooms: Vec<EstimateView>,
-    detector: Debouncer,
-    silent_together: BTreeMap<String, BTreeSet<String>>,
+    detector: Detector,
     now: Mono,
 }
 
@@ -114,8 +139,7 @@ impl Scene {
             view: closed.view_as_member().await,
             rules: closed.gateway.node.rules().get(),
             rooms: Vec::new(),
-            detector: Debouncer::default(),
-            silent_together: BTreeMap::new(),
+            detector: Detector::default(),
             now: Mono::ZERO,
         }
     }
@@ -139,12 +163,8 @@ impl Scene {
         let mut events = Vec::new();
         for _ in 0..40 {
             self.now = self.now + INTERVAL;
-            let mut active = of_gateways(&self.view);
-            active.extend(of_sensors(&self.view, &self.rules, &self.rooms, &mut self.silent_together));
-
-            let Self { view, rooms, silent_together, .. } = self;
-            let evidence = Evidence { view, rooms, membership: &Membership::default(), silent_together };
-            events.extend(self.detector.evaluate(self.now, active, |start| evidence.outcome_of(start)));
+            let Self { view, rules, rooms, detector, now } = self;
+            events.extend(detector.update(*now, view, rules, rooms, &Membership::default(), &of_gateways(view)));
         }
         events.iter().map(|event| format!("{} {}", event.level, event.text)).collect()
     }
