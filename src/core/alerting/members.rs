@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use crate::alerting::Inputs;
 use crate::alerting::downtime::RECEIVED_WITHIN;
 use crate::alerting::episode_list::EpisodeList;
+use crate::alerting::neighbours::Neighbours;
 use crate::data::alarm::episode::Limits;
 use crate::data::alarm::queued;
 use crate::data::replica::Replica;
@@ -54,23 +55,25 @@ impl Members {
         }
     }
 
-    /// The groups as they were when an upload begins at `from`. Without `inputs`, the groups have only the upload's
-    /// sensors.
+    /// The groups of an upload's sensors and of the `followed` ones, as they were when it begins at `from`. Without
+    /// `inputs`, the groups have only the upload's sensors.
     pub(super) fn groups_at<'a>(
         &self,
         from: Wall,
         upload: impl Iterator<Item = (&'a Key, &'a Reading)>,
+        followed: &[Key],
         limits: &Limits,
         inputs: Option<&Inputs<'_>>,
     ) -> Groups {
-        let mut members = BTreeMap::new();
-        if let Some(inputs) = inputs {
-            members.extend(self.without_upload(from, limits, inputs));
-        }
-
         let mut firsts = BTreeMap::new();
         for (key, reading) in upload {
             firsts.entry(key).or_insert(reading);
+        }
+
+        let mut members = BTreeMap::new();
+        if let Some(inputs) = inputs {
+            let neighbours = Neighbours::of_sensors(limits, firsts.keys().copied().chain(followed));
+            members.extend(self.without_upload(from, newest(limits, inputs, &neighbours), limits, inputs));
         }
         for (key, first) in firsts {
             members.remove(key);
@@ -98,15 +101,20 @@ impl Members {
         }
     }
 
-    /// The newest readings of the sensors that are not known to have late readings since `from`.
-    fn without_upload(&self, from: Wall, limits: &Limits, inputs: &Inputs<'_>) -> Vec<(Key, Reading)> {
+    /// Keeps the newest `readings` of the sensors that are not known to have late readings since `from`.
+    fn without_upload(
+        &self,
+        from: Wall,
+        mut readings: Vec<(Key, Reading)>,
+        limits: &Limits,
+        inputs: &Inputs<'_>,
+    ) -> Vec<(Key, Reading)> {
         let received: BTreeMap<&NodeId, Wall> = inputs
             .replica
             .system_values::<EpisodeList>()
             .filter_map(|(node, list)| Some((node, list.upload.received? + RECEIVED_WITHIN)))
             .collect();
 
-        let mut readings = newest(limits, inputs);
         readings.retain(|(key, reading)| {
             let node = &key.origin;
             let received = if node == inputs.me() { self.received.get(&key.channel) } else { received.get(node) };
@@ -121,12 +129,12 @@ impl Members {
     }
 }
 
-/// The newest reading of each sensor of this region that is in a watched group.
-pub(super) fn newest(limits: &Limits, inputs: &Inputs<'_>) -> Vec<(Key, Reading)> {
+/// The newest reading of each of the `neighbours` that is in a watched group of this region.
+pub(super) fn newest(limits: &Limits, inputs: &Inputs<'_>, neighbours: &Neighbours<'_>) -> Vec<(Key, Reading)> {
     let mut readings = Vec::new();
     for (key, entry) in inputs.replica.iter() {
         let key = key.to_key();
-        if !inputs.cluster.is_remote(&key.origin) && limits.watch(&key, true) {
+        if !inputs.cluster.is_remote(&key.origin) && neighbours.includes(&key) && limits.watch(&key, true) {
             readings.extend(entry.value.reading().map(|reading| (key, queued::as_state(reading))));
         }
     }

@@ -39,7 +39,7 @@
 //!
 //! - [`reread`]: the readings that a source repeats after a restart.
 //! - [`finder`]: checks the readings, as a [`live`] series or as an [`upload`].
-//! - [`members`]: the other sensors of the groups that an upload is about.
+//! - [`members`]: the other sensors of the groups that an upload is about. [`neighbours`] selects them.
 //! - [`downtime`]: what the upload after a restart says about the pending alarms of groups.
 //! - [`queue`]: what the readings that a broker has queued say about the past.
 //! - [`other_readers`]: what other gateways have read of the same devices.
@@ -50,7 +50,7 @@
 //!
 //! - [`evaluator`]: evaluates the rules, and advances the table.
 //! - [`intake`]: adopts the listed episodes.
-//! - [`replay`]: the readings that the previous evaluator may not have seen.
+//! - [`replay`]: keeps the readings that the previous evaluator may not have seen.
 //! - [`presence`]: which gateways and regions should exist, and whether they are lost.
 //! - [`stops`]: records the losses that have stopped readings.
 //! - [`branch`]: the table of a gateway without a leader.
@@ -87,6 +87,7 @@ mod finder;
 mod live;
 mod upload;
 mod members;
+mod neighbours;
 mod downtime;
 mod queue;
 mod other_readers;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::alerting::Inputs;
 use crate::alerting::members::{self, Members};
+use crate::alerting::neighbours::Neighbours;
 use crate::alerting::other_readers::{self, SupersededQueues};
 use crate::data::alarm::about::About;
 use crate::data::alarm::episode::{Episode, Granularity, Limits, Series};
@@ -49,7 +50,8 @@ impl Queue {
             self.series.open.insert((alarm.rule.clone(), alarm.about.clone()), alarm.clone());
         }
 
-        let mut groups = members.groups_at(from, readings.iter().map(|(key, reading)| (key, reading)), limits, inputs);
+        let upload = readings.iter().map(|(key, reading)| (key, reading));
+        let mut groups = members.groups_at(from, upload, &[], limits, inputs);
         self.series.check_groups(limits, &mut groups, &readings, Granularity::Members);
         for (key, reading) in &readings {
             self.series.check_sensor(limits, key, reading, reading.time);
@@ -81,7 +83,8 @@ impl Queue {
         });
 
         if !self.series.open.is_empty() && self.readings.is_empty() {
-            self.series.check_newest(limits, &members::newest(limits, inputs), now);
+            let neighbours = Neighbours::of_groups(limits, self.series.open.keys().map(|(_, about)| about));
+            self.series.check_newest(limits, &members::newest(limits, inputs, &neighbours), now);
         }
     }
 

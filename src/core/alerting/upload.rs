@@ -200,7 +200,11 @@ impl Uploads {
 
         let of_groups = self.sorted.iter().filter(|late| late.for_groups).map(|late| (&late.key, &late.reading));
         let from = of_groups.clone().next().map(|(_, reading)| reading.time);
-        self.groups = from.map(|from| self.members.groups_at(from, of_groups, limits, inputs));
+        self.groups = from.map(|from| {
+            let own = |channel: &Channel| Some(Key::new(inputs?.me().clone(), channel.clone()));
+            let followed: Vec<Key> = self.late_members.keys().filter_map(own).collect();
+            self.members.groups_at(from, of_groups, &followed, limits, inputs)
+        });
         self.members.forget_previous();
 
         if let Some(oldest) = self.sorted.front().map(|late| late.reading.time) {

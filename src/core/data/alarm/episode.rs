@@ -227,6 +227,11 @@ impl Limits {
         watching.all(|index| self.rules[index].watches_sensor(&self.region, other, &self.fusion))
     }
 
+    /// Whether a rule may watch a derived value, in which any sensor can count.
+    pub(crate) fn may_watch_derived(&self) -> bool {
+        self.watchers.may_watch_derived()
+    }
+
     fn indexed(&self) -> &IndexedRules {
         self.watchers.indexed()
     }

@@ -54,6 +54,10 @@ impl Watchers {
         found
     }
 
+    pub(super) fn may_watch_derived(&self) -> bool {
+        !self.of_derived.is_empty()
+    }
+
     pub(super) fn indexed(&self) -> &IndexedRules {
         &self.rules
     }
