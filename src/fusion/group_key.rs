@@ -24,12 +24,12 @@ pub struct GroupKey {
 impl GroupKey {
     /// The subject of its estimate in `unit`, in one region or across several.
     pub fn subject(&self, region: Option<&RegionId>, unit: Option<String>) -> Subject {
-        Subject {
-            quantity: self.quantity.clone(),
-            group: self.rule.clone().unwrap_or_else(|| region.map_or_else(|| GLOBAL.to_owned(), ToString::to_string)),
-            region: region.cloned(),
-            unit,
-        }
+        Subject { quantity: self.quantity.clone(), group: self.name(region).to_owned(), region: region.cloned(), unit }
+    }
+
+    /// The name of the group, in one region or across several.
+    pub fn name<'a>(&'a self, region: Option<&'a RegionId>) -> &'a str {
+        self.rule.as_deref().unwrap_or_else(|| region.map_or(GLOBAL, RegionId::as_str))
     }
 
     /// Whether an estimate of this group, in this region or across several, is of `subject`.

@@ -213,7 +213,7 @@ impl Groups {
     }
 
     /// How many sensors a group has: in one region, or in all.
-    pub(crate) fn len_of(&self, key: &GroupKey, region: Option<&RegionId>) -> usize {
+    pub fn len_of(&self, key: &GroupKey, region: Option<&RegionId>) -> usize {
         self.regions(key, region).map(|(_, sensors)| sensors.len()).sum()
     }
 
@@ -408,6 +408,19 @@ impl Groups {
         self.subjects_among(&self.groups, |_, _, _| false)
     }
 
+    /// Like [`Groups::subjects`], without copying them.
+    pub fn iter_subjects(&self) -> impl Iterator<Item = (&GroupKey, Option<&RegionId>)> {
+        self.groups.iter().flat_map(|(key, regions)| self.subjects_of(key, regions).map(move |of| (key, of.unzip().0)))
+    }
+
+    /// The subjects, except those of a lone sensor without a rule or a calibration. Their estimates repeat its reading.
+    pub fn subjects_beyond_readings(&self) -> Vec<(GroupKey, Option<RegionId>)> {
+        self.subjects_among(&self.groups, |key, region, Member { sensor, time, .. }| {
+            self.rules.calibration(region, &sensor.node, &sensor.channel, *time).is_none()
+                && self.unitless_failures(key, region).next().is_none()
+        })
+    }
+
     /// The subjects of these groups, without the automatic single-sensor groups for which `is_omitted` is true.
     fn subjects_among<'a>(
         &self,
@@ -416,17 +429,24 @@ impl Groups {
     ) -> Vec<(GroupKey, Option<RegionId>)> {
         let mut found = Vec::new();
         for (key, regions) in groups {
-            let regions = regions.into_iter().filter(|(region, _)| !self.is_merged(key, region));
-            if regions.clone().count() > 1 && spans_regions(&self.rules, key.rule.as_deref()) {
-                found.push((key.clone(), None));
-            }
-            for (region, members) in regions {
-                if key.rule.is_some() || !members.only().is_some_and(|only| is_omitted(key, region, &only.member)) {
-                    found.push((key.clone(), Some(region.clone())));
-                }
-            }
+            let is_omitted = |(region, members): (&RegionId, &Members)| {
+                key.rule.is_none() && members.only().is_some_and(|only| is_omitted(key, region, &only.member))
+            };
+            let kept = self.subjects_of(key, regions).filter(|of| !of.is_some_and(is_omitted));
+            found.extend(kept.map(|of| (key.clone(), of.map(|(region, _)| region.clone()))));
         }
         found
+    }
+
+    /// The regions in which a group has an estimate, with their members. `None` stands for all of them together.
+    fn subjects_of<'a>(
+        &self,
+        key: &GroupKey,
+        regions: &'a VecMap<RegionId, Members>,
+    ) -> impl Iterator<Item = Option<(&'a RegionId, &'a Members)>> {
+        let regions = regions.into_iter().filter(move |(region, _)| !self.is_merged(key, region));
+        let spans = regions.clone().count() > 1 && spans_regions(&self.rules, key.rule.as_deref());
+        spans.then_some(None).into_iter().chain(regions.map(Some))
     }
 }
 

@@ -71,9 +71,21 @@ pub struct EstimateFilter {
 impl EstimateFilter {
     /// Whether a subject is wanted.
     pub(crate) fn takes(&self, subject: &Subject) -> bool {
-        self.quantity.as_ref().is_none_or(|wanted| is_meant(wanted, &subject.quantity))
-            && self.group.as_ref().is_none_or(|group| *group == subject.group)
-            && self.region.as_ref().is_none_or(|region| subject.region.as_ref().is_some_and(|of| of.as_str() == region))
+        self.takes_names(&subject.quantity, &subject.group, subject.region.as_ref())
+    }
+
+    /// The wanted subjects of these groups, in order.
+    pub(crate) fn subjects<'a>(
+        &self,
+        groups: &'a Groups,
+    ) -> impl Iterator<Item = (&'a GroupKey, Option<&'a RegionId>)> {
+        groups.iter_subjects().filter(|(key, region)| self.takes_names(&key.quantity, key.name(*region), *region))
+    }
+
+    fn takes_names(&self, quantity: &str, group: &str, region: Option<&RegionId>) -> bool {
+        self.group.as_ref().is_none_or(|wanted| wanted == group)
+            && self.region.as_ref().is_none_or(|wanted| region.is_some_and(|of| of.as_str() == wanted))
+            && self.quantity.as_ref().is_none_or(|wanted| is_meant(wanted, quantity))
     }
 }
 
@@ -121,24 +133,8 @@ impl Fuser {
         wanted: &EstimateFilter,
         explained: bool,
     ) -> Result<Vec<EstimateView>, AskError> {
-        self.chosen(
-            |_, subjects| subjects.retain(|(key, region)| wanted.takes(&key.subject(region.as_ref(), None))),
-            explained,
-        )
-        .await
-    }
-
-    /// The estimates of the subjects that `choose` selects.
-    pub(crate) async fn chosen(
-        &self,
-        choose: impl FnOnce(&Groups, &mut Vec<(GroupKey, Option<RegionId>)>),
-        explained: bool,
-    ) -> Result<Vec<EstimateView>, AskError> {
-        let subjects = |groups: &Groups| {
-            let mut subjects = groups.subjects();
-            choose(groups, &mut subjects);
-            subjects
-        };
+        let subjects =
+            |groups: &Groups| wanted.subjects(groups).map(|(key, region)| (key.clone(), region.cloned())).collect();
         self.estimates_of(subjects, explained).await
     }
 
@@ -389,9 +385,7 @@ pub fn fuse<'a>(
         groups.put(region, &sensor.node, &sensor.channel, &reading);
     }
 
-    let subjects = groups.subjects();
-    let wanted = subjects.iter().filter(|(key, region)| wanted.takes(&key.subject(region.as_ref(), None)));
-    wanted.map(|(key, region)| show(&groups, key, region.as_ref(), now, false)).collect()
+    wanted.subjects(&groups).map(|(key, region)| show(&groups, key, region, now, false)).collect()
 }
 
 fn show(groups: &Groups, key: &GroupKey, region: Option<&RegionId>, now: Wall, explained: bool) -> EstimateView {
