@@ -264,8 +264,8 @@ pub(crate) async fn examples() -> [(&'static str, String); 4] {
     }
     let estimates = groups.subjects().into_iter().map(|(key, region)| groups.estimate(&key, region.as_ref(), now));
     let verdict = Verdict { fault: Fault::Stuck, score: 1.0, since: now, why: String::new() };
-    let sensors = readings::text(&[(Key::new("a".parse().unwrap(), channel()), reading.clone())])
-        + &fusion::text(&Vec::from_iter(estimates), &[fusion::StandingFault { channel: channel(), verdict }]);
+    let sensors = readings::text(vec![(Key::new("a".parse().unwrap(), channel()), reading.clone())])
+        + &fusion::text(Vec::from_iter(estimates), &[fusion::StandingFault { channel: channel(), verdict }]);
 
     let firing = Alarms { alarms: vec![Alarm { state: State::Ringing, ..Alarm::default() }], ..Alarms::default() };
     let report = serde_json::from_str(r#"{"failing": {"duty": {"at": 0, "why": "refused"}}}"#).unwrap();

@@ -122,7 +122,7 @@ async fn the_page_of_metrics_is_current() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/runtime/telemetry");
     let files = fs::read_dir(folder).unwrap().flat_map(|file| fs::read_to_string(file.unwrap().path()));
     let sources: String = files.map(|text| text.split("#[cfg(test)]").next().unwrap().to_owned()).collect();
-    let calls = [".register(", ".register_with_unit(", " add("].map(|call| {
+    let calls = [".register(", ".register_with_unit(", " add(", "encoder,"].map(|call| {
         let arguments = sources.split(call).skip(1);
         arguments.filter(|arguments| arguments.trim_start().starts_with('"')).count()
     });

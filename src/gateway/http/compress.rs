@@ -1,4 +1,4 @@
-//! Compresses JSON for clients that accept gzip.
+//! Compresses JSON and metrics for clients that accept gzip.
 //!
 //! Only complete responses are compressed: streams go out line by line.
 
@@ -14,20 +14,21 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use sensorctl_runtime::task;
 
+const COMPRESSED_TYPES: [&str; 2] = ["application/json", "application/openmetrics-text"];
 /// A shorter answer fits into one packet anyway.
 const BYTES_MIN: u64 = 1024;
 /// Longer responses are compressed on another thread.
 const QUICK_BYTES_MAX: usize = 128 << 10;
 
 /// Compresses a response if worthwhile. One with an `ETag` is left unchanged, since clients verify its bytes.
-pub(super) async fn json(request: Request, next: Next) -> Response {
+pub(super) async fn answer(request: Request, next: Next) -> Response {
     let is_wanted = request.method() == Method::GET && takes_gzip(request.headers());
-    let answer = next.run(request).await;
+    let (mut head, body) = next.run(request).await.into_parts();
 
-    let (mut head, body) = answer.into_parts();
-    let is_json = head.headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/json"));
+    let kind = head.headers.get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
+    let is_text = COMPRESSED_TYPES.iter().any(|known| kind.starts_with(known.as_bytes()));
     let is_plain = !head.headers.contains_key(CONTENT_ENCODING) && !head.headers.contains_key(ETAG);
-    if !is_json || !is_plain {
+    if !is_text || !is_plain {
         return Response::from_parts(head, body);
     }
     let Some(length) = body.size_hint().exact().filter(|bytes| *bytes >= BYTES_MIN) else {
@@ -104,7 +105,7 @@ mod tests {
         let routes = Router::new().route("/long", get(long)).route("/short", get(short)).route("/stream", get(stream));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
-        let server = task::spawn(async move { axum::serve(listener, routes.layer(from_fn(json))).await });
+        let server = task::spawn(async move { axum::serve(listener, routes.layer(from_fn(answer))).await });
         let request = by_key::client(|_| true)
             .build()
             .unwrap()

@@ -42,7 +42,7 @@ pub(crate) fn router(api: Api) -> Router {
         .into_router(api)
         .layer(DefaultBodyLimit::disable())
         .layer(middleware::from_fn(influx::translate))
-        .layer(middleware::from_fn(compress::json))
+        .layer(middleware::from_fn(compress::answer))
 }
 
 /// Answers requests.

@@ -3,6 +3,7 @@
 pub mod alarms;
 mod logs;
 pub mod fusion;
+mod gauges;
 pub mod health;
 pub mod messages;
 mod metrics;

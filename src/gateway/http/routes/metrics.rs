@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::fusion::{EstimateFilter, EstimateView};
+use crate::fusion::EstimateView;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::routes::health_metrics;
@@ -47,14 +47,20 @@ pub(super) async fn metrics(State(api): State<Api>, Query(query): Query<MetricsQ
     api.intake.drop_gone().await;
     let _turn = api.answers.turn().await;
     let stored = readings_of(&api, query.readings).await?;
-    let views = api.fuser.estimates(&EstimateFilter::default(), false).await?;
-    let estimates = exported(views, &api.fuser.with_groups(|groups, _| calibrated_channels(groups)).await?);
+    let mut calibrated = BTreeSet::new();
+    let subjects = |groups: &Groups| {
+        calibrated = calibrated_channels(groups);
+        groups.subjects_beyond_readings()
+    };
+    let views = api.fuser.estimates_of(subjects, false).await?;
+    let estimates = exported(views, &calibrated);
+
     let (view, fired) =
         api.node.inspect(|node, now| (node.view(now), node.alarms().cloned().unwrap_or_default())).await?;
     let params = api.node.params();
     let own = view.rules_reports.get(&params.node).and_then(|report| report.read().ok()).unwrap_or_default();
-    let text = readings::text(&stored)
-        + &fusion::text(&estimates, &api.intake.standing_faults())
+    let text = readings::text(stored)
+        + &fusion::text(estimates, &api.intake.standing_faults())
         + &alarms::text(params.region.as_str(), &fired, &own)
         + &health_metrics::text(&api).await?
         + &api.node.metrics().text(&view);
@@ -74,6 +80,10 @@ fn exported(views: Vec<EstimateView>, calibrated: &BTreeSet<(RegionId, String)>)
 
 /// The channels, by region, of the sensors that have a calibration record.
 fn calibrated_channels(groups: &Groups) -> BTreeSet<(RegionId, String)> {
+    if groups.rules().params().sensors.iter().all(|rule| !rule.has_record()) {
+        return BTreeSet::new();
+    }
+
     let calibrated = groups.sensors().filter_map(|(sensor, time)| {
         let (_, region) = groups.of(sensor).first()?;
         groups.rules().calibration(region, &sensor.node, &sensor.channel, time)?;
@@ -116,6 +126,7 @@ fn stored_values(node: &Node, whose: Whose) -> Vec<(Key, Value)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use sensorctl_fusion::groups::GroupKey;
     use sensorctl_fusion::params::{FusionParams, GroupRule, Rules, SensorRule};
     use sensorctl_values::reading::Reading;
     use sensorctl_values::time::Wall;
@@ -132,11 +143,22 @@ mod tests {
             groups.put(&region, &node.parse().unwrap(), &channel.parse().unwrap(), &Reading::new(20.0, now));
         }
 
-        let subjects = groups.subjects().into_iter();
-        let views = subjects.map(|(key, region)| EstimateView::plain(&groups.estimate(&key, region.as_ref(), now)));
-        let estimates = exported(views.collect(), &calibrated_channels(&groups));
+        // A failed sensor has no unit, and still counts in the estimate of its channel.
+        let cellar = "cellar/temp".parse().unwrap();
+        let warm = Reading { unit: Some("°C".into()), ..Reading::new(20.0, now) };
+        let failed = Reading { value: None, quality: Quality::Bad, ..Reading::new(0.0, now) };
+        groups.put(&region, &"a".parse().unwrap(), &cellar, &warm);
+        groups.put(&region, &"b".parse().unwrap(), &cellar, &failed);
+
+        let estimates_of = |subjects: Vec<(GroupKey, Option<RegionId>)>| {
+            let estimates = subjects.iter().map(|(key, region)| groups.estimate(key, region.as_ref(), now));
+            exported(estimates.map(|it| EstimateView::plain(&it)).collect(), &calibrated_channels(&groups))
+        };
+        let estimates = estimates_of(groups.subjects_beyond_readings());
 
         let names: Vec<_> = estimates.iter().map(|it| (&*it.subject.group, &*it.subject.quantity)).collect();
-        assert_eq!(names, [("main", "hall/temp"), ("main", "lab/temp"), ("freezer", "temp")]);
+        assert_eq!(names, [("main", "cellar/temp"), ("main", "hall/temp"), ("main", "lab/temp"), ("freezer", "temp")]);
+        assert_eq!(estimates, estimates_of(groups.subjects()));
+        assert_eq!(groups.subjects_beyond_readings().len(), estimates.len(), "nothing else is estimated");
     }
 }
