@@ -109,6 +109,18 @@ impl<'a> Names<'a> {
         self.groups.iter().any(|group| group.rules.rule_of(name).is_some())
     }
 
+    /// Patterns that match all sensors of the rooms that rules can make under exactly this name.
+    pub fn patterns_of_room(&self, name: &str) -> BTreeSet<String> {
+        let groups = self.groups.iter().filter(|group| group.name() == name || group.rules.rule_of(name).is_some());
+        groups.map(|group| group.pattern_of(name)).collect()
+    }
+
+    /// The room of exactly this name, if it has a sensor. The readings of its [patterns](Names::patterns_of_room) suffice.
+    pub fn exact_room(&self, name: &str) -> Option<Selection> {
+        let has_sensor = |room: &Selection| self.readings.iter().any(|row| room.includes_reading(row));
+        self.rooms_called(name).into_iter().find(|room| room.room() == Some(name) && has_sensor(room))
+    }
+
     /// The [`candidates`] that match some sensors, deduplicated by the set they match.
     pub fn expansions(&self, word: &str) -> Vec<String> {
         let mut seen = BTreeSet::from([Vec::new()]);
@@ -128,7 +140,7 @@ impl<'a> Names<'a> {
                     continue;
                 }
 
-                let pattern = with_any_node(covering_pattern(&group.globs_of(&name)));
+                let pattern = group.pattern_of(&name);
                 let selection = Selection { pattern, room: Some((name, group.clone())), others: BTreeSet::new() };
                 if is_exact {
                     return vec![selection];
@@ -260,6 +272,11 @@ impl Group {
         covering_pattern(&self.rules.params().groups[0].channels)
     }
 
+    /// One pattern that covers the channels of one of its [rooms](Group::rooms).
+    fn pattern_of(&self, room: &str) -> String {
+        with_any_node(covering_pattern(&self.globs_of(room)))
+    }
+
     /// Globs that match all channels of one of its [rooms](Group::rooms), also those of sensors that are gone.
     fn globs_of(&self, room: &str) -> Vec<String> {
         let of_room = self.rules.channel_globs((room != self.name()).then_some(room));
@@ -350,6 +367,24 @@ mod tests {
         let channels: Vec<String> = (0..=PASSES_MAX).map(|probe| format!("küche/{probe}")).collect();
         let large = json!({ "name": "Küche", "channels": channels }).as_object().unwrap().clone();
         assert_eq!(read(&Names::new([large], &readings), "küche"), one("küche/**"));
+    }
+
+    #[test]
+    fn an_exact_room_is_found_by_the_readings_of_its_own_patterns() {
+        let all = readings();
+        let found = |name: &str| {
+            let patterns = names(&[]).patterns_of_room(name);
+            let indexes = patterns.iter().flat_map(|pattern| names(&all).matching(pattern));
+            let own: Vec<ReadingRow> = indexes.map(|index| all[index].clone()).collect();
+            (own.len(), names(&own).exact_room(name).map(|room| room.pattern))
+        };
+
+        for (name, count) in [("climate/lobby", 1), ("climate", 1), ("cold", 1), ("wine", 2)] {
+            assert_eq!(found(name), (count, names(&all).meanings(name).pop().map(|room| room.pattern)), "{name}");
+        }
+        for name in ["climate/küche", "Cold room", "COLD", "lobby"] {
+            assert_eq!(found(name), (0, None), "{name}");
+        }
     }
 
     #[test]

@@ -46,10 +46,19 @@ async fn interpret(client: &Client, text: &str, since: Option<Timestamp>) -> Res
     }
 
     let groups = groups(client).await?;
-    if text.contains('/') && !Names::new(groups.clone(), &[]).may_be_room(text) {
+    let rules = Names::new(groups.clone(), &[]);
+    if text.contains('/') && !rules.may_be_room(text) {
         return Ok(None);
     }
-    let Readings { readings, .. } = client.get(&endpoints::READINGS, TIMEOUT).await?;
+
+    // Labels, words and names in another case take all readings. An exact room takes its own, and those of a channel of
+    // its name.
+    let mut readings = matching(client, rules.patterns_of_room(text)).await?;
+    if Names::new(groups.clone(), &readings).exact_room(text).is_some() {
+        readings.extend(matching(client, [text.to_owned()]).await?);
+    } else {
+        readings = client.get(&endpoints::READINGS, TIMEOUT).await?.readings;
+    }
     let names = Names::new(groups, &readings);
     if names.is_literal(text) {
         return Ok(None);
@@ -82,6 +91,15 @@ async fn interpret(client: &Client, text: &str, since: Option<Timestamp>) -> Res
             readings.into_iter().map(|row| (row.node, row.channel)).filter(|key| !members.contains(key)).collect();
     }
     Ok(Some(only))
+}
+
+/// The latest readings of all regions that match one of these patterns.
+async fn matching(client: &Client, patterns: impl IntoIterator<Item = String>) -> Result<Vec<ReadingRow>, CliError> {
+    let mut readings = Vec::new();
+    for pattern in patterns {
+        readings.extend(client.get(&endpoints::READINGS.with("pattern", pattern), TIMEOUT).await?.readings);
+    }
+    Ok(readings)
 }
 
 async fn groups(client: &Client) -> Result<Vec<Map<String, Value>>, CliError> {

@@ -90,7 +90,7 @@ async fn subject(client: &Client, text: String) -> Result<String, CliError> {
         return Ok(text);
     }
     // A derived value may have a name that is also a part of channels.
-    if client.get(&endpoints::FUSE, TIMEOUT).await?.estimates.iter().any(|row| row.group == text) {
+    if !client.get(&endpoints::FUSE.with("group", &text), TIMEOUT).await?.estimates.is_empty() {
         return Ok(text);
     }
 

@@ -9,7 +9,6 @@ use crate::print::output::print_note;
 use crate::verbs::selection::{self, did_you_mean, similar};
 use sensorctl_api::endpoints;
 use sensorctl_api::model::{EstimateRow, Estimates};
-use sensorctl_fusion::groups::is_meant;
 use sensorctl_fusion::rejection::Rejection;
 use sensorctl_values::spelling::encode;
 
@@ -31,25 +30,23 @@ impl Subject {
     /// Resolves the subject. It is unchanged if it matches literally or is ambiguous.
     pub(crate) async fn resolve(&self, client: &Client) -> Result<Self, CliError> {
         let Some(word) = self.group.as_ref().or(self.quantity.as_ref()) else { return Ok(self.clone()) };
-        let Estimates { estimates, .. } = client.get(&endpoints::FUSE, TIMEOUT).await?;
-        let has_quantity = |wanted: &str| estimates.iter().any(|row| is_meant(wanted, &row.quantity));
+        if self.group.is_none() && has_estimates(client, "quantity", word).await? {
+            return Ok(self.clone());
+        }
 
         // Regions and derived values are groups too.
-        let is_group = estimates.iter().any(|row| row.group == *word);
+        let is_group = has_estimates(client, "group", word).await?;
         let room = if is_group { Some(word.clone()) } else { selection::room(client, word).await? };
         if self.group.is_some() {
             return Ok(Self { group: room.or_else(|| self.group.clone()), ..self.clone() });
         }
 
-        if has_quantity(word) {
-            return Ok(self.clone());
-        }
         if let Some(name) = &room {
             print_note(&format!("showing the room {name}"));
             return Ok(Self { quantity: None, group: room });
         }
         let below = format!("**/{word}/**");
-        if !word.contains('/') && has_quantity(&below) {
+        if !word.contains('/') && has_estimates(client, "quantity", &below).await? {
             print_note(&format!("showing '{below}'"));
             return Ok(Self { quantity: Some(below), group: None });
         }
@@ -64,6 +61,11 @@ impl Subject {
         let unknown = self.group.iter().chain(&self.quantity).find(|word| !names.contains(*word))?;
         did_you_mean(&similar(unknown, names))
     }
+}
+
+/// Whether a parameter of `/v1/fuse` selects any estimate.
+async fn has_estimates(client: &Client, parameter: &str, value: &str) -> Result<bool, CliError> {
+    Ok(!client.get(&endpoints::FUSE.with(parameter, value), TIMEOUT).await?.estimates.is_empty())
 }
 
 /// Replaces the estimate of a single sensor by those of the rooms that reject it. `all` is searched for such rooms.
