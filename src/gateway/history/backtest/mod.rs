@@ -4,6 +4,7 @@
 //!
 //! Invariant: skipping a span changes no excursion.
 
+mod results;
 mod trial;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,13 +18,12 @@ use crate::history::gaps::Gaps;
 use crate::history::rows::stored_length;
 use crate::history::sensors::Sensors;
 use crate::spans::Spans;
-use sensorctl_api::backtest::{BacktestReport, Gap};
+use results::{Position, Results};
+use sensorctl_api::backtest::BacktestReport;
 use sensorctl_api::history_page::PageRow;
 use sensorctl_api::kinds::SummaryKind;
-use sensorctl_api::text::first_few;
 use sensorctl_core::data::alarm::Watchers;
 use sensorctl_core::data::alarm::about::About;
-use sensorctl_core::data::alarm::finding::IgnoredProbe;
 use sensorctl_core::data::alarm::rule::CheckedRule;
 use sensorctl_core::data::state::entry::Key;
 use sensorctl_fusion::groups::Groups;
@@ -48,8 +48,8 @@ const REPLACED_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// Rows per page of summaries, and of readings.
 const PAGE_SUMMARIES: usize = 1000;
 const PAGE_READINGS: usize = 10_000;
-/// Maximum sensors in a note.
-const LISTED_MAX: usize = 10;
+/// Rules are run together up to this many pairs of a rule and a sensor. Each pair takes about 5 kB.
+const BATCH_PAIRS: usize = 20_000;
 pub(crate) const EXCURSIONS_MAX: usize = 100_000;
 
 /// A rule, and the regions in which it applies; all if there are none.
@@ -74,19 +74,79 @@ impl Backtest {
         rules: &[ScopedRule],
         report: &mut BacktestReport,
     ) -> Result<(), S::Error> {
+        self.run_batches(source, patterns, rules, batches(&self.pairs(rules)), report).await
+    }
+
+    /// For each rule, how many of the current sensors it watches.
+    fn pairs(&self, rules: &[ScopedRule]) -> Vec<usize> {
+        let watchers = self.watchers(rules);
+        let mut pairs = vec![0; rules.len()];
+        for (region, sensor, _) in self.sensors.latest() {
+            for number in
+                self.rules_of(rules, &watchers, region, &Key::new(sensor.node.clone(), sensor.channel.clone()))
+            {
+                pairs[number] += 1;
+            }
+        }
+        pairs
+    }
+
+    fn watchers(&self, rules: &[ScopedRule]) -> Watchers {
+        Watchers::new(rules.iter().map(|(rule, _)| rule.clone()).collect(), &self.fusion)
+    }
+
+    /// The numbers of the rules that apply in a sensor's region, and need its readings.
+    fn rules_of(&self, rules: &[ScopedRule], watchers: &Watchers, region: &RegionId, key: &Key) -> Vec<usize> {
+        let mut numbers = watchers.of(region, key, &self.fusion);
+        numbers.retain(|number| rules[*number].1.is_empty() || rules[*number].1.contains(region));
+        numbers
+    }
+
+    /// Reads the history once for each batch of the rules. The report does not depend on the batches.
+    async fn run_batches<S: PageSource>(
+        &self,
+        source: &mut S,
+        patterns: &[Pattern],
+        rules: &[ScopedRule],
+        batches: Vec<Range<usize>>,
+        report: &mut BacktestReport,
+    ) -> Result<(), S::Error> {
         let delay = rules.iter().map(|(rule, _)| rule.delay()).max().unwrap_or_default();
         let since = Span::Hour.start(self.period.start - WARM_UP - delay);
+
+        let mut results = Results::default();
+        for batch in batches {
+            let Some(room) = EXCURSIONS_MAX.checked_sub(report.rang.len() + results.rang.len()) else { break };
+            let run = self.run_batch(source, patterns, &rules[batch.clone()], since, room).await?;
+            run.finish(batch.start, &mut results);
+        }
+
+        results.add_to(report);
+        Ok(())
+    }
+
+    /// Replays the history `since` a time through these rules, until they have more excursions than `room`.
+    async fn run_batch<'a, S: PageSource>(
+        &'a self,
+        source: &mut S,
+        patterns: &[Pattern],
+        rules: &'a [ScopedRule],
+        since: Wall,
+        room: usize,
+    ) -> Result<Run<'a>, S::Error> {
         let until = self.period.end;
         let mut hours = Cursor::new(patterns, since..until, spans(HOUR), PAGE_SUMMARIES);
         let mut parts = Cursor::new(patterns, since..until, spans(PART), PAGE_SUMMARIES);
         let mut run = Run {
             backtest: self,
             rules,
-            watchers: Watchers::new(rules.iter().map(|(rule, _)| rule.clone()).collect(), &self.fusion),
+            watchers: self.watchers(rules),
             readings: Cursor::new(patterns, since..until, None, PAGE_READINGS),
             gaps: Gaps::new(self.period.clone(), spans(HOUR)),
             regional: BTreeMap::new(),
             trials: Vec::new(),
+            positions: Vec::new(),
+            round: 0,
             indices: BTreeMap::new(),
             sensors: BTreeMap::new(),
             has_rollups: false,
@@ -114,14 +174,13 @@ impl Backtest {
             }
 
             let found: usize = run.trials.iter().map(|trial| trial.excursions.len()).sum();
-            if report.rang.len() + found > EXCURSIONS_MAX {
+            if found > room {
                 break;
             }
         }
 
         run.expect_known_sensors();
-        run.finish(report);
-        Ok(())
+        Ok(run)
     }
 
     /// How long a value holds in summaries.
@@ -150,10 +209,27 @@ fn spans(length: Duration) -> Option<Spans> {
     Some(Spans::fixed(length.as_millis() as u64))
 }
 
+/// Divides rules with these numbers of pairs into batches. A rule is never divided.
+fn batches(pairs: &[usize]) -> Vec<Range<usize>> {
+    let mut batches: Vec<Range<usize>> = Vec::new();
+    let mut sum = 0;
+    for (number, count) in pairs.iter().enumerate() {
+        match batches.last_mut() {
+            Some(batch) if sum + count <= BATCH_PAIRS => batch.end += 1,
+            _ => {
+                batches.push(number..number + 1);
+                sum = 0;
+            }
+        }
+        sum += count;
+    }
+    batches
+}
+
 /// Indices of trials.
 type Trials = BTreeSet<usize>;
 
-/// The state of [`Backtest::run`].
+/// The state of one batch of rules.
 struct Run<'a> {
     backtest: &'a Backtest,
     rules: &'a [ScopedRule],
@@ -163,6 +239,10 @@ struct Run<'a> {
     /// Each rule by its index, with the units that its limits have in a region.
     regional: BTreeMap<(usize, RegionId), CheckedRule>,
     trials: Vec<Trial>,
+    /// The position of each trial.
+    positions: Vec<Position>,
+    /// Counts the calls of [`Run::register`].
+    round: usize,
     indices: BTreeMap<(usize, RegionId, Subject), usize>,
     /// By gateway and channel.
     sensors: BTreeMap<String, BTreeMap<String, Registered>>,
@@ -210,6 +290,7 @@ impl Run<'_> {
 
     /// Takes the summaries of the next hour, and returns their trials.
     fn register(&mut self, rows: &[PageRow]) -> Trials {
+        self.round += 1;
         let mut new = BTreeMap::<RegionId, Vec<Record>>::new();
         for record in rows.iter().filter(|row| self.is_new(row)).filter_map(|row| self.backtest.sensors.record(row)) {
             new.entry(record.region.clone()).or_default().push(record);
@@ -236,11 +317,8 @@ impl Run<'_> {
         all
     }
 
-    /// The numbers of the rules that apply in a sensor's region, and need its readings.
     fn rules_of(&self, region: &RegionId, key: &Key) -> Vec<usize> {
-        let mut numbers = self.watchers.of(region, key, &self.backtest.fusion);
-        numbers.retain(|number| self.rules[*number].1.is_empty() || self.rules[*number].1.contains(region));
-        numbers
+        self.backtest.rules_of(self.rules, &self.watchers, region, key)
     }
 
     /// Puts sensors of one region into the trials of their subjects, and begins the trials that are new.
@@ -277,6 +355,7 @@ impl Run<'_> {
                             subject,
                             period.start,
                         ));
+                        self.positions.push(Position { round: self.round, region: region.clone(), rule: number });
                         self.trials.len() - 1
                     }));
                 }
@@ -380,57 +459,25 @@ impl Run<'_> {
         replaced
     }
 
-    /// For each rule, the probes that were beyond its limit and did not ring it.
-    fn notes_about_ignored_probes(&self) -> Vec<String> {
-        let mut by_alarm = BTreeMap::<&str, Vec<&IgnoredProbe>>::new();
-        for trial in self.trials.iter().filter(|trial| !trial.ignored.is_empty()) {
-            by_alarm.entry(trial.alarm()).or_default().extend(trial.ignored.values());
-        }
-
-        let mut notes = Vec::new();
-        for (alarm, mut probes) in by_alarm {
-            probes.sort_by(|a, b| b.excess.total_cmp(&a.excess));
-            let probes = first_few(probes.iter().map(|probe| &probe.text), LISTED_MAX);
-            notes.push(format!("beyond the limit of {alarm:?}, but left out of the room's value; at worst: {probes}"));
-        }
-        notes
-    }
-
-    fn finish(mut self, report: &mut BacktestReport) {
+    /// `first_rule` is the number of the batch's first rule among all.
+    fn finish(mut self, first_rule: usize, results: &mut Results) {
         for trial in &mut self.trials {
             trial.finish(self.backtest.period.end);
         }
-        let replaced = self.drop_replaced_sensors();
-        if !replaced.is_empty() {
-            let sensors = first_few(&replaced, LISTED_MAX);
-            report.notes.push(format!("dead or replaced before the period, and not listed as excursions: {sensors}"));
-        }
-
-        report.notes.extend(self.notes_about_ignored_probes());
+        results.replaced.extend(self.drop_replaced_sensors());
 
         let matched: VecSet<usize> = self.indices.keys().map(|(number, ..)| *number).collect();
         let unmatched = self.rules.iter().enumerate().filter(|(number, _)| !matched.contains(number));
-        report.unmatched.extend(unmatched.map(|(_, (rule, _))| rule.rule().name.clone()));
-        report.rang.extend(self.trials.into_iter().flat_map(|trial| trial.excursions.into_values()));
-        report.rang.sort_by(|a, b| a.from.cmp(&b.from));
+        results.unmatched.extend(unmatched.map(|(_, (rule, _))| rule.rule().name.clone()));
 
-        let listed: VecSet<String> = report.gaps.iter().map(|gap| gap.sensor.clone()).collect();
-        report.gaps.extend(self.gaps.list().into_iter().filter(|Gap { sensor, .. }| !listed.contains(sensor)));
+        for (trial, position) in self.trials.into_iter().zip(self.positions) {
+            results.add_trial(trial, &Position { rule: first_rule + position.rule, ..position });
+        }
 
-        if !self.struck.is_empty() {
-            report.notes.push(format!("struck readings of {} do not count", first_few(&self.struck, LISTED_MAX)));
-        }
-        if !self.expiring.is_empty() {
-            report.notes.push(format!(
-                "by the rules in use, readings of {} expire before the next one comes; set a longer `ttl` in a [[fusion.sensor]]",
-                first_few(&self.expiring, LISTED_MAX)
-            ));
-        }
-        if self.has_rollups {
-            report
-                .notes
-                .push("only summaries are left of some readings, so times and durations are approximate".into());
-        }
+        results.add_gaps(self.gaps.list());
+        results.struck.extend(self.struck);
+        results.expiring.extend(self.expiring);
+        results.has_rollups |= self.has_rollups;
     }
 }
 

@@ -220,6 +220,41 @@ fn skipping_spans_changes_no_excursion() {
 }
 
 #[test]
+fn rules_share_a_batch_up_to_its_number_of_pairs() {
+    assert_eq!(batches(&[3000; 14]), [0..6, 6..12, 12..14]);
+    assert_eq!(batches(&[50_000, 0, 1, 30_000]), [0..1, 1..3, 3..4]);
+    assert_eq!(batches(&[150; 100]).len(), 1);
+    assert!(batches(&[]).is_empty());
+}
+
+#[test]
+fn batches_change_no_excursion_gap_or_note() {
+    let probe = |channel: &str, minutes: Range<u64>, peak: f64| {
+        let value = move |minute| if (1730..1770).contains(&minute) { peak } else { 4.0 };
+        samples(channel, "°C", minutes.step_by(4).map(|minute| (minute * MINUTE, value(minute))))
+    };
+    let room = (0..5).map(|index| probe(&format!("{index}/temp"), 1500..1800, if index == 3 { 11.0 } else { 4.0 }));
+    let others = [probe("tür", 1640..1780, 9.0), probe("old/a", 60..90, 4.0), probe("old/b", 60..90, 4.0)];
+    let successors = [probe("new/a", 1500..1800, 9.0), probe("new/b", 1500..1800, 9.0)];
+    let mut history = Stored::of(room.chain(others).chain(successors));
+
+    let rules = [
+        "sensor = 'tür'\nabove = 8.0",
+        "sensor = '*/b'\nabove = 8.0",
+        "sensor = 'none'\nabove = 8.0",
+        "group = 'room'\nabove = 5.0",
+        "sensor = '*/a'\nabove = 8.0\nfor = '10m'",
+        "sensor = '*/a'\nabove = 7.0",
+    ];
+    let text = ROOM.replace("sigma = 0.3", "ttl = '5m'") + &rules.map(alarm).concat();
+    let together = history.backtest(&text, 1600..1820);
+    assert!(together.rang.len() > 4 && together.gaps.len() > 4 && together.notes.len() > 1, "{together:?}");
+
+    history.runs_rules_singly = true;
+    assert_eq!(history.backtest(&text, 1600..1820), together);
+}
+
+#[test]
 fn a_stored_hour_is_replayed_with_both_extremes() {
     let row = r#"{"time": "2026-01-01T00:00:00Z", "node": "gw-1", "region": "main", "channel": "a", "value": 4,
         "quality": "good", "count": 60, "min": -2, "max": 11, "last": 9}"#;
@@ -234,6 +269,7 @@ struct Stored {
     past: Past,
     /// Without the coverage, no span can be skipped.
     hides_coverage: bool,
+    runs_rules_singly: bool,
     rows_read: usize,
 }
 
@@ -242,7 +278,7 @@ impl Stored {
         let mut past = Past::new();
         past.seal(&all.into_iter().flatten().collect());
         past.sum_up();
-        Self { past, hides_coverage: false, rows_read: 0 }
+        Self { past, hides_coverage: false, runs_rules_singly: false, rows_read: 0 }
     }
 
     fn backtest(&mut self, text: &str, minutes: Range<u64>) -> BacktestReport {
@@ -255,7 +291,9 @@ impl Stored {
             sensors: Sensors::default(),
         };
         let mut report = BacktestReport::default();
-        let Ok(()) = backtest.run(self, &[Pattern::parse("**").unwrap()], &rules, &mut report).now_or_never().unwrap();
+        let pairs = if self.runs_rules_singly { vec![BATCH_PAIRS; rules.len()] } else { backtest.pairs(&rules) };
+        let all = [Pattern::parse("**").unwrap()];
+        let Ok(()) = backtest.run_batches(self, &all, &rules, batches(&pairs), &mut report).now_or_never().unwrap();
         report
     }
 }
