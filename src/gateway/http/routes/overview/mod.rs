@@ -42,7 +42,6 @@ use sensorctl_core::interface::view::{Liveness, MemberView, RegionView, Role, Vi
 use sensorctl_core::node::Node;
 use sensorctl_fusion::estimate::Subject;
 use sensorctl_values::id::NodeId;
-use sensorctl_values::spelling::written;
 use sensorctl_values::time::Wall;
 
 use crate::http::remote::{self, regions};
@@ -172,9 +171,8 @@ async fn assemble(api: &Api, query: &OverviewQuery) -> Result<(Overview, Recorde
     let (mut fused, mut ages, problems, saved, events) = match at {
         None => {
             let saved = view.top.as_ref().unwrap_or(&view.group).checkpoint.as_ref().map(|saved| saved.taken_at);
-            let estimated = api
-                .fuser
-                .with_groups(|groups, now| age::estimates(groups, status::rooms::candidates(groups), &freshness, now));
+            let estimated =
+                api.fuser.with_groups(|groups, now| age::estimates(groups, filter.candidates(groups), &freshness, now));
             let (fused, ages) = estimated.await?;
             let problems = reasons::all(&api.node, &api.keyring.roster(), &api.health, &view, now);
             if !query.here {
@@ -218,10 +216,10 @@ async fn assemble(api: &Api, query: &OverviewQuery) -> Result<(Overview, Recorde
     // The cache of charts is for the rooms of the first screen, and would be emptied by requests for others.
     let has_charts = has_history && filter.takes_all();
     if !filter.takes_all() {
+        let rules = api.node.rules().get();
         fused.retain(|room| {
             let Subject { region, group, quantity, .. } = &room.estimate.subject;
-            let label = room.label(&api.node.rules().get());
-            filter.takes(region.as_ref().map_or("", |id| id.as_str()), group, &written(quantity), label.as_deref())
+            filter.takes_group(region.as_ref(), group, quantity, &rules)
         });
     }
 
