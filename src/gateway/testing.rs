@@ -31,6 +31,8 @@ pub struct Closed {
     pub keyring: Arc<Keyring>,
     pub(crate) tokens: BTreeMap<Role, Token>,
     pub gateway: Gateway,
+    #[cfg(test)]
+    pub(crate) api: Api,
     stop: CancellationToken,
 }
 
@@ -70,9 +72,17 @@ pub async fn closed(access: &str) -> Closed {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap().to_string();
     let stop = CancellationToken::new();
-    task::spawn(server::serve(listener, api, stop.clone()));
+    task::spawn(server::serve(listener, api.clone(), stop.clone()));
 
-    let mut closed = Closed { addr, keyring, tokens: BTreeMap::new(), gateway, stop };
+    let mut closed = Closed {
+        addr,
+        keyring,
+        tokens: BTreeMap::new(),
+        gateway,
+        #[cfg(test)]
+        api,
+        stop,
+    };
     closed.admit(closed.keyring.key(), "gw-1");
     for role in [Role::Read, Role::Write, Role::Admin] {
         let token = Token::new(Kind::Client, &closed.keyring.key(), [closed.addr.as_str().into()]);

@@ -39,6 +39,7 @@ mod history;
 mod hung;
 mod imports;
 mod json_output;
+mod large_sites;
 mod library;
 mod healthy_cluster;
 #[cfg(feature = "lab")]

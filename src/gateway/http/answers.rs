@@ -21,6 +21,10 @@ use sensorctl_runtime::task;
 
 /// Answers about all sensors that are built at a time.
 const BUILDERS_MAX: usize = 2;
+/// Short answers with readings that are built at a time. Each compares the readers of all devices.
+const SHORT_BUILDERS_MAX: usize = 4;
+/// Views of a past time that are built at a time: for clients, and as many for other gateways.
+const PAST_BUILDERS_MAX: usize = 3;
 /// A client that takes nothing of a long answer for this long is disconnected.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often the send queue of a waiting connection is read within that time.
@@ -32,6 +36,9 @@ pub(super) struct Answers {
     /// Apart from that of clients, so that stalled clients do not make this gateway look silent to the others.
     of_gateways: Budget,
     builders: Semaphore,
+    short_builders: Semaphore,
+    past_for_clients: Semaphore,
+    past_for_gateways: Semaphore,
     stall_timeout: Duration,
 }
 
@@ -73,6 +80,9 @@ impl Default for Answers {
             of_clients: Budget::default(),
             of_gateways: Budget::default(),
             builders: Semaphore::new(BUILDERS_MAX),
+            short_builders: Semaphore::new(SHORT_BUILDERS_MAX),
+            past_for_clients: Semaphore::new(PAST_BUILDERS_MAX),
+            past_for_gateways: Semaphore::new(PAST_BUILDERS_MAX),
             stall_timeout: STALL_TIMEOUT,
         }
     }
@@ -83,6 +93,18 @@ impl Answers {
     /// they may be waiting for this one.
     pub(super) async fn turn(&self) -> SemaphorePermit<'_> {
         self.builders.acquire().await.expect("the semaphore is never closed")
+    }
+
+    /// Like [`Answers::turn`], for a short answer. It waits only for other short ones.
+    pub(super) async fn short_turn(&self) -> SemaphorePermit<'_> {
+        self.short_builders.acquire().await.expect("the semaphore is never closed")
+    }
+
+    /// Waits for a turn to build a view of a past time. A client's turn includes asking other gateways for their parts, so
+    /// those requests have turns of their own.
+    pub(super) async fn past_turn(&self, is_part_for_gateway: bool) -> SemaphorePermit<'_> {
+        let turns = if is_part_for_gateway { &self.past_for_gateways } else { &self.past_for_clients };
+        turns.acquire().await.expect("the semaphore is never closed")
     }
 
     /// Refuses an answer of at least this length before it is built, if it would not fit now.

@@ -1,5 +1,7 @@
 //! The API of a closed cluster, as its clients see it.
 
+mod large_sites;
+
 use axum::http::StatusCode;
 use reqwest::Method;
 use serde_json::{Value, json};

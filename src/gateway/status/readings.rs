@@ -15,7 +15,7 @@ use sensorctl_values::reading::Reading;
 use sensorctl_values::time::Wall;
 
 /// No row is shorter in JSON.
-const ROW_BYTES_MIN: usize = 150;
+pub(crate) const ROW_BYTES_MIN: usize = 150;
 
 /// A copy of the latest readings that a pattern may match. The node is held only to make it: matching the pattern's globs
 /// and making rows take many times as long.

@@ -17,7 +17,7 @@ use crate::http::remote::regions;
 use crate::http::routes::checkpoint_names::Checkpoint;
 use crate::http::routes::fuse_changes::Sent;
 use crate::http::routes::watch::{KEEP_ALIVE, Live, SILENCE_MAX};
-use crate::http::routes::{fuse_regions, snapshot};
+use crate::http::routes::{fuse_regions, snapshot, turns};
 use crate::http::state::Api;
 use crate::offload::offload;
 use crate::status::members;
@@ -122,7 +122,7 @@ fn order(row: &EstimateRow) -> (&str, Option<&str>, &str, Option<&str>) {
 
 /// The estimates from the latest readings that this gateway holds, and their time.
 async fn of_held_readings(api: &Api, wanted: &EstimateFilter, explain: bool) -> Result<(Wall, Estimates), Failure> {
-    let _turn = api.answers.turn().await;
+    let _turn = turns::for_estimates(api, wanted).await?;
     let (now, view) = api.node.inspect(|node, now| (now.wall, members::view(node, now))).await?;
     let down = view.members.iter().filter(|member| view.presence_of(member).is_down());
     let mut gone = Vec::from_iter(down.filter(|member| is_wanted(wanted, &member.region)));
@@ -336,7 +336,7 @@ pub(super) async fn watch(State(api): State<Api>, Query(query): Query<WatchQuery
     // stops reading would keep it.
     let mut sent = Sent::default();
     ticks.tick().await;
-    let turn = api.answers.turn().await;
+    let turn = turns::for_estimates(&api, &wanted).await?;
     let first = changed_estimates(&api, &wanted, &mut sent).await?;
     drop(turn);
 

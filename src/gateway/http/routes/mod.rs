@@ -52,6 +52,7 @@ mod stamps;
 mod status;
 mod stream;
 mod tokens;
+pub(super) mod turns;
 mod watch;
 
 use axum::Json;

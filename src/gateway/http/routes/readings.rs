@@ -16,6 +16,7 @@ use crate::http::extract::Query;
 use crate::http::remote::regions;
 use crate::http::routes::checkpoint_names::Checkpoint;
 use crate::http::routes::snapshot::{self, Snapshot};
+use crate::http::routes::turns;
 use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
 use crate::intake::channel_limit::TooManyChannels;
@@ -150,7 +151,10 @@ async fn latest_if_admitted(
         |region: &RegionId| endpoints::READINGS.with("pattern", pattern.for_region(region.as_str())).with("here", true);
     let survey = regions::ask(api, others, regions::PRESENT, regions::TIMEOUT, call).await;
 
-    let _turn = api.answers.turn().await;
+    let _turn = match turns::for_readings(api, &pattern).await? {
+        Some(turn) => turn,
+        None => api.answers.short_turn().await,
+    };
     let rules = api.node.rules().get();
     let copied = api.node.inspect(move |node, now| {
         (Candidates::of(node, pattern, now.wall), FreshnessInput::of(node, &members::view(node, now), rules, now))

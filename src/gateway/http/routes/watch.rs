@@ -19,6 +19,7 @@ use crate::http::extract::Query;
 use crate::http::remote::regions;
 use crate::http::routes::readings::parse_pattern;
 use crate::http::routes::rows::RowWriter;
+use crate::http::routes::turns;
 use crate::http::signature::{Operation, Responder};
 use crate::http::state::Api;
 use crate::membership::regions::Regions;
@@ -62,7 +63,7 @@ pub(super) async fn watch(
 ) -> Result<Live, Failure> {
     let pattern = parse_pattern(query.pattern.as_deref())?;
 
-    let _turn = if query.initial { Some(api.answers.turn().await) } else { None };
+    let _turn = if query.initial { turns::for_readings(&api, &pattern).await? } else { None };
 
     // Subscribe first, so that a concurrent change is sent twice rather than missed.
     let wanted = pattern.clone();

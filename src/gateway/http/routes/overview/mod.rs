@@ -17,13 +17,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::config::Span;
 use crate::fusion::EstimateView;
+use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::region_cache::ChartPoll;
@@ -98,6 +99,7 @@ enum AlarmAge {
 
 pub(super) async fn overview(
     State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
     Query(query): Query<OverviewQuery>,
 ) -> Result<Json<Overview>, Failure> {
     let selects = [&query.region, &query.group, &query.quantity, &query.find].iter().any(|wanted| wanted.is_some());
@@ -106,6 +108,9 @@ pub(super) async fn overview(
             "`alarms` is for the whole cluster; leave out `here` and the filters of rooms",
         ));
     }
+
+    let is_part_for_gateway = caller.is_forwarded() && query.here;
+    let _turn = if query.at.is_some() { Some(api.answers.past_turn(is_part_for_gateway).await) } else { None };
 
     let polled = async {
         match query.alarms {

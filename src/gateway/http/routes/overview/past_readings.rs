@@ -28,6 +28,7 @@ pub(in crate::http) async fn readings(
     State(api): State<Api>,
     Query(query): Query<PastQuery>,
 ) -> Result<Json<Readings>, Failure> {
+    let _turn = api.answers.past_turn(false).await;
     let known = api.node.inspect(|node, now| (members::view(node, now), node.history().is_some(), now.wall));
     let (mut view, has_history, now) = known.await?;
     let at = super::time(&query.at, now, has_history)?;
