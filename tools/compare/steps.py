@@ -70,7 +70,7 @@ def apply_rules(site: Site, ttl: str, limit: float) -> None:
 def write_all(site: Site) -> None:
     for gateway in GATEWAYS:
         for first in range(0, site.rooms, BATCH_MAX):
-            site.write(gateway, range(site.rooms)[first : first + BATCH_MAX])
+            site.write(gateway, range(site.rooms)[first : first + BATCH_MAX], "?ack=memory")
     site.ask("wait", "converged", "--timeout", "300")
 
 
