@@ -43,6 +43,7 @@ open_enum! {
         NoLeader = "no_leader",
         NoMajority = "no_majority",
         Unreachable = "unreachable",
+        Connecting = "connecting",
     }
 }
 

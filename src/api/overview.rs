@@ -151,7 +151,7 @@ pub struct RegionRow {
     pub voters: u64,
     /// Voters alive. More than half of the voters must be, or nothing is checkpointed.
     pub voters_alive: u64,
-    /// `ok`, `no_leader`, `no_majority`, or `unreachable` if none of its gateways answers.
+    /// `ok`, `no_leader`, `no_majority`, `unreachable` if none of its gateways answers, or `connecting` if one of them is.
     pub state: RegionState,
     /// True if its uplink is metered.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -170,6 +170,9 @@ pub struct GatewayRow {
     /// True if it is `dead` but does not refuse connections, so it may be running behind a network fault.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unreachable: bool,
+    /// True if the gateway that answers has just started, and knows nothing of it yet. It is `suspect` meanwhile.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub connecting: bool,
     /// Time since the responding node last received a message directly from it.
     pub last_heard_ms: Option<u64>,
     /// Its software version.

@@ -304,3 +304,21 @@ fn a_restore_brings_back_the_record_of_alarms_and_later_alarms_join_it() {
     c.run(&["backup", &file]);
     assert_eq!(std::fs::read_to_string(&file).unwrap().matches("\"kind\":\"alarm_").count(), 4);
 }
+
+#[test]
+#[ignore = "long"]
+fn a_restarted_gateway_calls_the_others_connecting_before_it_blames_them() {
+    let c = Cluster::of(3).started();
+    for node in ["gw-2", "gw-3", "gw-1"] {
+        c.ok(&["cluster", "kill", node]);
+    }
+    let _running = Running(c.command(&["run", c.dir("gw-1").join("node.toml").to_str().unwrap()]).spawn().unwrap());
+
+    c.until("the loss is listed", || {
+        let status = c.status_of("gw-1")?;
+        let codes = Vec::from_iter(status["problems"].as_array()?.iter().map(|problem| &problem["code"]));
+        let is_connecting = status["nodes"].as_array()?.iter().any(|node| node["connecting"] == true);
+        assert!(status["healthy"] == false && (!is_connecting || codes == ["connecting"]), "{status}");
+        codes.iter().any(|code| *code == "no_majority").then_some(())
+    });
+}

@@ -182,6 +182,9 @@ pub struct NodeStatus {
     /// that is not running refuses connections instead.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unreachable: bool,
+    /// True if the gateway that answers has just started, and knows nothing of it yet. It is `suspect` meanwhile.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub connecting: bool,
     /// Time since the responding node last received a message directly from it.
     pub last_heard_ms: Option<u64>,
     /// Its wall clock against the answering node's.
@@ -300,6 +303,9 @@ pub struct RegionStatus {
     /// True if it is closed for a season.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub closed: bool,
+    /// True if one of its gateways is `connecting`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub connecting: bool,
     /// True if the hub keeps a copy of its history while it has only one gateway.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub copy_at_hub: bool,
@@ -340,7 +346,13 @@ impl NodeStatus {
 
     /// Its liveness for people, which tells an unreachable gateway from a dead one.
     pub fn state(&self) -> &str {
-        if self.unreachable && self.liveness == GatewayState::Dead { "unreachable" } else { self.liveness.as_str() }
+        if self.connecting {
+            "connecting"
+        } else if self.unreachable && self.liveness == GatewayState::Dead {
+            "unreachable"
+        } else {
+            self.liveness.as_str()
+        }
     }
 
     pub fn has_left(&self) -> bool {

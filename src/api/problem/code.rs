@@ -47,6 +47,9 @@ codes! {
         GatewaySuspect = "gateway_suspect", "gateway",
             "A gateway has stopped answering, and does not count as lost yet.",
             "Wait a few seconds.";
+        Connecting = "connecting", "gateway",
+            "The gateway that answers has just started, and knows nothing of some others yet.",
+            "Wait five seconds.";
         GatewayRefuses = "gateway_refuses", "gateway",
             "The address of a missing gateway answers, but refuses the link.",
             "The sentence has the reason. Check the cluster, key and version of what runs there.";

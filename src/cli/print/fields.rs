@@ -11,11 +11,13 @@ pub(crate) const READING: &str = "node,region,channel,value,unit,sigma,quality,s
 pub(crate) const GATEWAY: &str = "\
     id,region,liveness,last_heard_ms,clock_offset_ms,voter,addr,api,version,role,leads_top,term,entries,\
     checkpoint_index,checkpoint_age_ms,lag_ms,pid,neighbours,reasons,faults,config_note,last_comparison_age_ms,\
-    last_comparison_entries,last_comparison_with,last_repair_age_ms,last_repair_entries,last_repair_with";
+    last_comparison_entries,last_comparison_with,last_repair_age_ms,last_repair_entries,last_repair_with,\
+    border_links,history_copy_blocks,history_copy_blocks_total,history_copy_filling,internal_error_note,problems,\
+    slow_flush_ms,unreachable";
 pub(crate) const REGION: &str = "\
     id,leader,term,checkpoint_index,checkpoint_hash,checkpoint_age_ms,alive,voters,voters_alive,observers_alive,\
     lag_ms,label,non_voting,closed,\
-    copy_at_hub,uplink_bytes_per_day,uplink_counted_ms,uplink_gateway,uplink_hub";
+    copy_at_hub,uplink_bytes_per_day,uplink_counted_ms,uplink_gateway,uplink_hub,uplink_filtered";
 pub(crate) const CHECKPOINT: &str = "group,index,hash,parent,taken_at,proposer,readings,body_held";
 pub(crate) const EVENT: &str = "id,time,level,kind,region,room,gateway,channel,text,alarm,quantity,recorded_by,term";
 pub(crate) const WATCHED_READING: &str = "time,node,region,channel,value,unit,sigma,quality,note,stamp,age_ms";
@@ -131,7 +133,7 @@ mod tests {
 
     #[test]
     fn fields_that_are_skipped_when_empty_follow_the_released_columns() {
-        assert_eq!(of::<RegionStatus>(REGION).join(","), REGION.to_owned() + ",uplink_filtered");
+        assert_eq!(of::<RegionStatus>(REGION).join(","), REGION.to_owned() + ",connecting");
         assert_eq!(
             of::<EstimateRow>(&[ESTIMATE, LATEST_ESTIMATE].join(",")).join(","),
             ESTIMATE.to_owned()

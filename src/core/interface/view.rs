@@ -2,7 +2,7 @@
 
 mod presence;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::data::ledger::document::Counts;
@@ -41,6 +41,8 @@ pub struct View {
     pub members: Vec<MemberView>,
     /// Since when its region has reached no other. Gateways there may still count as alive.
     pub cut_off_since: Option<Wall>,
+    /// True for the first seconds after its start, in which a gateway that it knows nothing of may well run.
+    pub is_starting: bool,
     /// Entries held, all channels.
     pub entries: usize,
     /// Readings among them.
@@ -312,6 +314,8 @@ pub struct MemberView {
     /// Its state by the viewer's failure detector, and since when. [`View::presence_of`] interprets them.
     pub liveness: Liveness,
     pub since: Wall,
+    /// True if the viewer has just started, and knows nothing of it yet. It counts as suspect meanwhile.
+    pub is_connecting: bool,
     /// Whether its machine has refused a connection since it was last alive.
     pub refuses_connections: bool,
     /// Whether it votes by the viewer's accepted document.
@@ -349,6 +353,18 @@ pub enum Activity<'a> {
 }
 
 impl View {
+    /// The gateways of a region of which nothing is known yet, since this one has just started.
+    pub fn connecting_in<'a>(&'a self, region: &'a RegionView) -> BTreeSet<&'a NodeId> {
+        if !self.is_starting {
+            return BTreeSet::new();
+        }
+
+        let members = self.members.iter().filter(|member| member.is_connecting && member.region == region.id);
+        let voters = region.voters.iter().map(|voter| &voter.node);
+        let unseen = voters.filter(|node| self.members.iter().all(|member| member.node != **node));
+        members.map(|member| &member.node).chain(unseen).collect()
+    }
+
     /// True if the cluster has other regions, and the gateway with these settings reaches none of them.
     pub fn is_cut_off(&self, params: &Params) -> bool {
         if self.metered {

@@ -21,10 +21,13 @@ use sensorctl_values::time::{Now, Wall};
 
 /// A flush of the history that takes longer shows that the disk hangs, unless the disk is known to be slow.
 const HISTORY_FLUSH_MAX: Duration = Duration::from_secs(10);
+/// For this long after its start, a gateway calls those of which it knows nothing connecting, and not dead.
+const CONNECTING_FOR: Duration = Duration::from_secs(5);
 
 impl Node {
     /// A plain copy of what this node knows, as of now.
     pub fn view(&self, now: Now) -> View {
+        let is_starting = now.mono.since(self.replication.started) < CONNECTING_FOR;
         let mut view = View {
             cluster: self.sessions.cluster(),
             waiting_for: self.sessions.waiting_for(),
@@ -34,8 +37,9 @@ impl Node {
             in_region: self.group().is_some(),
             top: top_view(self.topology(), &self.quiet),
             regions: region_views(self.topology(), &self.quiet, &self.metering, now),
-            members: member_views(self.topology(), now),
+            members: member_views(self.topology(), is_starting, now),
             cut_off_since: None,
+            is_starting,
             entries: self.replica().len(),
             readings: self.replica().iter().filter(|(key, _)| !key.channel.is_system()).count(),
             converged: self.replication.gossip.converged(),
@@ -285,7 +289,7 @@ fn is_voter(topology: Topology<'_>, own: Option<&Voters>, node: &NodeId, info: &
     voters.is_some_and(|voters| voters.contains(&identity))
 }
 
-fn member_views(topology: Topology<'_>, now: Now) -> Vec<MemberView> {
+fn member_views(topology: Topology<'_>, is_starting: bool, now: Now) -> Vec<MemberView> {
     let own_voters = topology.group().map(Group::voters);
 
     topology
@@ -293,7 +297,7 @@ fn member_views(topology: Topology<'_>, now: Now) -> Vec<MemberView> {
         .members()
         .map(|(node, info)| {
             let own = *node == topology.me.node;
-            let state = topology.replication.liveness_of(node).unwrap_or(Liveness::Dead);
+            let known = if own { Some(Liveness::Alive) } else { topology.replication.liveness_of(node) };
             MemberView {
                 voter: is_voter(topology, own_voters.as_ref(), node, info),
                 node: node.clone(),
@@ -306,7 +310,8 @@ fn member_views(topology: Topology<'_>, now: Now) -> Vec<MemberView> {
                 wants_filtered: info.filtered,
                 version: info.version.clone(),
                 key: info.key,
-                liveness: if own { Liveness::Alive } else { state },
+                liveness: known.unwrap_or(if is_starting { Liveness::Suspect } else { Liveness::Dead }),
+                is_connecting: is_starting && known.is_none(),
                 since: topology.in_state_since(node, now).or(topology.replication.began()).unwrap_or(now.wall),
                 refuses_connections: topology.replication.liveness.refuses_connections(node),
                 entries: topology.replica().count_of(node),

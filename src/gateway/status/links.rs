@@ -6,6 +6,7 @@ use sensorctl_api::problem::{Code, Problem};
 use sensorctl_api::text::first_few;
 use sensorctl_core::interface::view::{Liveness, MemberView, View};
 use sensorctl_runtime::runner::NodeHandle;
+use sensorctl_values::id::NodeId;
 
 /// Regions and gateways that a sentence names.
 const NAMED_MAX: usize = 4;
@@ -29,6 +30,15 @@ pub(super) fn unattributed_refusals(node: &NodeHandle, view: &View) -> Option<St
     let alike = Vec::from_iter(refusals.iter().filter(|(_, why)| why == first_why).map(|(addr, _)| addr));
     let verb = if alike.len() == 1 { "answers" } else { "answer" };
     Some(format!("{} {verb}, but {first_why}", first_few(alike, NAMED_MAX)))
+}
+
+/// The problem of a gateway that has just started, and knows too little to blame another.
+pub(super) fn connecting(me: &NodeId, view: &View) -> Option<Problem> {
+    let names = Vec::from_iter(view.regions.iter().flat_map(|region| view.connecting_in(region)));
+    (!names.is_empty()).then(|| {
+        let text = format!("{me} has just started, and is connecting to {}", first_few(names, NAMED_MAX));
+        Problem::of_gateway(Code::Connecting, me, text)
+    })
 }
 
 /// The problem of a region that reaches no other.

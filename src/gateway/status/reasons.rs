@@ -65,7 +65,8 @@ pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &Vi
             ),
         )]
     } else {
-        outside_cluster(node, view).map_or_else(|| of_cluster(node, roster, view, now), |problem| vec![problem])
+        let cause = outside_cluster(node, view).or_else(|| links::connecting(me, view));
+        cause.map_or_else(|| of_cluster(node, roster, view, now), |problem| vec![problem])
     };
 
     // Links that keep breaking are the likely cause of the rest, so they come first.
@@ -652,6 +653,29 @@ mod tests {
         let subjects: Vec<_> =
             of_members(node, &view).into_iter().map(|it| (it.gateways.join(" "), it.offline)).collect();
         assert_eq!(subjects, [("gw-2".to_owned(), true), ("gw-3".to_owned(), false)]);
+    }
+
+    #[tokio::test]
+    async fn a_gateway_that_has_just_started_is_not_healthy_and_blames_nobody() {
+        let closed = crate::testing::closed("").await;
+        let node = &closed.gateway.node;
+        let me = &node.params().node;
+        let mut view = View { is_starting: true, ..closed.view_as_member().await };
+        assert_eq!(links::connecting(me, &view), None);
+
+        let other = |name: &str, liveness, is_connecting| MemberView {
+            node: name.parse().unwrap(),
+            liveness,
+            is_connecting,
+            ..view.members[0].clone()
+        };
+        view.members.extend([other("gw-2", Liveness::Suspect, true), other("gw-3", Liveness::Dead, false)]);
+        view.regions[0].voters.push(Voter { node: "gw-4".parse().unwrap(), store: StoreId(4) });
+        let problem = links::connecting(me, &view).unwrap();
+        assert_eq!(problem.text, "gw-1 has just started, and is connecting to gw-2, gw-4");
+        assert_eq!((problem.gateways, problem.last_resort), (vec!["gw-1".to_owned()], None));
+
+        assert_eq!(links::connecting(me, &View { is_starting: false, ..view }), None);
     }
 
     #[tokio::test]

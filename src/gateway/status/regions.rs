@@ -8,6 +8,8 @@ use sensorctl_values::id::RegionId;
 pub(crate) fn region_state(view: &View, region: &RegionView) -> RegionState {
     if is_unreachable(view, region) {
         RegionState::Unreachable
+    } else if !view.connecting_in(region).is_empty() {
+        RegionState::Connecting
     } else if 2 * voters_alive(view, region) <= region.voters.len() as u64 {
         RegionState::NoMajority
     } else if region.leader.is_none() {

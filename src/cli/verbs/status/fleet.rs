@@ -62,6 +62,7 @@ fn state(status: &Status, region: &RegionStatus, nodes: &[&NodeStatus]) -> Strin
     };
     match () {
         () if region.closed => "closed".to_owned(),
+        () if region.connecting => "connecting".to_owned(),
         () if region.alive == 0 => "unreachable".to_owned(),
         () if 2 * region.voters_alive <= region.voters => "no majority".to_owned(),
         () if region.leader.is_none() => "no leader".to_owned(),

@@ -214,6 +214,7 @@ fn region_heading(region: &RegionStatus, checkpoint: Option<(u64, u64)>, is_aske
     let leader = match &region.leader {
         _ if region.closed => "closed".to_owned(),
         Some(leader) => format!("leader \x1b[1m{leader}\x1b[0m"),
+        None if region.connecting => "connecting".to_owned(),
         None if region.alive == 0 => "\x1b[31munreachable\x1b[0m".to_owned(),
         None if 2 * region.voters_alive <= region.voters => "\x1b[31mno majority\x1b[0m".to_owned(),
         None => "\x1b[31mno leader\x1b[0m".to_owned(),
@@ -341,6 +342,7 @@ mod tests {
             uplink: None,
             non_voting: false,
             closed: false,
+            connecting: false,
             copy_at_hub: false,
         };
         Status {

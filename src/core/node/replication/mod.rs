@@ -82,6 +82,8 @@ pub(crate) struct Replication {
     refusals: VecMap<&'static str, (u64, NodeId)>,
     /// True once a repair has ended since the start: then the replica has what the others have.
     filled: bool,
+    /// When the node has started.
+    pub started: Mono,
     /// When old entries are searched for next.
     age_due: Mono,
     sketches_due: Mono,
@@ -129,6 +131,7 @@ impl Replication {
             unverified: Unverified::default(),
             orphans: Orphans::default(),
             refusals: VecMap::new(),
+            started: now.mono,
             filled: false,
             age_due: Mono::ZERO,
             sketches_due: Mono::ZERO,

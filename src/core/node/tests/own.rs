@@ -231,3 +231,14 @@ fn a_replacement_announces_its_store_again_if_the_lost_one_has_a_later_stamp() {
         assert_eq!(announced(&world, node).store, current.store, "at {node}");
     }
 }
+
+#[test]
+fn a_gateway_is_starting_for_five_seconds() {
+    let mut world = World::new(&["gw-1"]);
+    let is_starting = |world: &World| world.nodes["gw-1"].view(world.now).is_starting;
+
+    world.pass(SECONDS(4));
+    assert!(is_starting(&world));
+    world.pass(SECONDS(1));
+    assert!(!is_starting(&world));
+}

@@ -258,6 +258,7 @@ fn region_status(view: &View, roster: &Roster, region: &RegionView, scope: Scope
         lag_ms: None,
         non_voting: view.top.is_some() && region.top_voters.is_empty(),
         closed: roster.is_region_closed(&region.id),
+        connecting: !view.connecting_in(region).is_empty(),
         copy_at_hub: roster.has_copy_at_hub(&region.id, region.pays_for_traffic())
             && (region.pays_for_traffic() || !in_region().any(|member| member.regional)),
         uplink: region.metered.then(|| UplinkStatus {
@@ -312,6 +313,7 @@ fn member_status(api: &Api, view: &View, member: &MemberView, now: Now) -> NodeS
         region: member.region.to_string(),
         liveness: member.liveness.into(),
         unreachable: member.is_unreachable(),
+        connecting: member.is_connecting,
         last_heard_ms: member.last_heard.map(|last_seen| last_seen.as_millis() as u64),
         clock_offset_ms: member.clock_offset_ms,
         voter: member.voter,
@@ -341,6 +343,7 @@ fn answering(api: &Api, view: &View, now: Now) -> NodeStatus {
         region: params.region.to_string(),
         liveness: Liveness::Alive.into(),
         unreachable: false,
+        connecting: false,
         last_heard_ms: Some(0),
         // For the node itself: its clock against the median of its neighbours.
         clock_offset_ms: Some(view.condition.clock_offset_ms.map_or(0, |neighbours| -neighbours)),

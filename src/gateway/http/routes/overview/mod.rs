@@ -128,6 +128,7 @@ pub(super) async fn overview(
         if !overview.past {
             api.first_seen.retain_lasting(&mut problems, needs::identity, api.node.clock().now().mono);
         }
+        needs::drop_connecting(&mut problems, &overview);
         overview.needs = needs::list(&alarms, problems);
         overview.alarms = Some(alarms);
     }
@@ -373,6 +374,7 @@ fn gateway_row(api: &Api, member: &MemberView, sensors: &BTreeMap<NodeId, u64>, 
         region: member.region.to_string(),
         liveness: if is_own { Liveness::Alive } else { member.liveness }.into(),
         unreachable: !is_own && member.liveness == Liveness::Dead && member.is_unreachable(),
+        connecting: member.is_connecting,
         last_heard_ms: if is_own { Some(0) } else { last_seen },
         version: member.version.clone(),
         sensors: sensors.get(&member.node).copied().unwrap_or_default(),

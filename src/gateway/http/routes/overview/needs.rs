@@ -5,6 +5,7 @@
 use sensorctl_api::alarms::{AlarmList, AlarmRow};
 use sensorctl_api::kinds::{EstimateStatus, GatewayState, RegionState};
 use sensorctl_api::overview::{Need, NeedKind, Overview, RoomRef};
+use sensorctl_api::problem::Code;
 use sensorctl_core::data::alarm::state::State;
 use sensorctl_values::spelling::written;
 
@@ -19,7 +20,8 @@ pub(super) fn problems(overview: &Overview, alarms: &AlarmList) -> Vec<Need> {
     let unreachable = regions.iter().filter(|region| region.state == RegionState::Unreachable);
     all.extend(unreachable.map(|region| Need::new(NeedKind::Region, Some(&region.id))));
 
-    for gateway in gateways.iter().filter(|gateway| gateway.liveness == GatewayState::Dead) {
+    // The time in which a gateway is connecting counts for the age of its entry, if it turns out to be dead.
+    for gateway in gateways.iter().filter(|gateway| gateway.liveness == GatewayState::Dead || gateway.connecting) {
         all.push(Need { gateway: Some(gateway.id.clone()), ..Need::new(NeedKind::Gateway, Some(&gateway.region)) });
     }
 
@@ -47,6 +49,18 @@ pub(super) fn problems(overview: &Overview, alarms: &AlarmList) -> Vec<Need> {
         all.push(Need { problem: Some(problem.clone()), ..Need::new(NeedKind::Problem, region) });
     }
     all
+}
+
+/// Drops the entries that only say what this gateway does not know yet, since it has just started.
+pub(super) fn drop_connecting(problems: &mut Vec<Need>, Overview { gateways, regions, .. }: &Overview) {
+    let is_gateway = |name: &String| gateways.iter().any(|gateway| gateway.id == *name && gateway.connecting);
+    let is_region = |name: &String| regions.iter().any(|it| it.id == *name && it.state == RegionState::Connecting);
+
+    problems.retain(|need| match need.problem.as_ref().map(|problem| &problem.code) {
+        Some(Code::Connecting) => false,
+        Some(Code::RoomsMissing) => !need.region.as_ref().is_some_and(is_region),
+        _ => !need.gateway.as_ref().is_some_and(is_gateway),
+    });
 }
 
 /// What stays the same while a problem lasts. The numbers in its sentence change.
@@ -117,7 +131,12 @@ mod tests {
             push("regions", json!({"id": id, "voters": 2, "voters_alive": 2, "state": state}));
             for (number, liveness) in states.iter().enumerate() {
                 let name = format!("{id}-{number}");
-                push("gateways", json!({"id": name, "region": id, "liveness": liveness, "version": "", "sensors": 1}));
+                let connecting = *liveness == "connecting";
+                let gateway = json!({
+                    "id": name, "region": id, "liveness": if connecting { "suspect" } else { liveness },
+                    "connecting": connecting, "version": "", "sensors": 1,
+                });
+                push("gateways", gateway);
             }
             let room = json!({
                 "region": id, "group": "kühlraum", "quantity": "temp", "kind": "amount", "status": "inconsistent",
@@ -129,7 +148,10 @@ mod tests {
         let mut list = json!({"schema": "", "answered_by": "a-0", "rules": 1, "alarms": []});
         list.as_object_mut().unwrap().append(alarms.as_object_mut().unwrap());
         let alarms = serde_json::from_value(list).unwrap();
-        let needs = super::list(&alarms, problems(&serde_json::from_value(overview).unwrap(), &alarms));
+        let overview = serde_json::from_value(overview).unwrap();
+        let mut problems = problems(&overview, &alarms);
+        drop_connecting(&mut problems, &overview);
+        let needs = super::list(&alarms, problems);
         let name = |need: &Need| format!("{} {}", need.kind, need.region.as_deref().unwrap_or("-"));
         needs.iter().map(name).collect()
     }
@@ -173,6 +195,12 @@ mod tests {
         let many = ["a", "b", "c", "d"].map(|id| (id, ["dead"; 2]));
         assert_eq!(listed(&many, json!({})), ["regions -"]);
         assert_eq!(listed(&many[..3], json!({})).len(), 3);
+    }
+
+    #[test]
+    fn a_connecting_gateway_needs_nobody_and_hides_no_dead_one() {
+        assert_eq!(listed(&[("a", ["connecting"; 2])], json!({})), ["contradiction a"]);
+        assert_eq!(listed(&[("a", ["connecting", "dead"])], json!({})), ["gateway a", "contradiction a"]);
     }
 
     #[test]

@@ -56,6 +56,7 @@ impl<'a> Log<'a> {
         }
 
         view.cut_off_since = None;
+        view.is_starting = false;
         let mut outages = BTreeMap::new();
         for member in &mut view.members {
             let outage = self.outage_of(member);
@@ -65,6 +66,7 @@ impl<'a> Log<'a> {
                 None => self.liveness_without_outage(member),
             };
             member.since = self.at;
+            member.is_connecting = false;
             member.last_heard = None;
             outages.extend(outage.map(|outage| (member.node.clone(), outage)));
         }
