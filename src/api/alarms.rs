@@ -43,6 +43,9 @@ pub struct ReportedAlarms {
     pub region: String,
     /// How many were ringing, and not silenced.
     pub ringing: u64,
+    /// How many of those were acknowledged.
+    #[serde(default)]
+    pub acknowledged: u64,
     /// How many were silenced.
     pub silenced: u64,
     /// When the region was last heard of.

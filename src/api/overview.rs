@@ -235,6 +235,9 @@ pub struct RoomRow {
     /// The limits of the alarms that watch it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub limits: Vec<LimitRow>,
+    /// While its region does not answer: the names of all alarms that watch it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub watched_by: Vec<String>,
 }
 
 fn is_zero(count: &u64) -> bool {

@@ -269,7 +269,9 @@ impl RuleState {
         let led = if topology.is_leader() { topology.committed_alarms() } else { None };
         let firing = || alerting.evaluated().or(led).into_iter().flat_map(|alarms| &alarms.alarms);
         let ringing = firing_by_rule(firing(), rules_report::FIRING_BYTES_MAX);
-        let silenced = firing_by_rule(firing().filter(|alarm| alarm.silenced), rules_report::SILENCED_BYTES_MAX);
+        let silenced = firing_by_rule(firing().filter(|alarm| alarm.silenced), rules_report::HANDLED_BYTES_MAX);
+        let acknowledged = firing().filter(|alarm| !alarm.silenced && alarm.seen.is_some());
+        let acknowledged = firing_by_rule(acknowledged, rules_report::HANDLED_BYTES_MAX);
 
         let recorded = match leadership(topology) {
             Leadership::Other(_) => None,
@@ -284,6 +286,7 @@ impl RuleState {
             flaws: alerting.warnings().cloned(),
             ringing,
             silenced,
+            acknowledged,
             firing: alerting
                 .evaluated()
                 .filter(|alarms| alarms.last > 0 && topology.count_regions() > 1)

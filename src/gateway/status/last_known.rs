@@ -36,14 +36,24 @@ pub(crate) fn add(list: &mut AlarmList, firing: &[FiringRule], region: &RegionId
     for rule in firing.iter().filter(|rule| rule.region == *region) {
         let name = rule.rule.clone();
         let listed = list.alarms.iter().filter(|alarm| alarm.state == State::Ringing);
-        let listed = listed.filter(|alarm| alarm.region == region.as_str() && alarm.name == name).count() as u64;
+        let listed = Vec::from_iter(listed.filter(|alarm| alarm.region == region.as_str() && alarm.name == name));
+        let listed_acknowledged = listed.iter().filter(|alarm| alarm.seen.is_some()).count() as u64;
+        let listed = listed.len() as u64;
 
         // A silenced alarm has a sender only if it was sent before its silence.
         let silenced = rule.silenced.saturating_sub(listed.saturating_sub(rule.ringing));
         let ringing = rule.ringing.saturating_sub(listed);
+        let acknowledged = rule.acknowledged.saturating_sub(listed_acknowledged).min(ringing);
         if ringing > 0 || silenced > 0 {
             let region = region.to_string();
-            list.last_known.push(ReportedAlarms { name, region, ringing, silenced, as_of: as_of.clone() });
+            list.last_known.push(ReportedAlarms {
+                name,
+                region,
+                ringing,
+                acknowledged,
+                silenced,
+                as_of: as_of.clone(),
+            });
         }
     }
 }
@@ -62,6 +72,7 @@ mod tests {
             rule: rule.into(),
             severity: None,
             ringing,
+            acknowledged: 0,
             silenced,
         });
 
@@ -80,5 +91,23 @@ mod tests {
             list.last_known.iter().map(|row| (&*row.name, row.ringing, row.silenced, &row.as_of)).collect();
         assert_eq!(rows, [("muted", 0, 1, &heard), ("tür", 1, 1, &heard)]);
         assert_eq!(Vec::from_iter(list.alarms.iter().map(|alarm| alarm.as_of == heard)), [true, true, false]);
+    }
+
+    #[test]
+    fn an_acknowledged_alarm_that_a_sender_lists_does_not_stand_for_an_open_one() {
+        let region: RegionId = "main".parse().unwrap();
+        let rule = "tür".to_owned();
+        let firing =
+            [FiringRule { region: region.clone(), rule, severity: None, ringing: 2, acknowledged: 1, silenced: 0 }];
+        let unlisted_beside = |seen: Option<&str>| {
+            let alarm =
+                json!({"name": "tür", "state": "ringing", "region": "main", "since": "", "told": [], "seen": seen});
+            let list = json!({"schema": "", "answered_by": "", "rules": 1, "alarms": [alarm]});
+            let mut list: AlarmList = serde_json::from_value(list).unwrap();
+            add(&mut list, &firing, &region, None);
+            (list.last_known[0].ringing, list.last_known[0].acknowledged)
+        };
+
+        assert_eq!([unlisted_beside(Some("2026-01-31T12:00:00.000Z")), unlisted_beside(None)], [(1, 0), (1, 1)]);
     }
 }

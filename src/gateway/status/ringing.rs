@@ -30,6 +30,8 @@ pub(crate) struct FiringRule {
     pub severity: Option<Severity>,
     /// Those that are not silenced.
     pub ringing: u64,
+    /// Those of `ringing` that are acknowledged.
+    pub acknowledged: u64,
     pub silenced: u64,
 }
 
@@ -91,7 +93,8 @@ impl Firing {
 
             let silenced = report.silenced.get(&rule).copied().unwrap_or(0);
             let ringing = count.saturating_sub(silenced);
-            self.rules.push(FiringRule { region: region.clone(), rule, severity, ringing, silenced });
+            let acknowledged = report.acknowledged.get(&rule).copied().unwrap_or(0);
+            self.rules.push(FiringRule { region: region.clone(), rule, severity, ringing, acknowledged, silenced });
         }
     }
 }
@@ -114,6 +117,8 @@ fn counts_of(alarms: &Alarms) -> RulesReport {
     for alarm in alarms.alarms.iter().filter(|alarm| alarm.state == State::Ringing) {
         *report.ringing.entry(alarm.rule.clone()).or_default() += 1;
         *report.silenced.entry(alarm.rule.clone()).or_default() += u64::from(alarm.silenced);
+        *report.acknowledged.entry(alarm.rule.clone()).or_default() +=
+            u64::from(!alarm.silenced && alarm.seen.is_some());
     }
     report
 }

@@ -24,8 +24,8 @@ const LISTED_MAX: usize = 200;
 pub(crate) const WARNINGS_MAX: usize = 16;
 /// Maximum size of the list of firing rules, in bytes: room for the 512 alarms of a region, with names of 25 bytes.
 pub(crate) const FIRING_BYTES_MAX: usize = 16 * 1024;
-/// Maximum size of the list of silenced rules, in bytes. The alarms of further rules count as not silenced.
-pub(crate) const SILENCED_BYTES_MAX: usize = 2 * 1024;
+/// Maximum size of the lists of silenced and of acknowledged rules, in bytes. The alarms of further rules count as neither.
+pub(crate) const HANDLED_BYTES_MAX: usize = 2 * 1024;
 
 /// What a gateway reports. One that has no rules of any kind publishes none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -51,6 +51,9 @@ pub struct RulesReport {
     /// How many of those are silenced, by rule.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub silenced: BTreeMap<String, u64>,
+    /// How many of those that are not silenced are acknowledged, by rule.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub acknowledged: BTreeMap<String, u64>,
     /// From the same gateways, for senders in other regions: whether each firing alarm is acknowledged, by its handle.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) firing: Option<Vec<(u32, bool)>>,

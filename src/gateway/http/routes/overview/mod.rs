@@ -249,12 +249,20 @@ async fn assemble(api: &Api, query: &OverviewQuery) -> Result<(Overview, Recorde
         missing.extend(api.charts.missing(window));
     }
 
+    // An answer for another gateway may cross an uplink, and stays small.
+    let silent = view.presence_of_regions().into_iter().filter(|(_, presence)| !query.here && !presence.is_running());
+    let silent: BTreeSet<_> = silent.map(|(region, _)| region).collect();
     let rooms = rooms.into_iter().map(|room: EstimateView| {
+        let subject = &room.estimate.subject;
+        let is_silent = subject.region.as_ref().is_some_and(|region| silent.contains(region));
+        let watching = if is_silent { alarm_rules.watching(subject) } else { Vec::new() };
+        let watched_by = watching.iter().map(|alarm| alarm.rule().name.clone()).collect();
+
         let past = has_charts.then(|| api.charts.line(window, &room.estimate));
         let label = room.label(&api.node.rules().get());
         let limits = alarm_rules.limits(&room.estimate);
         let age = ages.remove(&room.estimate.subject).unwrap_or_default();
-        age.add_to(RoomRow { label, limits, ..rooms::row(room, past, until) })
+        age.add_to(RoomRow { label, limits, watched_by, ..rooms::row(room, past, until) })
     });
 
     let highest = at.is_none().then_some(view.top.as_ref().unwrap_or(&view.group));

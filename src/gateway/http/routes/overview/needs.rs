@@ -79,7 +79,7 @@ pub(super) fn list(alarms: &AlarmList, mut problems: Vec<Need>) -> Vec<Need> {
     for alarm in &ringing {
         needs.push(Need { alarm: Some((*alarm).clone()), ..Need::new(NeedKind::Alarm, Some(&alarm.region)) });
     }
-    for row in alarms.last_known.iter().filter(|row| row.ringing > 0) {
+    for row in alarms.last_known.iter().filter(|row| row.ringing > row.acknowledged) {
         needs.push(Need { last_known: Some(row.clone()), ..Need::new(NeedKind::LastKnown, Some(&row.region)) });
     }
 
@@ -195,6 +195,18 @@ mod tests {
         let many = ["a", "b", "c", "d"].map(|id| (id, ["dead"; 2]));
         assert_eq!(listed(&many, json!({})), ["regions -"]);
         assert_eq!(listed(&many[..3], json!({})).len(), 3);
+    }
+
+    #[test]
+    fn last_known_alarms_need_somebody_unless_all_are_acknowledged() {
+        let with = |acknowledged: u64| {
+            let reported =
+                json!({"name": "n", "region": "b", "ringing": 2, "acknowledged": acknowledged, "silenced": 0});
+            listed(&[("b", ["dead"; 2])], json!({"silent": ["b"], "last_known": [reported]}))
+        };
+
+        assert_eq!(with(1), ["last_known b", "region b"]);
+        assert_eq!(with(2), ["region b"]);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use sensorctl_api::kinds::EstimateStatus;
 use sensorctl_api::overview::{DoubtedRow, LimitRow, Line, PartRow, RoomRow};
 use sensorctl_core::data::alarm::rule::CheckedRule;
 use sensorctl_core::node::Node;
-use sensorctl_fusion::estimate::{Contribution, Estimate, Status};
+use sensorctl_fusion::estimate::{Contribution, Estimate, Status, Subject};
 use sensorctl_fusion::partial::Sensor;
 use sensorctl_fusion::rejection::Rejection;
 use sensorctl_values::id::RegionId;
@@ -139,6 +139,7 @@ pub(super) fn row(view: EstimateView, past: Option<Line>, now: Wall) -> RoomRow 
         old: None,
         past,
         limits: Vec::new(),
+        watched_by: Vec::new(),
     }
 }
 
@@ -156,15 +157,20 @@ impl RulesByRegion {
         Self { own: node.alarm_rules(), differing: differing.collect() }
     }
 
-    /// The limits of the alarms that watch an estimate in its region.
-    pub(super) fn limits(&self, estimate: &Estimate) -> Vec<LimitRow> {
-        let of = &estimate.subject;
+    /// The alarms that watch a room in its region.
+    pub(super) fn watching(&self, of: &Subject) -> Vec<&CheckedRule> {
         let Some(region) = &of.region else { return Vec::new() };
         let alarms = self.differing.get(region).unwrap_or(&self.own);
+        alarms
+            .iter()
+            .filter(|alarm| alarm.watches_group(&of.group, of.group != region.as_str(), &of.quantity))
+            .collect()
+    }
 
-        let watching =
-            alarms.iter().filter(|alarm| alarm.watches_group(&of.group, of.group != region.as_str(), &of.quantity));
-        let rows = watching.filter_map(|alarm| {
+    /// The limits of those alarms.
+    pub(super) fn limits(&self, estimate: &Estimate) -> Vec<LimitRow> {
+        let of = &estimate.subject;
+        let rows = self.watching(of).into_iter().filter_map(|alarm| {
             let [above, below] = alarm.limits_in(of.unit.as_deref(), estimate.is_difference());
             above.or(below).map(|_| LimitRow { name: alarm.rule().name.clone(), above, below })
         });
@@ -185,7 +191,6 @@ mod tests {
     use super::*;
     use crate::status::rooms::{by_region, candidates};
     use sensorctl_core::data::alarm::rule::Rule;
-    use sensorctl_fusion::estimate::Subject;
     use sensorctl_fusion::groups::Groups;
     use sensorctl_fusion::params::{FusionParams, GroupRule, Rules};
     use sensorctl_values::id::{Channel, NodeId};
