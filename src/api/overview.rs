@@ -173,6 +173,9 @@ pub struct GatewayRow {
     /// True if the gateway that answers has just started, and knows nothing of it yet. It is `suspect` meanwhile.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub connecting: bool,
+    /// True if it has been lost or shut down for so long that its readings have stopped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub readings_stopped: bool,
     /// Time since the responding node last received a message directly from it.
     pub last_heard_ms: Option<u64>,
     /// Its software version.
@@ -227,6 +230,9 @@ pub struct RoomRow {
     /// Sensors that are stale or lost: 12 of them, and all that `sensors` and `rejected` list.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub offline: Vec<OfflineRow>,
+    /// Set if some of the `n` sensors are unreachable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreachable: Option<UnreachableSensors>,
     /// Set if the room has no current value, whatever `value` says.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old: Option<OldValue>,
@@ -256,7 +262,16 @@ pub struct OldValue {
     pub used: u64,
 }
 
-/// A sensor without a current reading.
+/// The sensors of a room whose readings still count, while their gateways are dead or out of reach.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct UnreachableSensors {
+    /// Their number.
+    pub n: u64,
+    /// Those that the room lists in `sensors` and `rejected`.
+    pub sensors: Vec<OfflineRow>,
+}
+
+/// A sensor that is offline or unreachable.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct OfflineRow {
     /// Its gateway.

@@ -78,6 +78,9 @@ pub struct ReadingRow {
     /// Set if the reading is not current: it has outlasted its `ttl`, or its gateway is lost. Only in the latest readings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<Stopped>,
+    /// True if it still counts, while its gateway is dead or out of reach, and no other one reads the sensor.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unreachable: bool,
 }
 
 /// `offline` if a sensor has no current reading, and `replaced` if another gateway has one.

@@ -206,7 +206,7 @@ mod tests {
         let json = line(Format::Json, &row);
         assert!(json.starts_with(r#"{"schema":"sensorctl/watch/v1","node":"gw-1","region":"eu","#), "{json}");
         assert_eq!(json.lines().count(), 1);
-        assert_eq!(line(Format::Csv, &row), "2026-01-01T00:00:00.000Z,gw-1,eu,temp,21.5,\"a,b\",,good,,1.0,1500,,\n");
+        assert_eq!(line(Format::Csv, &row), "2026-01-01T00:00:00.000Z,gw-1,eu,temp,21.5,\"a,b\",,good,,1.0,1500,,,\n");
     }
 
     #[test]

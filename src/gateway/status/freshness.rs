@@ -8,18 +8,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::membership::regions::Regions;
-use sensorctl_api::model::Stopped;
-use sensorctl_core::data::alarm::losses::Losses;
+use sensorctl_api::model::{ReadingRow, Stopped};
+use sensorctl_core::data::alarm::losses::{Loss, Losses};
 use sensorctl_core::data::alarm::replaced_sensors;
 use sensorctl_core::data::alarm::scene::Scene;
 use sensorctl_core::data::state::entry::{Key, Value};
 use sensorctl_core::interface::message::uplink::BATCH_INTERVAL;
-use sensorctl_core::interface::view::View;
+use sensorctl_core::interface::view::{Presence, PresenceState, View};
 use sensorctl_core::node::Node;
 use sensorctl_fusion::estimate::Contribution;
 use sensorctl_fusion::params::Rules;
 use sensorctl_fusion::rejection::Rejection;
-use sensorctl_values::id::{NodeId, RegionId};
+use sensorctl_values::id::{Channel, NodeId, RegionId};
 use sensorctl_values::reading::Reading;
 use sensorctl_values::time::{Now, Wall};
 
@@ -32,8 +32,13 @@ pub(crate) struct Freshness {
     at: Wall,
     rules: Arc<Rules>,
     losses: Losses,
-    /// The regions that have been down or out of reach for as long as it takes to stop a gateway's readings.
+    /// The regions in which the readings of all gateways have stopped.
     lost_regions: BTreeSet<RegionId>,
+    /// The gateways and the regions that are dead or out of reach, for however long.
+    unreachable: BTreeSet<NodeId>,
+    unreachable_regions: BTreeSet<RegionId>,
+    /// The channels of those gateways whose sensors another gateway reads.
+    read_elsewhere: BTreeSet<Key>,
     /// For each metered site, the time up to which its readings are due here.
     received_until: BTreeMap<RegionId, Wall>,
     /// The channels that have stopped while another gateway reads their sensor.
@@ -97,17 +102,40 @@ impl Freshness {
 
     /// As of a time at which the readings of these gateways had stopped.
     pub(crate) fn with_lost(view: &View, losses: Losses, rules: Arc<Rules>, at: Wall) -> Self {
-        let regions = view.presence_of_regions().into_iter();
-        let lost = regions.filter(|(_, presence)| presence.loss(at).is_some());
-        let lost_regions = lost.map(|(region, _)| region.clone()).collect();
+        let is_unreachable = |it: Presence| matches!(it.state, PresenceState::Dead | PresenceState::OutOfReach);
+        let regions = view.presence_of_regions();
+        let unreachable_regions = regions.iter().filter(|(_, presence)| is_unreachable(**presence));
+        let unreachable = view.members.iter().filter(|member| is_unreachable(view.presence_of(member)));
 
-        Self { at, rules, losses, lost_regions, received_until: BTreeMap::new(), replaced: BTreeSet::new() }
+        // A gateway that was shut down counts for longer than one that has died after it.
+        let mut lost_regions: BTreeSet<RegionId> = regions.keys().copied().cloned().collect();
+        for member in view.members.iter().filter(|member| view.presence_of(member).loss(at).is_none()) {
+            lost_regions.remove(&member.region);
+        }
+
+        Self {
+            at,
+            rules,
+            losses,
+            lost_regions,
+            unreachable: unreachable.map(|member| member.node.clone()).collect(),
+            unreachable_regions: unreachable_regions.map(|(region, _)| (*region).clone()).collect(),
+            read_elsewhere: BTreeSet::new(),
+            received_until: BTreeMap::new(),
+            replaced: BTreeSet::new(),
+        }
     }
 
-    /// Notes which of a region's readings have stopped while another gateway reads their sensor.
+    /// Notes which of a region's readings have stopped or are unreachable while another gateway reads their sensor.
     pub(crate) fn find_replaced(&mut self, region: &RegionId, readings: &[(Key, Reading)]) {
         let replaced = self.in_scene(region, readings, replaced_sensors);
         self.replaced.extend(replaced);
+
+        if readings.iter().any(|(key, _)| self.unreachable.contains(&key.origin)) {
+            let losses = self.unreachable.iter().map(|node| (node.clone(), Loss::lost(Wall::default()))).collect();
+            let keys = self.in_scene(region, readings, |scene| replaced_sensors(&Scene { losses: &losses, ..*scene }));
+            self.read_elsewhere.extend(keys);
+        }
     }
 
     pub(crate) fn losses(&self) -> &Losses {
@@ -117,6 +145,28 @@ impl Freshness {
     /// Whether a whole region is lost.
     pub(crate) fn is_region_lost(&self, region: &str) -> bool {
         self.lost_regions.iter().any(|lost| lost.as_str() == region)
+    }
+
+    /// Whether a whole region is dead or out of reach.
+    pub(crate) fn is_region_unreachable(&self, region: &str) -> bool {
+        self.unreachable_regions.iter().any(|unreachable| unreachable.as_str() == region)
+    }
+
+    /// Whether a sensor's gateway is dead or out of reach, and no other one reads it.
+    pub(crate) fn is_unreachable(&self, node: &NodeId, channel: &Channel) -> bool {
+        self.unreachable.contains(node) && !self.read_elsewhere.contains(&Key::new(node.clone(), channel.clone()))
+    }
+
+    /// Marks the readings that are unreachable, and have not stopped.
+    pub(crate) fn mark_unreachable(&self, rows: &mut [ReadingRow]) {
+        if self.unreachable.is_empty() {
+            return;
+        }
+        for row in rows.iter_mut().filter(|row| row.stopped.is_none()) {
+            if let (Ok(node), Ok(channel)) = (row.node.parse(), row.channel.parse()) {
+                row.unreachable = self.is_unreachable(&node, &channel);
+            }
+        }
     }
 
     /// For a metered site: the time up to which its readings are due here.
@@ -159,6 +209,9 @@ impl Freshness {
             rules: Arc::new(Rules::new(Default::default()).unwrap()),
             losses: Losses::default(),
             lost_regions: BTreeSet::new(),
+            unreachable: BTreeSet::new(),
+            unreachable_regions: BTreeSet::new(),
+            read_elsewhere: BTreeSet::new(),
             received_until: received_until.iter().cloned().collect(),
             replaced: replaced.iter().cloned().collect(),
         }

@@ -112,5 +112,6 @@ fn row(key: &Key, entry: &Entry, reading: Reading, region: &str, now: Wall) -> R
         age_ms: now.millis_after(reading.time).max(0) as u64,
         liveness: None,
         stopped: None,
+        unreachable: false,
     }
 }

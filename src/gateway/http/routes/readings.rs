@@ -164,6 +164,7 @@ async fn latest_if_admitted(
     admit(matching.bytes_min())?;
     let freshness = freshness.finish();
     let mut readings = Vec::from_iter(matching.judged_rows(|region, key, it| freshness.of_reading(region, key, it)));
+    freshness.mark_unreachable(&mut readings);
 
     let mut forwarded = Vec::new();
     for (region, node, theirs) in survey.answers {

@@ -1,4 +1,4 @@
-//! Which sensors of a room are offline, and whether its value is old.
+//! Which sensors of a room are offline or unreachable, and whether its value is old.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use crate::fusion::EstimateView;
 use crate::status::freshness::Freshness;
 use crate::status::rooms::{by_region, rounded};
 use sensorctl_api::model::Stopped;
-use sensorctl_api::overview::{OfflineRow, OldValue, RoomRow};
+use sensorctl_api::overview::{OfflineRow, OldValue, RoomRow, UnreachableSensors};
 use sensorctl_api::rfc3339;
 use sensorctl_fusion::estimate::{Contribution, Estimate, Subject};
 use sensorctl_fusion::groups::{GroupKey, Groups};
@@ -20,6 +20,7 @@ use sensorctl_values::time::Wall;
 #[derive(Default)]
 pub(super) struct Age {
     offline: Vec<Contribution>,
+    unreachable: Vec<Contribution>,
     /// The number of stale channels whose sensors another gateway reads.
     replaced: u64,
     /// The room's last estimate and its time, if it has no current one.
@@ -62,6 +63,9 @@ impl Age {
             match freshness.of_part(part) {
                 Some(Stopped::Offline) => age.offline.push(part.clone()),
                 Some(Stopped::Replaced) => age.replaced += 1,
+                None if freshness.is_unreachable(&part.sensor.node, &part.sensor.channel) => {
+                    age.unreachable.push(part.clone());
+                }
                 None => {}
             }
         }
@@ -85,31 +89,48 @@ impl Age {
         // A sensor that the row lists as used or rejected must also be listed as offline.
         let listed = row.sensors.iter().map(|it| (&*it.node, &*it.channel));
         let listed: Vec<(&str, &str)> = listed.chain(row.rejected.iter().map(|it| (&*it.node, &*it.channel))).collect();
-        let shown = self.offline.iter().enumerate().filter(|(index, Contribution { sensor, .. })| {
-            *index < SENSORS_MAX || listed.contains(&(sensor.node.as_str(), sensor.channel.as_str()))
-        });
-        let offline = shown.map(|(_, part)| OfflineRow {
+        let is_listed =
+            |part: &Contribution| listed.contains(&(part.sensor.node.as_str(), &*part.sensor.channel.written()));
+        let to_row = |part: &Contribution| OfflineRow {
             node: part.sensor.node.to_string(),
             channel: part.sensor.channel.to_string(),
             value: part.value.map(|value| rounded(value, sigma)),
             time: rfc3339(part.time),
-        });
-        let offline = offline.collect();
+        };
 
-        RoomRow { stale: row.stale.saturating_sub(self.replaced), offline, old, ..row }
+        let shown = self.offline.iter().enumerate().filter(|(index, part)| *index < SENSORS_MAX || is_listed(part));
+        let offline = shown.map(|(_, part)| to_row(part)).collect();
+        let unreachable = (!self.unreachable.is_empty()).then(|| UnreachableSensors {
+            n: self.unreachable.len() as u64,
+            sensors: self.unreachable.iter().filter(|part| is_listed(part)).map(to_row).collect(),
+        });
+
+        RoomRow { stale: row.stale.saturating_sub(self.replaced), offline, unreachable, old, ..row }
     }
 }
 
-/// Marks a room as old if its whole region is lost. Its row may be from a cache, or of so many sensors that it has no
-/// contributions.
-pub(super) fn mark_if_region_is_lost(row: &mut RoomRow, freshness: &Freshness, at: Wall) {
-    let is_lost = row.region.as_deref().is_some_and(|region| freshness.is_region_lost(region));
-    let Some(age_ms) = row.newest_age_ms.filter(|_| is_lost && row.old.is_none()) else { return };
-
+/// Marks a room as old if its whole region is lost, and before that as unreachable. Its row may be from a cache, or of so
+/// many sensors that it has no contributions.
+pub(super) fn mark_by_region(row: &mut RoomRow, freshness: &Freshness, at: Wall) {
+    let (Some(region), Some(age_ms), None) = (&row.region, row.newest_age_ms, &row.old) else { return };
     let time = rfc3339(at - Duration::from_millis(age_ms));
-    let RoomRow { value, sigma, interval, used, .. } = *row;
-    row.old = Some(OldValue { time, value, sigma, interval, status: row.status.clone(), used });
-    row.lost = row.n;
+
+    if freshness.is_region_lost(region) {
+        let RoomRow { value, sigma, interval, used, .. } = *row;
+        row.old = Some(OldValue { time, value, sigma, interval, status: row.status.clone(), used });
+        row.lost = row.n;
+        row.unreachable = None;
+    } else if freshness.is_region_unreachable(region) && row.unreachable.as_ref().is_none_or(|it| it.n < row.n) {
+        let used = row.sensors.iter().map(|it| (&it.node, &it.channel, it.value));
+        let listed = used.chain(row.rejected.iter().map(|it| (&it.node, &it.channel, it.value)));
+        let sensors = listed.map(|(node, channel, value)| OfflineRow {
+            node: node.clone(),
+            channel: channel.clone(),
+            value,
+            time: time.clone(),
+        });
+        row.unreachable = Some(UnreachableSensors { n: row.n, sensors: sensors.collect() });
+    }
 }
 
 #[cfg(test)]
@@ -234,7 +255,7 @@ mod tests {
                 (member.liveness, member.since) = (Liveness::Dead, NOW - STOP_AFTER_LOSS);
             }
             let mut row: RoomRow = serde_json::from_str(&released).unwrap();
-            mark_if_region_is_lost(&mut row, &Freshness::with_lost(&view, losses(lost), rules, NOW), NOW);
+            mark_by_region(&mut row, &Freshness::with_lost(&view, losses(lost), rules, NOW), NOW);
             row.old.map(|old| old.time)
         };
 
@@ -242,10 +263,71 @@ mod tests {
         assert_eq!(old_since(&["a", "b"]), Some(rfc3339(ago(10))));
     }
 
+    /// What is current while the gateways `a` and `b` of the site have been in these states for so many seconds.
+    async fn freshness_with(states: [(Liveness, u64); 2]) -> Freshness {
+        let mut view = crate::testing::closed("").await.view_as_member().await;
+        let members = ["a", "b"].into_iter().zip(states).map(|(node, (liveness, seconds))| MemberView {
+            node: node.parse().unwrap(),
+            region: site(),
+            liveness,
+            since: ago(seconds),
+            ..view.members[0].clone()
+        });
+        view.members = members.collect();
+        Freshness::with_lost(&view, Losses::default(), Rules::new(FusionParams::default()).unwrap().into(), NOW)
+    }
+
+    fn unreachable(row: &RoomRow) -> Vec<(&str, &str)> {
+        row.unreachable.iter().flat_map(|all| &all.sensors).map(|it| (it.node.as_str(), &*it.time)).collect()
+    }
+
+    #[tokio::test]
+    async fn a_sensor_is_unreachable_from_its_gateways_death_until_its_reading_stops() {
+        let probes = [("a", -20.0, 10), ("b", -20.0, 1)];
+        let with = async |state| freshness_with([(state, 5), (Liveness::Alive, 5)]).await;
+
+        let row = room(&probes, &with(Liveness::Dead).await);
+        assert_eq!(unreachable(&row), [("a", &*rfc3339(ago(10)))]);
+        assert_eq!((row.n, offline(&row), &row.old), (2, vec![], &None));
+
+        let row = room_with_lost(&probes, &["a"], &with(Liveness::Dead).await);
+        assert_eq!((offline(&row), &row.unreachable), (vec!["a"], &None));
+        for state in [Liveness::Alive, Liveness::Suspect, Liveness::Left] {
+            assert_eq!(room(&probes, &with(state).await).unreachable, None, "{state:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_sensor_is_not_unreachable_while_a_running_gateway_reads_it() {
+        let readings = ["a", "b"]
+            .map(|node| (probe_of(node), Reading { device: Some("radio".into()), ..Reading::new(4.0, ago(1)) }));
+
+        for (other, expected) in [(Liveness::Alive, false), (Liveness::Dead, true)] {
+            let mut freshness = freshness_with([(Liveness::Dead, 5), (other, 5)]).await;
+            freshness.find_replaced(&site(), &readings);
+            assert_eq!(room(&[("a", 4.0, 1)], &freshness).unreachable.is_some(), expected, "{other:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_cached_room_is_unreachable_until_the_last_readings_of_its_region_stop() {
+        let marks = async |states| {
+            let mut row = room(&[("a", -20.0, 10)], &plain());
+            mark_by_region(&mut row, &freshness_with(states).await, NOW);
+            (row.unreachable.is_some(), row.old.is_some())
+        };
+
+        assert_eq!(marks([(Liveness::Dead, 200), (Liveness::Suspect, 5)]).await, (false, false));
+        assert_eq!(marks([(Liveness::Dead, 200), (Liveness::Dead, 89)]).await, (true, false));
+        assert_eq!(marks([(Liveness::Dead, 200), (Liveness::Dead, 90)]).await, (false, true));
+        assert_eq!(marks([(Liveness::Left, 299), (Liveness::Dead, 200)]).await, (true, false));
+        assert_eq!(marks([(Liveness::Left, 300), (Liveness::Dead, 200)]).await, (false, true));
+    }
+
     #[test]
     fn a_current_room_has_no_fields_about_its_age() {
         let row = serde_json::to_value(room(&[("a", -20.0, TTL_S - 1)], &plain())).unwrap();
 
-        assert_eq!(["old", "offline", "lost"].map(|field| row.get(field)), [None; 3]);
+        assert_eq!(["old", "offline", "lost", "unreachable"].map(|field| row.get(field)), [None; 4]);
     }
 }

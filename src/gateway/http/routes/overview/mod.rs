@@ -281,7 +281,7 @@ async fn assemble(api: &Api, query: &OverviewQuery) -> Result<(Overview, Recorde
         checkpoint: highest.and_then(|group| group.checkpoint.as_ref()).map(|newest| newest.position.index.get()),
         top_leader: view.top.as_ref().and_then(|top| top.leader.as_ref()).map(ToString::to_string),
         regions: view.regions.iter().map(|region| region_row(&view, region, at.is_some())).collect(),
-        gateways: view.members.iter().map(|member| gateway_row(api, member, &sensors, at.is_some())).collect(),
+        gateways: view.members.iter().map(|member| gateway_row(api, &view, member, &sensors, until, at.is_some())).collect(),
         rooms: rooms.collect(),
         more_rooms,
         history_missing: missing.into_iter().collect(),
@@ -298,7 +298,7 @@ async fn assemble(api: &Api, query: &OverviewQuery) -> Result<(Overview, Recorde
         overview.more_rooms += rooms::trim_rows(&mut overview.rooms, &ringing);
     }
     for room in &mut overview.rooms {
-        age::mark_if_region_is_lost(room, &freshness, until);
+        age::mark_by_region(room, &freshness, until);
     }
     for region in overview.regions.iter_mut().filter(|region| of_unknown_state.contains(&region.id)) {
         region.state = RegionState::Ok;
@@ -374,7 +374,7 @@ fn region_row(view: &View, region: &RegionView, is_past: bool) -> RegionRow {
     }
 }
 
-fn gateway_row(api: &Api, member: &MemberView, sensors: &BTreeMap<NodeId, u64>, is_past: bool) -> GatewayRow {
+fn gateway_row(api: &Api, view: &View, member: &MemberView, sensors: &BTreeMap<NodeId, u64>, at: Wall, is_past: bool) -> GatewayRow {
     let is_own = member.node == api.node.params().node && !is_past;
     let last_seen = member.last_heard.map(|last_seen| last_seen.as_millis() as u64);
     GatewayRow {
@@ -383,6 +383,7 @@ fn gateway_row(api: &Api, member: &MemberView, sensors: &BTreeMap<NodeId, u64>, 
         liveness: if is_own { Liveness::Alive } else { member.liveness }.into(),
         unreachable: !is_own && member.liveness == Liveness::Dead && member.is_unreachable(),
         connecting: member.is_connecting,
+        readings_stopped: view.presence_of(member).loss(at).is_some(),
         last_heard_ms: if is_own { Some(0) } else { last_seen },
         version: member.version.clone(),
         sensors: sensors.get(&member.node).copied().unwrap_or_default(),

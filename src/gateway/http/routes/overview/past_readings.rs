@@ -42,6 +42,7 @@ pub(in crate::http) async fn readings(
         let key = Key::new(sensor.node, sensor.channel);
         ReadingRow {
             stopped: freshness.of_reading(&region, &key, &reading),
+            unreachable: false,
             liveness: member.map(|member| member.liveness.into()),
             node: key.origin.to_string(),
             region: region.to_string(),
@@ -58,9 +59,12 @@ pub(in crate::http) async fn readings(
         }
     });
 
+    let mut rows = Vec::from_iter(rows);
+    freshness.mark_unreachable(&mut rows);
+
     let forwarded = measured.missing.into_iter().map(|region| {
         let error = Some("no gateway that keeps its history answers".to_owned());
         Forwarded { region, node: None, readings: 0, newest_age_ms: None, error }
     });
-    Ok(Json(Readings { forwarded: forwarded.collect(), ..answer_with(&api, rows.collect()) }))
+    Ok(Json(Readings { forwarded: forwarded.collect(), ..answer_with(&api, rows) }))
 }

@@ -136,6 +136,7 @@ pub(super) fn row(view: EstimateView, past: Option<Line>, now: Wall) -> RoomRow 
         sensors: sensors.collect(),
         rejected: rejected.collect(),
         offline: Vec::new(),
+        unreachable: None,
         old: None,
         past,
         limits: Vec::new(),
