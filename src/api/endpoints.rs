@@ -23,7 +23,7 @@ use crate::model::{
     Status, Tails, Tokens, WantedAccess, WantedAdmin, WantedServices, WantedToken,
 };
 use crate::outputs::{OutputList, OutputTest, Resend, ResendRequest};
-use crate::overview::Overview;
+use crate::overview::{Overview, StopList};
 use crate::request::{Endpoint, Raw};
 use crate::rules::{AgreedRules, EditRule, NewSilence, ReceiverTests, ReplaceRules, RulesApplied};
 use crate::stamps::Stamps;
@@ -77,6 +77,8 @@ endpoints! {
     OVERVIEW: GET "/v1/overview", READER => Overview as "sensorctl/overview/v1";
     /// the latest readings as of the past time `at`, from the history
     PAST_READINGS: GET "/v1/overview/readings", READER => Readings;
+    /// the times in which the readings of lost or shut down gateways had stopped, by the events of this gateway
+    STOPS: GET "/v1/overview/stops", READER => StopList as "sensorctl/stops/v1";
     /// what happened, as the gateway saw it, newest first. If `since` is an event's `id`, it returns the later events,
     /// oldest first. `room=` and `channel=` filter them; `access=false`, here and in the overview, leaves out keys and
     /// tokens. `cluster=true` merges the lists of all gateways, and names those that it lacks in `silent` and `metered`

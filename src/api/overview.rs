@@ -344,3 +344,23 @@ pub struct DoubtedRow {
     /// `outlier`, or what is wrong with it.
     pub reason: String,
 }
+
+/// `GET /v1/overview/stops`: when the readings of gateways had stopped.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StopList {
+    /// `sensorctl/stops/v1`.
+    pub schema: String,
+    /// By gateway and time.
+    pub stops: Vec<StopRow>,
+}
+
+/// A time in which a gateway's earlier readings did not count. If it was only cut off, it has others from that time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StopRow {
+    /// The gateway.
+    pub gateway: String,
+    /// When its readings have stopped.
+    pub from: Time,
+    /// When it was back, or the present.
+    pub until: Time,
+}

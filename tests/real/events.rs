@@ -312,7 +312,7 @@ fn a_restarted_gateway_calls_the_others_connecting_before_it_blames_them() {
     for node in ["gw-2", "gw-3", "gw-1"] {
         c.ok(&["cluster", "kill", node]);
     }
-    let _running = Running(c.command(&["run", c.dir("gw-1").join("node.toml").to_str().unwrap()]).spawn().unwrap());
+    let _running = Running::start(&c, &["node", "--config", c.dir("gw-1").join("node.toml").to_str().unwrap()]);
 
     c.until("the loss is listed", || {
         let status = c.status_of("gw-1")?;
@@ -321,4 +321,43 @@ fn a_restarted_gateway_calls_the_others_connecting_before_it_blames_them() {
         assert!(status["healthy"] == false && (!is_connecting || codes == ["connecting"]), "{status}");
         codes.iter().any(|code| *code == "no_majority").then_some(())
     });
+}
+
+#[test]
+fn a_gateways_own_crash_stops_its_readings_90_s_after_the_last_one_and_a_reboot_does_not() {
+    let c = Cluster::of(1).started();
+    let start = jiff::Timestamp::from_second(jiff::Timestamp::now().as_second() - 7200).unwrap();
+    let at = |second: u64| format!("{:.3}", start + std::time::Duration::from_secs(second));
+    let reading =
+        |second| format!(r#"{{"channel": "küche/temp", "value": 4, "sigma": 0.1, "time": "{}"}}"#, at(second));
+    let readings = c.home.path().join("readings.jsonl");
+    std::fs::write(&readings, [reading(14), reading(1059)].join("\n")).unwrap();
+    let put = c.command(&["put", "--lines"]).stdin(std::fs::File::open(readings).unwrap()).output().unwrap();
+    assert!(put.status.success(), "{put:?}");
+    c.ok(&["cluster", "stop"]);
+
+    // The last sign of life, and the next start. The two reboots may have taken only 70 s.
+    let outages = [(0, 200), (1000, 1130), (2000, 2130)];
+    let changes = outages.into_iter().flat_map(|(off, on)| [("gateway_off", off), ("gateway_started", on)]);
+    let lines = changes.enumerate().map(|(id, (kind, second))| {
+        let event = serde_json::json!({
+            "id": id + 1, "time": at(second), "level": "info", "kind": kind, "region": "main", "gateway": "gw-1", "text": "",
+        });
+        format!("{event}\n")
+    });
+    std::fs::write(c.dir("gw-1").join("data/events.jsonl"), String::from_iter(lines)).unwrap();
+    let c = c.started();
+
+    let get = |path: &str| -> Value {
+        serde_json::from_str(&ask(&c.apis[0], "GET", path, &[("Host", &c.apis[0])], "").unwrap().1).unwrap()
+    };
+    let stops = serde_json::json!([{"gateway": "gw-1", "from": at(105), "until": at(200)}]);
+    assert_eq!(get("/v1/overview/stops?since=3h")["stops"], stops);
+    assert_eq!(get(&format!("/v1/overview/stops?since={}", at(200)))["stops"], serde_json::json!([]));
+
+    let marks_at = |second| {
+        let row = &get(&format!("/v1/overview/readings?at={}", at(second)))["readings"][0];
+        (row["unreachable"] == true, row["stopped"] == "offline")
+    };
+    assert_eq!([100, 110, 1125].map(marks_at), [(true, false), (false, true), (true, false)]);
 }

@@ -9,6 +9,7 @@ use crate::history::cursor::{Cursor, PageSource};
 use crate::history::gap_search::one_span;
 use crate::history::sensors::Sensors;
 use sensorctl_api::history_page::PageRow;
+use sensorctl_core::interface::view::MemberView;
 use sensorctl_fusion::params::Rules;
 use sensorctl_fusion::partial::Sensor;
 use sensorctl_values::id::NodeId;
@@ -77,10 +78,10 @@ fn last_of(row: &PageRow, sensors: &Sensors, rules: &Rules, until: Wall) -> Opti
 /// Whether the history has any reading of a gateway from a period.
 pub(crate) async fn has_measured<S: PageSource>(
     source: &mut S,
-    node: &NodeId,
+    MemberView { node, region, .. }: &MemberView,
     period: Range<Wall>,
 ) -> Result<bool, S::Error> {
-    let Ok(pattern) = Pattern::parse(&format!("{node}:**")) else { return Ok(false) };
+    let Ok(pattern) = Pattern::parse(&format!("{region}/{node}:**")) else { return Ok(false) };
     let mut cursor = Cursor::new(&[pattern], period.clone(), None, 1).without_held_values();
     while let Some(rows) = cursor.next_page(source).await? {
         if rows.iter().any(|row| period.contains(&row.time)) {

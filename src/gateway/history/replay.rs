@@ -71,6 +71,11 @@ impl Replay {
         (groups, at)
     }
 
+    /// Whether a sensor has readings in the current span, which begins at `start`, and not only a value from before.
+    pub(crate) fn has_readings(&self, sensor: &Sensor, start: Wall) -> bool {
+        self.current.get(sensor).is_some_and(|record| record.reading.time >= start)
+    }
+
     /// The readings behind the estimates of the span from `start` to `last`, which has these groups.
     pub(crate) fn extremes<'a>(&'a self, groups: &'a Groups, start: Wall, last: Wall) -> Extremes<'a> {
         let mut members = BTreeMap::<_, Vec<_>>::new();

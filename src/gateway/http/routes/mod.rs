@@ -71,6 +71,7 @@ pub(super) fn all() -> Routes {
         .route(endpoints::STATUS, status::status)
         .route(endpoints::OVERVIEW, overview::overview)
         .route(endpoints::PAST_READINGS, overview::readings)
+        .route(endpoints::STOPS, overview::stops::list)
         .route(endpoints::EVENTS, events::events)
         .route(endpoints::NODE, status::node)
         .route(endpoints::TOKENS, tokens::list)

@@ -11,6 +11,7 @@ mod past_alarms;
 mod past_readings;
 mod rewind;
 mod rooms;
+pub(super) mod stops;
 mod then;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -281,7 +282,11 @@ async fn assemble(api: &Api, query: &OverviewQuery) -> Result<(Overview, Recorde
         checkpoint: highest.and_then(|group| group.checkpoint.as_ref()).map(|newest| newest.position.index.get()),
         top_leader: view.top.as_ref().and_then(|top| top.leader.as_ref()).map(ToString::to_string),
         regions: view.regions.iter().map(|region| region_row(&view, region, at.is_some())).collect(),
-        gateways: view.members.iter().map(|member| gateway_row(api, &view, member, &sensors, until, at.is_some())).collect(),
+        gateways: view
+            .members
+            .iter()
+            .map(|member| gateway_row(api, &view, member, &sensors, until, at.is_some()))
+            .collect(),
         rooms: rooms.collect(),
         more_rooms,
         history_missing: missing.into_iter().collect(),
@@ -374,7 +379,14 @@ fn region_row(view: &View, region: &RegionView, is_past: bool) -> RegionRow {
     }
 }
 
-fn gateway_row(api: &Api, view: &View, member: &MemberView, sensors: &BTreeMap<NodeId, u64>, at: Wall, is_past: bool) -> GatewayRow {
+fn gateway_row(
+    api: &Api,
+    view: &View,
+    member: &MemberView,
+    sensors: &BTreeMap<NodeId, u64>,
+    at: Wall,
+    is_past: bool,
+) -> GatewayRow {
     let is_own = member.node == api.node.params().node && !is_past;
     let last_seen = member.last_heard.map(|last_seen| last_seen.as_millis() as u64);
     GatewayRow {

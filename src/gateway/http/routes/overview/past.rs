@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::stops::Stops;
 use crate::http::chart_cache::{ChartCache, Lines, Point};
 use crate::http::error::Failure;
 use crate::http::history::past::load_all;
@@ -19,8 +20,9 @@ use sensorctl_api::overview::Line;
 use sensorctl_api::rfc3339;
 use sensorctl_core::data::system;
 use sensorctl_core::node::Node;
-use sensorctl_fusion::estimate::{Estimate, Status, Subject};
+use sensorctl_fusion::estimate::{Contribution, Estimate, Status, Subject};
 use sensorctl_runtime::task;
+use sensorctl_values::id::RegionId;
 use sensorctl_values::time::Wall;
 use sensorctl_values::vec_map::VecSet;
 
@@ -144,6 +146,7 @@ impl ChartCache {
         // Each region draws its own rooms, and must not read the history of the whole fleet for them.
         let regions: BTreeSet<_> = rooms.iter().map(|room| room.region.as_ref()).collect();
         let only = if regions.len() == 1 { regions.first().copied().flatten() } else { None };
+        let stops = Stops::within(api, only.map(RegionId::as_str), period.clone()).await?;
         let (mut replay, missing) = load_all(api, only, &Spans::fixed(window.step), period, resumed).await?;
 
         let past = self.clone();
@@ -153,8 +156,18 @@ impl ChartCache {
             for slot in from..=to {
                 let (groups, end) = replay.advance(window.start(slot), window.start(slot + 1));
                 let extremes = replay.extremes(&groups, window.start(slot), end);
+                let is_stopped = |Contribution { sensor, .. }: &Contribution| {
+                    stops.contains(&sensor.node, end) && !replay.has_readings(sensor, window.start(slot))
+                };
+                let has_stops = stops.has_any_at(end);
+
                 for (key, region) in groups.subjects() {
                     if names.contains(&key.subject(region.as_ref(), None)) {
+                        let parts = if has_stops { groups.explain(&key, region.as_ref(), end).1 } else { Vec::new() };
+                        if !parts.is_empty() && parts.iter().all(is_stopped) {
+                            continue;
+                        }
+
                         let estimate = groups.estimate(&key, region.as_ref(), end);
                         let point = point(&estimate, extremes.of(&key, &estimate));
                         found.extend(point.map(|point| (estimate.subject, slot, point)));

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::events::standing;
 use sensorctl_api::events::Event;
 use sensorctl_api::kinds::EventKind;
+use sensorctl_core::data::alarm::losses::Loss;
 use sensorctl_core::data::roster::Roster;
 use sensorctl_core::interface::view::{Liveness, MemberView, View};
 use sensorctl_values::id::{NodeId, RegionId, Voter};
@@ -19,6 +20,32 @@ pub(super) struct Outage {
     /// `None` if it still lasts.
     pub end: Option<Wall>,
     pub is_shutdown: bool,
+    /// True if the gateway has dated it itself, by its last sign of life.
+    pub is_dated_early: bool,
+}
+
+impl Outage {
+    /// The outage that an event begins, given the events after it.
+    fn begun_by<'a>(start: &Event, member: &MemberView, mut later: impl Iterator<Item = &'a Event>) -> Self {
+        let is_end = |event: &&Event| change_of(event, member) == Some(Change::Up) && event.gateway == start.gateway;
+        Self {
+            start: time_of(start),
+            end: later.find(is_end).map(time_of),
+            is_shutdown: start.kind == EventKind::GatewayStopped,
+            is_dated_early: start.kind == EventKind::GatewayOff,
+        }
+    }
+
+    /// All outages of a gateway and of its region. `events` are sorted by time.
+    pub(super) fn all_of(member: &MemberView, events: &[Event]) -> Vec<Self> {
+        let starts = events.iter().enumerate().filter(|(_, event)| change_of(event, member) == Some(Change::Down));
+        starts.map(|(index, start)| Self::begun_by(start, member, events[index + 1..].iter())).collect()
+    }
+
+    /// When it stops the readings of its gateway, if it lasts (W17).
+    pub(super) fn loss(self) -> Loss {
+        if self.is_shutdown { Loss::shut_down(self.start) } else { Loss::lost(self.start) }
+    }
 }
 
 /// The events of a gateway, oldest first, around a past time.
@@ -102,9 +129,7 @@ impl<'a> Log<'a> {
     /// The earliest outage of a gateway or its region that had not ended.
     fn outage_of(&self, member: &MemberView) -> Option<Outage> {
         let start = self.standing.iter().find(|event| change_of(event, member) == Some(Change::Down))?;
-        let is_end = |event: &&Event| change_of(event, member) == Some(Change::Up) && event.gateway == start.gateway;
-        let end = self.after.iter().find(is_end).map(time_of);
-        Some(Outage { start: time_of(start), end, is_shutdown: start.kind == EventKind::GatewayStopped })
+        Some(Outage::begun_by(start, member, self.after.iter()))
     }
 
     /// A gateway was alive, unless it is down now and the log has no event of that: it then began with the outage.
@@ -155,6 +180,11 @@ fn change_of(event: &Event, member: &MemberView) -> Option<Change> {
         EventKind::GatewayBack | EventKind::GatewayStarted if is_of_gateway => Some(Change::Up),
         EventKind::RegionLost if is_of_region => Some(Change::Down),
         EventKind::RegionBack if is_of_region => Some(Change::Up),
+        EventKind::Unlisted
+            if event.is_about_loss() && (is_of_gateway || (is_of_region && event.gateway.is_none())) =>
+        {
+            Some(Change::Up)
+        }
         _ => None,
     }
 }
@@ -214,6 +244,28 @@ mod tests {
         assert_eq!([5, 20, 40, 60].map(alive_at), [3, 2, 0, 2]);
         let spans: Vec<_> = then(40).1.into_values().map(|outage| (outage.start, outage.end)).collect();
         assert_eq!(spans, [(at(30), Some(at(50))), (at(30), Some(at(50))), (at(10), None)]);
+    }
+
+    #[tokio::test]
+    async fn the_outages_of_a_gateway_are_its_own_and_those_of_its_region() {
+        let view = view().await;
+        let events = [
+            event(10, "gateway_lost", Some("gw-3")),
+            event(20, "gateway_stopped", Some("gw-2")),
+            event(30, "gateway_started", Some("gw-2")),
+            event(40, "region_lost", None),
+            event(50, "region_back", None),
+            event(60, "unlisted", Some("gw-3")),
+            event(70, "gateway_off", Some("gw-1")),
+        ];
+        let of = |index: usize| {
+            let outages = Outage::all_of(&view.members[index], &events).into_iter();
+            Vec::from_iter(outages.map(|outage| (outage.loss().stopped, outage.end)))
+        };
+
+        assert_eq!(of(0), [(at(130), Some(at(50))), (at(160), None)]);
+        assert_eq!(of(1), [(at(320), Some(at(30))), (at(130), Some(at(50)))]);
+        assert_eq!(of(2), [(at(100), Some(at(60))), (at(130), Some(at(50)))]);
     }
 
     #[tokio::test]

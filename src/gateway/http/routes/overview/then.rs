@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::age::{self, Age};
 use super::rewind::{Log, Outage};
+use super::stops;
 use crate::events::standing;
 use crate::fusion::EstimateView;
 use crate::history::{Record, latest};
@@ -16,7 +17,6 @@ use crate::status::rooms::candidates;
 use sensorctl_api::events::Event;
 use sensorctl_api::kinds::EventKind;
 use sensorctl_api::problem::{Code, Problem};
-use sensorctl_core::data::alarm::losses::Loss;
 use sensorctl_core::data::ledger::document::Document;
 use sensorctl_core::data::state::entry::Key;
 use sensorctl_core::interface::view::View;
@@ -51,9 +51,7 @@ impl Measured {
 
     /// Which of the readings were current. `view` is of that time.
     pub(super) fn freshness(&self, api: &Api, view: &View, at: Wall) -> Freshness {
-        let losses = self.outages.iter().map(|(node, outage)| {
-            (node.clone(), if outage.is_shutdown { Loss::shut_down(outage.start) } else { Loss::lost(outage.start) })
-        });
+        let losses = self.outages.iter().map(|(node, outage)| (node.clone(), outage.loss()));
         let losses = losses.filter(|(_, loss)| loss.stopped <= at).collect();
         let mut freshness = Freshness::with_lost(view, losses, api.node.rules().get(), at);
 
@@ -104,13 +102,15 @@ pub(super) async fn measured(
     let mut outages = BTreeMap::new();
     for member in view.members.iter_mut().filter(|member| region.is_none_or(|region| member.region == *region)) {
         let Some(outage) = recorded.get(&member.node) else { continue };
+        let outage = stops::dated_by_readings(&mut history, member, *outage).await?;
+
         // A gateway that seemed lost may have gone on measuring behind a network fault.
         let period = outage.start + Duration::from_millis(1)..outage.end.unwrap_or(now) - RETURN_DELAY;
-        let has_measured = latest::has_measured(&mut history, &member.node, period).await?;
+        let has_measured = !period.is_empty() && latest::has_measured(&mut history, member, period).await?;
         member.refuses_connections = !has_measured;
         if !has_measured {
             member.since = outage.start;
-            outages.insert(member.node.clone(), *outage);
+            outages.insert(member.node.clone(), outage);
         }
     }
 
