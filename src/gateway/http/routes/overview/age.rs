@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::rooms::SENSORS_MAX;
 use crate::fusion::EstimateView;
 use crate::status::freshness::Freshness;
-use crate::status::rooms::{by_region, rounded};
+use crate::status::rooms::{by_region, is_automatic, rounded, size};
 use sensorctl_api::model::Stopped;
 use sensorctl_api::overview::{OfflineRow, OldValue, RoomRow, UnreachableSensors};
 use sensorctl_api::rfc3339;
@@ -35,6 +35,8 @@ pub(super) fn estimates(
     at: Wall,
 ) -> (Vec<EstimateView>, BTreeMap<Subject, Age>) {
     let mut views = Vec::new();
+    // A rule's room may have the name of its region. With one sensor, it would be taken for a plain reading.
+    let mut like_readings = Vec::new();
     let mut ages = BTreeMap::new();
     for (key, region) in subjects {
         let Some(region) = region else { continue };
@@ -51,9 +53,17 @@ pub(super) fn estimates(
         }
 
         ages.insert(estimate.subject.clone(), age);
-        views.push(EstimateView { estimate, contributions, smoothed: None });
+        let view = EstimateView { estimate, contributions, smoothed: None };
+        if key.rule.is_some() && view.estimate.derived.is_none() && is_automatic(&view) && size(&view) == 1 {
+            like_readings.push(view);
+        } else {
+            views.push(view);
+        }
     }
-    (by_region(views), ages)
+
+    let mut rooms = by_region(views);
+    rooms.extend(like_readings);
+    (rooms, ages)
 }
 
 impl Age {
@@ -322,6 +332,19 @@ mod tests {
         assert_eq!(marks([(Liveness::Dead, 200), (Liveness::Dead, 90)]).await, (false, true));
         assert_eq!(marks([(Liveness::Left, 299), (Liveness::Dead, 200)]).await, (true, false));
         assert_eq!(marks([(Liveness::Left, 300), (Liveness::Dead, 200)]).await, (false, true));
+    }
+
+    #[test]
+    fn a_room_with_the_name_of_its_region_and_one_sensor_is_shown_and_a_sensor_without_a_room_is_not() {
+        let rule = GroupRule { name: "site".into(), channels: vec!["kühlraum/*".into()], ..GroupRule::default() };
+        let mut groups =
+            Groups::new(Rules::new(FusionParams { groups: vec![rule], ..FusionParams::default() }).unwrap());
+        for channel in ["kühlraum/temp", "flur/licht"] {
+            groups.put(&site(), &"a".parse().unwrap(), &channel.parse().unwrap(), &Reading::new(4.0, NOW));
+        }
+
+        let (rooms, _) = estimates(&groups, crate::status::rooms::candidates(&groups), &plain(), NOW);
+        assert_eq!(Vec::from_iter(rooms.iter().map(|room| room.estimate.subject.quantity.as_str())), ["temp"]);
     }
 
     #[test]

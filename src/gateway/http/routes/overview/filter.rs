@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use icu_normalizer::DecomposingNormalizerBorrowed;
+
 use crate::status::rooms::candidates;
 use sensorctl_api::overview::Overview;
 use sensorctl_api::request::Call;
@@ -16,7 +18,7 @@ pub(super) struct RoomFilter {
     pub region: Option<String>,
     pub group: Option<String>,
     pub quantity: Option<String>,
-    /// Words that all occur in the names or the labels of the room and its region, in any case.
+    /// Words that all occur in the names or the labels of the room and its region, in any case, and with or without accents.
     pub find: Option<String>,
     /// The labels of regions, by their names.
     pub region_labels: BTreeMap<String, String>,
@@ -31,8 +33,9 @@ impl RoomFilter {
         let names = [(&self.region, region), (&self.group, group), (&self.quantity, quantity)];
         let has_words = |words: &String| {
             let region_label = self.region_labels.get(region).map_or("", String::as_str);
-            let text = [region, region_label, group, quantity, label.unwrap_or_default()].join(" ").to_lowercase();
-            words.to_lowercase().split_whitespace().all(|word| text.contains(word))
+            let shown_quantity = if quantity == "temp" { "temperature" } else { quantity };
+            let text = folded(&[region, region_label, group, shown_quantity, label.unwrap_or_default()].join(" "));
+            folded(words).split_whitespace().all(|word| text.contains(word))
         };
 
         names.iter().all(|(wanted, name)| wanted.as_deref().is_none_or(|wanted| wanted == *name))
@@ -78,6 +81,13 @@ impl RoomFilter {
             .with_some("quantity", self.quantity.as_ref())
             .with_some("find", self.find.as_ref())
     }
+}
+
+/// A text in lower case, and without accents.
+fn folded(text: &str) -> String {
+    let mut folded = DecomposingNormalizerBorrowed::new_nfd().normalize(text).to_lowercase();
+    folded.retain(|c| !matches!(c, '\u{300}'..='\u{36f}'));
+    folded
 }
 
 #[cfg(test)]
@@ -130,6 +140,7 @@ mod tests {
 
         assert!(takes(RoomFilter::default()) && takes(group("cell/r12")) && takes(find("SÜD porto r1")));
         assert!(!takes(group("cell/r1")) && !takes(find("süd lyon")));
+        assert!(takes(find("kuhlzelle sud temperature")) && takes(find("pôrto")) && !takes(find("sod")));
 
         let labelled = |region: &str| [(region.to_owned(), "Fábrica".to_owned())].into();
         assert!(takes(RoomFilter { region_labels: labelled("porto"), ..find("fábrica r12") }));
