@@ -61,20 +61,23 @@ function update(old, fresh) {
     if (old.data !== fresh.data) old.data = fresh.data;
     return;
   }
+  // Setting the value of a field would disturb whoever is typing in it, so that needs a new value.
+  const isTyping = old === document.activeElement && old.getAttribute('value') === fresh.getAttribute('value');
+  const chosen = old.nodeName === 'SELECT' && fresh.querySelector('[selected]')?.value;
   copyAttributes(old, fresh);
   // A chart draws its own children.
   if (fresh.spec) old.update(fresh.spec);
   else adopt(old, fresh);
+
+  // Attributes only give the first state of a field. A list also changes its choice when options are moved.
+  const value = old.nodeName === 'INPUT' && !isTyping ? fresh.getAttribute('value') : chosen;
+  if (typeof value === 'string' && old.value !== value) old.value = value;
+  if (old.type === 'checkbox') old.checked = fresh.hasAttribute('checked');
 }
 
 function copyAttributes(old, fresh) {
   for (const { name, value } of fresh.attributes) {
-    // Setting the value of a field would disturb whoever is typing in it.
-    if (name === 'value' && old === document.activeElement) continue;
-    // Once somebody has chosen an option, the attribute alone no longer selects it.
-    if (name === 'selected' && !old.hasAttribute(name)) old.selected = true;
     if (old.getAttribute(name) !== value) old.setAttribute(name, value);
-    if (name === 'value' && old.value !== value) old.value = value;
   }
   for (const name of old.getAttributeNames()) {
     // Whoever reads opens and closes details.

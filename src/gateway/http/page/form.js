@@ -17,7 +17,7 @@ export const field = (label, name, values, attributes) =>
 
 /** @type {(label: string, name: string, values: Record<string, string>, options: string[][], attributes?: object) => Element} */
 export const choice = (label, name, values, options, attributes) => make('label', { 'data-key': name }, label,
-  make('select', { name, ...attributes }, options.map(([value, text = value]) => make('option', { value, selected: value === values[name], 'data-key': value }, text))));
+  make('select', { name, ...attributes }, options.map(([value, text = value]) => make('option', { value, selected: value === (values[name] ?? ''), 'data-key': value }, text))));
 
 /**
  * The attributes of a field for a number with a decimal point or comma. Some browsers drop the comma in a field of the type `number`.

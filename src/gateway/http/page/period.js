@@ -30,7 +30,7 @@ export function periodBar(place, sensors, listed = []) {
   const isUsual = place.from == null && place.to == null;
   /** @type {(name: 'from' | 'to', label: string) => Element} */
   const date = (name, label) => make('label', {}, `${label} `,
-    make('input', { type: 'datetime-local', name, value: local(place[name]) }));
+    make('input', { type: 'datetime-local', name, max: '9999-12-31T23:59', value: local(place[name]) }));
   return make('div', { class: 'spans', role: 'group', 'aria-label': 'Period' },
     Object.entries(SPANS).map(([span, name]) => make('a', { href: link({ span, from: null, to: null }), 'aria-current': isUsual && span === place.span && 'true' }, name)),
     make('details', { class: 'dates' }, make('summary', {}, 'Dates and download'), date('from', 'From'), date('to', 'to'),
