@@ -20,18 +20,17 @@ export function timeBar(element, { events, place, now, isOld }, go) {
   bar = { from, to, go };
   const marks = events.filter(event => event.level !== 'info' && Date.parse(event.time) > from);
   show(element, make('div', { class: 'time' },
-    make('b', {}, at || isOld ? moment(at ?? now) : 'Now'),
+    make('div', { class: 'shown' }, make('b', {}, at || isOld ? moment(at ?? now) : 'Now'), make('span', { class: 'soft' }, at ? `${length(now - at)} ago` : 'drag to go back')),
     make('div', { class: 'track' },
       make('svg', { class: 'marks', 'aria-hidden': 'true' }, marks.map(event => make('svg', { x: share(Date.parse(event.time)), width: 8, height: 8, viewBox: '5 0 10 10' }, mark(event.level)))),
       make('input', { type: 'range', id: 'when', min: 0, max: STEPS, step: 1, 'aria-label': 'Time shown', 'aria-valuetext': at ? clock(at) : 'now' })),
-    make('span', { class: 'soft' }, at ? `${length(now - at)} ago` : make('span', { class: 'wide' }, 'drag to go back')),
     make('select', { id: 'span', 'aria-label': 'How far back' }, Object.entries(SPANS).map(([value, name]) => make('option', { value, selected: value === span }, name))),
-    at && make('a', { class: 'button', href: link({ at: null }) }, 'Back to now')));
+    make('a', { class: 'button', href: link({ at: null }) }, 'Back to now')));
   const slider = element.querySelector('#when');
   if (document.activeElement !== slider || !slider.isHeld) slider.value = at ? ((at - from) / (to - from)) * STEPS : STEPS;
   slider.oninput = () => move(slider);
   slider.onpointerdown = () => (slider.isHeld = true);
-  slider.onpointerup = () => (slider.isHeld = false);
+  slider.onpointerup = slider.onpointercancel = () => (slider.isHeld = false);
   slider.onkeydown = event => {
     if (!ARROWS[event.key] || event.altKey || event.metaKey) return;
     event.preventDefault();
