@@ -1,4 +1,4 @@
-// Old values and offline sensors. The gateway decides which they are, and the page only shows that.
+// Old values, and offline and unreachable sensors. The gateway decides which they are, and the page only shows that.
 
 /** @import { Part, Reading, RoomRow } from './types.js' */
 import { keyOf } from './place.js';
@@ -24,6 +24,20 @@ export const ageOf = (time, overview) => span(Math.max(2000, Date.parse(overview
 /** @param {RoomRow} row */
 export const offlineCount = row => row.stale + (row.lost ?? 0);
 
+/** @param {RoomRow} row */
+export const unreachableCount = row => row.unreachable?.n ?? 0;
+
+/**
+ * Says which sensors of a room are unreachable, and how old the newest of their values is.
+ * @type {(row: RoomRow, overview: { time: string }) => string | undefined}
+ */
+export function unreachableText(row, overview) {
+  if (!row.unreachable) return undefined;
+  const newest = row.unreachable.sensors.map(({ time }) => time ?? '').sort().at(-1);
+  const which = row.unreachable.n < row.n ? `${row.unreachable.n} of ${row.n + row.stale} sensors ` : '';
+  return `${which}unreachable${newest ? `, ${ageOf(newest, overview)} old` : ''}`;
+}
+
 /**
  * The sensors that a room lists, each once. Those that are offline have the time of their last reading.
  * @type {(row: RoomRow) => Record<'offline' | 'rejected' | 'used', Part[]>}
@@ -40,11 +54,11 @@ export function sensorsOf(row) {
 }
 
 /**
- * Why a latest reading is not current. One that still counts may be of a gateway that is down.
+ * Why a latest reading is not current. One that is unreachable still counts.
  * @param {Reading} reading
  */
-export function whyStopped({ stopped, liveness }) {
+export function whyStopped({ stopped, liveness, unreachable }) {
   if (stopped === 'replaced') return 'read by another gateway';
   if (stopped) return liveness === 'dead' || liveness === 'left' ? 'gateway offline' : 'offline';
-  return liveness === 'dead' ? 'its gateway does not answer' : undefined;
+  return unreachable ? 'unreachable' : undefined;
 }

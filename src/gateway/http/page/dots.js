@@ -1,6 +1,6 @@
 // Who says what, in one line: a dot for each sensor, around the fused value.
 
-import { offlineCount, sensorsOf } from './age.js';
+import { offlineCount, sensorsOf, unreachableText } from './age.js';
 import { make } from './dom.js';
 import { spotOf } from './names.js';
 import { Count, count, number } from './words.js';
@@ -49,18 +49,18 @@ export function rejected(row) {
 export const isCompared = row => !['state', 'alarm'].includes(row.kind);
 
 /** What to think of a room, in a few words, and how bad it is. */
-export function verdict(row, gateways) {
+export function verdict(row, overview) {
   const [out, gone, all] = [rejected(row), offlineCount(row), row.n + row.stale];
   const offline = [gone === all ? 'all sensors offline' : `${gone} of ${all} sensors offline`, 'warn'];
   if (row.old || row.n === 0) return offline;
-  if (row.status === 'inconsistent') return ['the sensors disagree', 'bad'];
+  const unreachable = unreachableText(row, overview);
+  if (row.status === 'inconsistent') return [['the sensors disagree', unreachable].filter(Boolean).join('; '), 'bad'];
+  if (unreachable) return [unreachable, 'warn'];
   if (row.status === 'apart') return [`${count(row.n, 'sensor')}, lowest to highest`, 'soft'];
   const [first] = sensorsOf(row).rejected;
   if (out === 1 && first) return [`${spotOf(row)(first)} rejected`, 'warn'];
   if (out > 0) return [`${Count(out, 'sensor')} of ${row.n} rejected`, 'warn'];
   if (gone > 0) return offline;
-  const down = gateways.filter(({ id, liveness }) => liveness === 'dead' && row.sensors.some(({ node }) => node === id));
-  if (down.length) return [down.length > 1 ? `${down.length} gateways do not answer` : `${down[0].id} does not answer`, 'soft'];
   if (row.value == null) return [row.kind === 'counter' ? count(row.n, 'counter') : 'accuracy unknown', 'soft'];
   if (row.n === 1) return ['one sensor', 'soft'];
   return [isCompared(row) ? `all ${row.n} agree` : count(row.n, 'sensor'), 'soft'];

@@ -12,7 +12,7 @@ import { Count, clock, list, moment, span } from './words.js';
 const STATES = { alive: ['up', 'good'], suspect: ['suspect', 'warn'], dead: ['offline', 'bad'], left: ['stopped', 'soft'] };
 
 /** A gateway's state and its style. One that neither answers nor refuses connections may be running behind a network fault. */
-export const stateOf = ({ liveness, unreachable = false }) => (unreachable ? ['unreachable', 'bad'] : STATES[liveness] ?? [liveness, '']);
+export const stateOf = ({ liveness, unreachable = false, connecting = false }) => (connecting ? ['connecting', 'soft'] : unreachable ? ['unreachable', 'bad'] : STATES[liveness] ?? [liveness, '']);
 
 /** The width from which the style puts the panel beside the picture, and the room that it takes there. */
 const [PANEL_BESIDE, PANEL_WIDTH] = [1009, 334];

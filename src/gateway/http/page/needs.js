@@ -21,7 +21,7 @@ export const needs = overview => (overview.needs ?? []).map(need => WORDS[need.k
 
 function silentRegion({ region }, overview) {
   const own = overview.gateways.filter(gateway => gateway.region === region && gateway.liveness !== 'left');
-  const more = `None of its ${count(own.length, 'gateway')} answers. They may be well, and only the line to them is cut. Its last values stay here in grey.`;
+  const more = `None of its ${count(own.length, 'gateway')} answers. They may be well, and only the line to them is cut. Its last values stay here, with their age.`;
   return { key: `region ${region}`, title: `${regionName(overview, region)} cannot be reached`, more, to: link({ screen: 'gateways' }) };
 }
 
@@ -37,13 +37,13 @@ function lostGateway(need, overview) {
   const gateway = overview.gateways.find(({ id }) => id === need.gateway);
   const region = overview.regions.find(({ id }) => id === need.region);
   const [state, advice] = gateway.unreachable ? ['unreachable', 'It may be running. Check its network, then its power.'] : ['offline', 'Look at its power and its network.'];
-  const more = `Its ${count(gateway.sensors, 'sensor is', 'sensors are')} ${state}. ${spare(region)} ${advice}`;
+  const more = `Its ${count(gateway.sensors, 'sensor is', 'sensors are')} ${gateway.readings_stopped ? 'offline' : 'unreachable'}. ${spare(region)} ${advice}`;
   return { key: `gateway ${gateway.id}`, title: `Gateway ${gateway.id} is ${state}${within(need.region, overview)}`, more, to: link({ screen: 'gateway', of: [gateway.id] }) };
 }
 
 /** How many more gateways a region can lose. Only those that vote count. */
 export function spare(region) {
-  if (!region?.voters) return '';
+  if (!region?.voters || region.state === 'connecting') return '';
   const more = region.voters_alive - Math.floor(region.voters / 2) - 1;
   if (more < 0) return 'No majority of the region can be reached from here.';
   return more > 0 ? `The region can lose ${count(more, 'more voter')}.` : 'The region must not lose another voter.';

@@ -1,6 +1,6 @@
 // The first screen: whether anything needs you, what to do then, and what is measured.
 
-import { ageOf, offlineCount } from './age.js';
+import { ageOf, offlineCount, unreachableCount, unreachableText } from './age.js';
 import { ringingIn, waitingIn, waits } from './alarms.js';
 import { fromEvents, isAboutRoom } from './annotations.js';
 import { boundsOf, chart, sketch } from './chart.js';
@@ -37,15 +37,17 @@ export function now({ overview, alarms, wanted, place }) {
 }
 
 /** The worst that the screen shows. */
-function headline(wanted, { rooms }, { alarms, last_known: reported = [] }, isPast) {
+function headline(wanted, { rooms, gateways }, { alarms, last_known: reported = [] }, isPast) {
   if (wanted) return `${isPast ? `${Count(wanted, 'thing')} needed` : Count(wanted, 'thing needs', 'things need')} you.`;
   const [is, are] = isPast ? ['was', 'were'] : ['is', 'are'];
   const found = [
     [alarms.filter(alarm => alarm.state === 'ringing').length + sum(reported, row => row.ringing + row.silenced), 'alarm', 'ringing'],
+    [gateways.filter(gateway => gateway.connecting).length, 'gateway', 'connecting'],
     [alarms.filter(alarm => alarm.state === 'waiting').length, 'alarm', 'waiting to ring'],
     [rooms.filter(row => row.status === 'inconsistent' && !row.old).length, 'group', 'inconsistent'],
     [sum(rooms, rejected), 'sensor', 'rejected'],
     [sum(rooms, offlineCount), 'sensor', 'offline'],
+    [sum(rooms, unreachableCount), 'sensor', 'unreachable'],
   ].find(([n]) => n > 0);
   if (!found) return isPast ? 'No problem is on record.' : 'Nothing needs you.';
   const [n, what, state] = found;
@@ -84,7 +86,7 @@ const isBeyondLimit = ({ value, limits = [] }) => value != null && limits.some((
 
 function rooms(overview, alarms) {
   const { rooms, regions, gateways, events, history_missing: missing } = overview;
-  const urgency = row => (ringingIn(row, alarms).length ? 5 : waitingIn(row, alarms).length ? 4 : isBeyondLimit(row) ? 3 : { bad: 2, warn: 1 }[verdict(row, gateways)[1]] ?? 0);
+  const urgency = row => (ringingIn(row, alarms).length ? 5 : waitingIn(row, alarms).length ? 4 : isBeyondLimit(row) ? 3 : { bad: 2, warn: 1 }[verdict(row, overview)[1]] ?? 0);
   const sorted = rooms.toSorted((a, b) => urgency(b) - urgency(a) || byName(a, b));
   const sections = [...regions, null].map(region => ({ region, rows: sorted.filter(row => (regions.find(({ id }) => id === row.region) ?? null) === region) }));
   return sections.filter(({ rows }) => rows.length).sort((a, b) => urgency(b.rows[0]) - urgency(a.rows[0])).map(({ region, rows }) => {
@@ -109,6 +111,7 @@ function byName(a, b) {
 
 function state(region, gateways) {
   if (region.state === 'unreachable') return make('span', { class: 'bad' }, 'cannot be reached');
+  if (region.state === 'connecting') return make('span', { class: 'soft' }, 'connecting');
   const own = gateways.filter(gateway => gateway.region === region.id && gateway.liveness !== 'left');
   if (!own.length) return null;
   const up = own.filter(gateway => gateway.liveness === 'alive').length;
@@ -118,9 +121,9 @@ function state(region, gateways) {
 /** A room in one line. Its name is left out after the room `before`, if that has the same. */
 export function roomLine(row, overview, alarms, { before, withRegion }) {
   const isSame = before && !isAutomatic(row) && nameOf(before) === nameOf(row);
-  const isUnreachable = overview.regions.some(({ id, state }) => id === row.region && state === 'unreachable');
   const [[ringing], [waiting]] = [ringingIn(row, alarms), waitingIn(row, alarms)];
-  const [words, level] = isUnreachable ? ['unreachable', 'warn'] : ringing ? [overview.past ? 'alarm' : `alarm: ${ringing.name}`, 'bad'] : waiting ? [waits(waiting, overview), 'warn'] : verdict(row, overview.gateways);
+  const alarm = ringing ? (overview.past ? 'alarm' : `alarm: ${ringing.name}`) : waiting && waits(waiting, overview);
+  const [words, level] = alarm ? [[unreachableText(row, overview), alarm].filter(Boolean).join('; '), ringing ? 'bad' : 'warn'] : verdict(row, overview);
   const kind = [nameOf(row) !== quantity(row.quantity) && quantity(row.quantity), withRegion && regionName(overview, row.region)];
   return make('a', { class: `room${isSame ? ' same' : ''}${ringing ? ' ringing' : waiting ? ' waiting' : ''}`, href: roomLink(row), 'data-key': roomLink(row) },
     make('div', { class: 'what' }, breakable(nameOf(row))),

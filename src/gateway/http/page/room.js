@@ -1,6 +1,6 @@
 // One room: its value, what that proves, its past, and who says what.
 
-import { ageOf, offlineCount, sensorsOf } from './age.js';
+import { ageOf, offlineCount, sensorsOf, unreachableText } from './age.js';
 import { ring, ringingIn, waitingIn } from './alarms.js';
 import { askEventsOf, fromEstimates, fromEvents, isAboutRoom } from './annotations.js';
 import { ask } from './ask.js';
@@ -86,7 +86,7 @@ export function room({ overview, alarms, answer, trouble, place, redraw, isSearc
     make('div', { class: 'title' }, make('h1', {}, titleOf(row, overview)), make('div', { class: 'buttons' }, watching.map(silence),
       make('a', { class: 'button', href: alarmLink(row, overview) }, 'Add an alarm'),
       !isAutomatic(row) && make('a', { class: 'button', href: link({ screen: 'edit-room', of: [row.group, row.region ?? ''] }) }, 'Edit the room'))),
-    make('div', { class: 'big' }, value(row, overview), make('p', {}, proof(row))),
+    make('div', { class: 'big' }, value(row, overview), make('p', {}, row.unreachable && make('span', { class: 'warn' }, `${row.unreachable.n < row.n ? '' : 'This room is '}${unreachableText(row, overview)}. `), proof(row))),
     make('div', {}, active.length > 0 && make('ul', { class: 'needs' }, active.map(alarm => need(ring(alarm, overview))))),
     periodBar(place, [selection], listed.map(keyOf)),
     make('p', { class: 'warn' }, answer?.isPartial && 'Readings may be missing: a gateway that keeps them is unreachable. ',
@@ -131,11 +131,13 @@ function table(row, overview) {
   const signed = off => `${off > 0 ? '+' : ''}${number(off, sigma)}`;
   const line = ({ node, channel, value: says, weight, off, reason, time }) => {
     const fault = time ? `offline, last reading ${ageOf(time, overview)} ago` : reason && `rejected: ${rejection(reason)}`;
+    const last = row.unreachable?.sensors.find(other => keyOf(other) === keyOf({ node, channel }))?.time;
+    const doubt = [last && `unreachable, last reading ${ageOf(last, overview)} ago`, fault].filter(Boolean).join('; ');
     const distance = time || row.old || !isCompared(row) ? null : off ?? (says == null || row.value == null ? null : says - row.value);
     return make('tr', { 'data-key': `${node}:${channel}`, title: channel },
-      cell([make('a', { href: sensorLink({ node, channel }) }, breakable(spot({ node, channel }))), make('small', {}, node), fault && make('small', { class: 'warn' }, fault)], 'name'),
+      cell([make('a', { href: sensorLink({ node, channel }) }, breakable(spot({ node, channel }))), make('small', {}, node), doubt !== '' && make('small', { class: 'warn' }, doubt)], 'name'),
       cell(node, 'wide soft'), cell(says == null ? '–' : number(says, sigma) + unit(row), time ? 'right gone' : 'right'), cell(distance == null ? '–' : signed(distance), 'right'),
-      cell(fault || !isCompared(row) ? '–' : `${Math.round(weight * 100)} %`, 'right'), cell(fault ?? 'used', `wide ${fault ? 'warn' : 'soft'}`));
+      cell(fault || !isCompared(row) ? '–' : `${Math.round(weight * 100)} %`, 'right'), cell(doubt || 'used', `wide ${doubt ? 'warn' : 'soft'}`));
   };
   const { offline, rejected, used } = sensorsOf(row);
   const rows = [...offline, ...rejected, ...used];

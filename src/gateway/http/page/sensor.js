@@ -94,9 +94,9 @@ function table(keys, { latest, rooms }, overview) {
     const isRejected = overview.past ? overview.rooms.some(room => room.rejected.some(part => keyOf(part) === key)) : rooms[index]?.rooms.some(({ part }) => part.reason);
     const state = !row ? 'no latest reading' : whyStopped(row) ?? row.note ?? (isRejected ? 'rejected' : row.quality);
     const remove = keys.length > 1 && make('a', { href: link({ of: keys.filter(other => other !== key) }), 'aria-label': `Remove ${key}` }, 'remove');
-    return make('tr', { 'data-key': key }, cell([make('span', { class: `swatch series-${index}` }), breakable(key), ' ', remove, row?.stopped && make('small', { class: 'warn' }, state)], 'name'),
+    return make('tr', { 'data-key': key }, cell([make('span', { class: `swatch series-${index}` }), breakable(key), ' ', remove, row && whyStopped(row) && make('small', { class: 'warn' }, state)], 'name'),
       cell(row ? number(row.value, row.sigma) + sure(row) + unit(row) : '–', row?.stopped ? 'right gone' : 'right'),
-      cell(row ? span(row.age_ms) : '–', 'right soft'), cell(state, row?.stopped === 'offline' ? 'wide warn' : 'wide soft'));
+      cell(row ? span(row.age_ms) : '–', 'right soft'), cell(state, row?.stopped === 'offline' || row?.unreachable ? 'wide warn' : 'wide soft'));
   });
   return make('table', {}, head([['Sensor'], [overview.past ? `At ${clock(overview.time)}` : 'Latest', 'right'], ['Age', 'right'], ['State', 'wide']]), make('tbody', {}, rows));
 }

@@ -13,7 +13,7 @@ const SENSORS_MAX = 500;
 
 export function sensors({ answer: { readings, silent = [] }, overview, alarms, place, selected: rooms = [] }) {
   const left = new Set(overview.rooms.flatMap(row => row.rejected).map(({ node, channel }) => `${node}:${channel}`));
-  const isFaulty = row => row.quality !== 'good' || row.stopped === 'offline' || left.has(`${row.node}:${row.channel}`);
+  const isFaulty = row => row.quality !== 'good' || row.stopped === 'offline' || Boolean(row.unreachable) || left.has(`${row.node}:${row.channel}`);
   const byName = (a, b) => a.localeCompare(b, undefined, { numeric: true });
   const wanted = place.find.toLowerCase().split(/\s+/);
   const found = readings.filter(row => {

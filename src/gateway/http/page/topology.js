@@ -28,7 +28,7 @@ const [NAME_MAX, CHARACTER_WIDTH] = [12, 7];
 /** @type {Record<string, string>} */
 const LEVELS = { alive: 'good', suspect: 'warn', dead: 'bad', left: 'soft' };
 /** @type {Record<string, string>} */
-const STATES = { no_leader: 'no leader', no_majority: 'no majority', unreachable: 'unreachable' };
+const STATES = { connecting: 'connecting', no_leader: 'no leader', no_majority: 'no majority', unreachable: 'unreachable' };
 
 /** @type {(kind: string, at: Point, text: string) => Element} */
 const label = (kind, [x, y], text) => make('text', { class: `below ${kind}`, x, y }, text);

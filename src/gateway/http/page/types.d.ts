@@ -2,15 +2,15 @@
 
 export type Place = { hash: string; screen: string; of: string[] };
 export type Sensor = { node: string; channel: string };
-export type Reading = Sensor & { region: string; value: number | null; sigma: number | null; unit: string | null; liveness?: string; stopped?: 'offline' | 'replaced' };
+export type Reading = Sensor & { region: string; value: number | null; sigma: number | null; unit: string | null; liveness?: string; stopped?: 'offline' | 'replaced'; unreachable?: boolean };
 export type Member = Sensor & { rule: string; group: string; region: string };
 export type Room = { region: string | null; group: string; label?: string; quantity: string; value: number | null; sigma: number | null; unit: string | null };
-/** A sensor of a room. One that is offline has the `time` of its last reading. */
+/** A sensor of a room. One that is offline or unreachable has the `time` of its last reading. */
 export type Part = Sensor & { value: number | null; time?: string };
-export type RoomRow = Room & Record<'sensors' | 'rejected', Part[]> & { n: number; stale: number; lost?: number; offline?: Part[]; old?: { time: string } };
+export type RoomRow = Room & Record<'sensors' | 'rejected', Part[]> & { n: number; stale: number; lost?: number; offline?: Part[]; unreachable?: { n: number; sensors: Part[] }; old?: { time: string } };
 export type Estimate = Room & { status: string; contributions?: (Sensor & { value: number | null; weight: number; reason?: string })[] };
 export type PastEstimate = Room & { time: string; rejected: Sensor[] };
-export type Gateway = { id: string; region: string; liveness: string; unreachable?: boolean; version: string; sensors: number };
+export type Gateway = { id: string; region: string; liveness: string; unreachable?: boolean; connecting?: boolean; version: string; sensors: number };
 export type Overview = { time: string; past?: boolean; answered_by: string; reasons: string[]; problems?: { text: string; gateways?: string[] }[]; rooms: RoomRow[]; gateways: Gateway[]; regions: { id: string; leader: string | null }[] };
 export type LogEvent = { time: string; kind: string; text: string; region?: string; room?: string; quantity?: string; gateway?: string; channel?: string; alarm?: string };
 
