@@ -36,7 +36,7 @@ export function fromEvents(events) {
       begun.to = Date.parse(time);
       open.delete(key);
     } else if (!begun && ['alarm_rings', 'sensor_doubted'].includes(kind)) {
-      found.push({ kind: alarm ? 'alarm' : 'rejected', label: alarm ? text : `${gateway}:${channel} rejected`, from: Date.parse(time), to: Infinity });
+      found.push({ kind: alarm ? 'alarm' : 'rejected', label: alarm ? text : `${gateway}:${channel} rejected`, from: Date.parse(time), to: Infinity, gateway: alarm ? undefined : gateway });
       open.set(key, found[found.length - 1]);
     }
   }
@@ -48,4 +48,4 @@ export function fromEvents(events) {
  * @type {(estimates: PastEstimate[], step: number, isWanted?: (sensor: Sensor) => boolean) => Annotation[]}
  */
 export const fromEstimates = (estimates, step, isWanted = () => true) => estimates.flatMap(({ time, rejected }) => rejected.filter(isWanted).map(({ node, channel }) =>
-  ({ kind: 'rejected', label: `${node}:${channel} rejected`, from: Date.parse(time), to: Date.parse(time) + step })));
+  ({ kind: 'rejected', label: `${node}:${channel} rejected`, from: Date.parse(time), to: Date.parse(time) + step, gateway: node })));

@@ -13,7 +13,7 @@ const MARK_MIN_PX = 3;
 const FONT = '12px system-ui, sans-serif';
 /** The times come before the lines. */
 const FIRST_LINE = 1;
-const ANNOTATIONS = { alarm: 'alarm', rejected: 'sensor rejected', outage: 'no readings' };
+const ANNOTATIONS = { alarm: 'alarm', rejected: 'sensor rejected', outage: 'outage' };
 
 const colour = name => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
 

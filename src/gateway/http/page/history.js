@@ -4,7 +4,7 @@ import { ask } from './ask.js';
 import { keyOf } from './place.js';
 import { list } from './words.js';
 
-/** @typedef {{ time: string, node: string, region: string, channel: string, value: number | null, unit: string | null, sigma: number | null, quality: string, note: string | null, summary?: string, last?: number, min?: number, max?: number, interval_s?: number, kind?: string, kind_by_rule?: string }} Row */
+/** @typedef {{ time: string, node: string, region: string, channel: string, value: number | null, unit: string | null, sigma: number | null, quality: string, note: string | null, summary?: string, count?: number, last?: number, min?: number, max?: number, interval_s?: number, kind?: string, kind_by_rule?: string }} Row */
 /** @typedef {{ from: number, to: number }} Period */
 /** @typedef {Record<string, string>} Selection a `pattern`, or a `room` and its `region` */
 

@@ -68,8 +68,8 @@ const MODULES: &[(&str, &str)] = modules! {
     "baselines.js" "calibrations.js" "chart.js" "closed.js" "dom.js" "dots.js" "events.js" "form.js" "gaps.js"
     "gateway.js" "gateways.js" "history.js" "ledgers.js" "line.js" "links.js" "login.js" "marks.js" "names.js"
     "needs.js" "now.js" "page.js" "period.js" "place.js" "room.js" "room_form.js" "room_list.js" "rules.js"
-    "sensor.js" "sensor_rooms.js" "sensors.js" "silences.js" "spark.js" "table.js" "time.js" "top.js"
-    "topology.js" "trial.js" "words.js"
+    "sensor.js" "sensor_rooms.js" "sensors.js" "silences.js" "spark.js" "stops.js" "table.js" "time.js"
+    "top.js" "topology.js" "trial.js" "words.js"
 };
 
 static FILES: LazyLock<[File; 4]> = LazyLock::new(|| {

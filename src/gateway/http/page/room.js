@@ -14,6 +14,7 @@ import { need, value } from './now.js';
 import { periodBar, periodOf } from './period.js';
 import { keyOf, link, roomOf, sensorLink } from './place.js';
 import { silenceMenu } from './silences.js';
+import { askStops, isHeld, outsideStops, stopMark, stopNote, withoutHeld } from './stops.js';
 import { cell, head } from './table.js';
 import { alarmLink, trial } from './trial.js';
 import { count, moment, number, sentence, unit, zone } from './words.js';
@@ -33,25 +34,29 @@ export async function askPast(row, place, overview) {
   if (from >= to) throw new Error('the period ends before it begins');
   const times = { since: new Date(from).toISOString(), until: new Date(to).toISOString() };
   const of = { quantity: row.quantity, group: row.group, ...(row.region && { region: row.region }) };
-  const [fused, events] = await Promise.all([ask(`v1/fuse/history?${new URLSearchParams({ ...of, ...times })}`), askEventsOf({ room: row.group }, row.region, overview)]);
+  const { rejected, used, offline } = sensorsOf(row);
+  const listed = [...rejected.map(sensor => ({ ...sensor, isWrong: true })), ...offline, ...used];
+  const [fused, events, stops] = await Promise.all([ask(`v1/fuse/history?${new URLSearchParams({ ...of, ...times })}`), askEventsOf({ room: row.group }, row.region, overview),
+    askStops(listed.map(({ node }) => node), { from, to })]);
   const step = fused.every_ms;
   const grid = { from: Math.floor(Date.parse(fused.since) / step) * step, to: Date.parse(fused.until), step };
   const isOwn = one => (one.unit ?? '') === (row.unit ?? '');
-  const own = fused.estimates.filter(one => isOwn(one) && one.status === 'ok');
-  const { rejected, used, offline } = sensorsOf(row);
-  const sensors = [...rejected.map(sensor => ({ ...sensor, isWrong: true })), ...offline, ...used].slice(0, DRAWN);
+  const sensors = listed.slice(0, DRAWN);
   const ranges = fused.estimates.filter(one => isOwn(one) && one.sensors_min != null).map(one => ({ time: one.time, min: one.sensors_min, max: one.sensors_max }));
   const gaps = fused.gaps ?? [];
   const outages = (fused.outages ?? []).filter(one => one.quantity === row.quantity && one.region === (row.region ?? null));
   const drawn = await Promise.all(sensors.map(async sensor => {
     const { rows, ...flags } = await askHistory({ ...selectSensor(keyOf(sensor)), ...(row.unit && { unit: row.unit }) }, { from: Date.parse(fused.since), to: grid.to }, step);
-    const values = withHoles(onGrid(grid, rows.filter(isOwn), one => one.value), grid, gaps.filter(gap => gap.sensor === keyOf(sensor)));
+    const values = withHoles(onGrid(grid, rows.filter(one => isOwn(one) && !isHeld(one, stops, grid)), one => one.value), grid, gaps.filter(gap => gap.sensor === keyOf(sensor)));
     return { name: spotOf(row)(sensor), ...flags, isWrong: sensor.isWrong, values };
   }));
   const isPartial = fused.silent?.length > 0 || drawn.some(sensor => sensor.isPartial);
-  const annotations = [...outages.map(outageMark), ...fromEvents(events?.filter(event => isAboutRoom(event, row)) ?? []), ...fromEstimates(own, step)];
+  const members = { sensors: listed, unlisted: Math.max(0, row.n + row.stale - listed.length), measured: new Map(drawn.map(({ values }, index) => [keyOf(sensors[index]), values])) };
+  const own = withoutHeld(fused.estimates.filter(one => isOwn(one) && one.status === 'ok'), members, stops, grid);
+  const logged = outsideStops(fromEvents(events?.filter(event => isAboutRoom(event, row)) ?? []), stops);
+  const annotations = [...outages.map(outageMark), ...stops.map(stopMark), ...logged, ...fromEstimates(own, step)];
   const values = withHoles(onGrid(grid, own, one => one.value), grid, outages);
-  return { ...grid, isPartial, gaps, notes: fused.notes ?? [], annotations, lacksEvents: !events, values, ...extremes(grid, ranges), sensors: drawn };
+  return { ...grid, isPartial, gaps, stops, notes: fused.notes ?? [], annotations, lacksEvents: !events, values, ...extremes(grid, ranges), sensors: drawn };
 }
 
 function limitText({ name, above, below }, row) {
@@ -96,7 +101,7 @@ export function room({ overview, alarms, answer, trouble, place, redraw, isSearc
     make('p', { class: 'key' }, trouble && `The full history is not available: ${trouble.message}. `, limits.map(limit => limitText(limit, row)),
       answer?.sensors.some(sensor => sensor.isCalibrated) && 'The lines of sensors and the download are raw, without their calibration. ',
       row.unit && `Values in ${row.unit}, `, zone()),
-    make('p', { class: 'key' }, answer && gapNotes(answer.gaps)),
+    make('p', { class: 'key' }, answer && [stopNote(answer.stops) || null, gapNotes(answer.gaps)]),
     tried.form,
     table(row, overview),
   ];

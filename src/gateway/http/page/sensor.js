@@ -13,6 +13,7 @@ import { need } from './now.js';
 import { periodBar, periodOf } from './period.js';
 import { keyOf, link } from './place.js';
 import { askSensorRooms, sensorRooms } from './sensor_rooms.js';
+import { askStops, isHeld, outsideStops, stopMark, stopNote } from './stops.js';
 import { cell, head } from './table.js';
 import { clock, number, span, sure, unit, zone } from './words.js';
 
@@ -39,10 +40,12 @@ export async function askSensor(place, overview) {
   const histories = from < to ? place.of.slice(0, COMPARED_MAX).map(key => askHistory(selectSensor(key), grid, step)) : [];
   const keys = place.of.slice(0, COMPARED_MAX);
   const rooms = Promise.all(keys.map(key => askSensorRooms(key, grid, overview).catch(() => null)));
-  const [{ readings }, records, diagnoses, ...past] = await Promise.all([askReadings(place), askCalibrations(keys), askBaselines(keys), ...histories]);
+  const askingStops = from < to ? askStops(keys.map(key => key.split(':')[0]), grid) : [];
+  const [{ readings }, records, diagnoses, stops, ...summaries] = await Promise.all([askReadings(place), askCalibrations(keys), askBaselines(keys), askingStops, ...histories]);
+  const past = summaries.map(found => ({ ...found, rows: found.rows.filter(row => !isHeld(row, stops, grid)) }));
   /** @type {(Row & Reading & { age_ms: number })[]} */
   const latest = readings;
-  return { grid, latest, records, diagnoses, past, rooms: await rooms };
+  return { grid, latest, records, diagnoses, past, stops, rooms: await rooms };
 }
 
 /** @param {{ answer?: Answer, trouble?: Error, place: Place, alarms: Alarms, overview: Overview }} view */
@@ -66,7 +69,7 @@ export function sensor({ answer, trouble, place, alarms, overview }) {
 }
 
 /** @type {(answer: Answer, keys: string[], active: Alarm[]) => unknown} */
-function charts({ grid, past, rooms }, keys, active) {
+function charts({ grid, past, stops, rooms }, keys, active) {
   if (grid.from >= grid.to) return make('p', { class: 'chart warn' }, 'The period ends before it begins.');
   const units = [...new Set(past.flatMap(({ rows }) => rows.filter(row => row.value != null).map(row => row.unit ?? '')))];
   /** @param {string} name */
@@ -75,7 +78,7 @@ function charts({ grid, past, rooms }, keys, active) {
     colour: index ? `s${index}` : 'link',
     sigma: rows.at(-1)?.sigma,
     values: onGrid(grid, rows.filter(row => (row.unit ?? '') === name), row => row.value),
-    annotations: rooms[index]?.annotations ?? [],
+    annotations: outsideStops(rooms[index]?.annotations ?? [], stops),
   })).filter(line => line.values.some(value => value != null));
   return [
     past.some(({ isPartial }) => isPartial) && make('p', { class: 'warn' }, 'Readings may be missing: a gateway that keeps them is unreachable.'),
@@ -83,7 +86,8 @@ function charts({ grid, past, rooms }, keys, active) {
     units.length === 0 && emptyChart(past.some(({ isPartial }) => isPartial)),
     units.map(name => [make('p', { class: 'key' }, name && `${name}, `, zone()),
       chart({ ...grid, values: [], ...extremes(grid, past.flatMap(({ rows }) => rows.filter(row => (row.unit ?? '') === name))), sensors: lines(name) }, { unit: name,
-        bounds: active.filter(alarm => (alarm.unit ?? '') === name).flatMap(alarm => alarm.limit ?? []), annotations: lines(name).flatMap(line => line.annotations) })]),
+        bounds: active.filter(alarm => (alarm.unit ?? '') === name).flatMap(alarm => alarm.limit ?? []), annotations: [...stops.map(stopMark), ...lines(name).flatMap(line => line.annotations)] })]),
+    make('p', { class: 'key' }, stopNote(stops) || null),
   ];
 }
 

@@ -9,7 +9,7 @@ export type Room = { region: string | null; group: string; label?: string; quant
 export type Part = Sensor & { value: number | null; time?: string };
 export type RoomRow = Room & Record<'sensors' | 'rejected', Part[]> & { n: number; stale: number; lost?: number; offline?: Part[]; unreachable?: { n: number; sensors: Part[] }; old?: { time: string } };
 export type Estimate = Room & { status: string; contributions?: (Sensor & { value: number | null; weight: number; reason?: string })[] };
-export type PastEstimate = Room & { time: string; rejected: Sensor[] };
+export type PastEstimate = Room & { time: string; n: number; rejected: Sensor[]; sensors_min?: number };
 export type Gateway = { id: string; region: string; liveness: string; unreachable?: boolean; connecting?: boolean; version: string; sensors: number };
 export type Overview = { time: string; past?: boolean; answered_by: string; reasons: string[]; problems?: { text: string; gateways?: string[] }[]; rooms: RoomRow[]; gateways: Gateway[]; regions: { id: string; leader: string | null }[] };
 export type LogEvent = { time: string; kind: string; text: string; region?: string; room?: string; quantity?: string; gateway?: string; channel?: string; alarm?: string };
@@ -32,8 +32,8 @@ export type Rules = { alarms: Rule<AlarmKeys>[]; groups: Rule<GroupKeys>[]; rece
 /** A request that a button sends. `done` and `failed` are messages, `then` are sent after success, `next` is the address to show, and `keep` is stored with the answer. */
 export type Action = { method: string; path: string; body?: object; done?: string; failed: string; question?: string; then?: Action[]; next?: string; help?: string; keep?: object; isQuiet?: boolean };
 
-/** A time span that a chart marks. */
-export type Annotation = { kind: 'alarm' | 'rejected' | 'outage'; label: string; from: number; to: number };
+/** A time span that a chart marks. A rejection has the `gateway` of its sensor. */
+export type Annotation = { kind: 'alarm' | 'rejected' | 'outage'; label: string; from: number; to: number; gateway?: string };
 
 export type Comparison = { with: string; age_ms: number; entries: number };
 /** What a gateway reports of its links. */
