@@ -37,9 +37,17 @@ const lastKnown = ({ region, as_of: time }, overview) =>
 
 /** The alarms of which only the rule and the number are known, as something that needs somebody. */
 export function ringReported(row, overview) {
-  const numbers = [row.ringing > 0 && `${count(row.ringing, 'alarm was', 'alarms were')} ringing.`, row.silenced > 0 && `${count(row.silenced, 'alarm was', 'alarms were')} silenced.`];
+  const numbers = [row.ringing > 0 && `${count(row.ringing, 'alarm was', 'alarms were')} ringing.`, row.acknowledged > 0 && `${count(row.acknowledged, 'was', 'were')} acknowledged.`,
+    row.silenced > 0 && `${count(row.silenced, 'alarm was', 'alarms were')} silenced.`];
   return { key: `reported ${row.region} ${row.name}`, title: `${row.name}, ${regionName(overview, row.region)}`,
     more: [...numbers, lastKnown(row, overview)].filter(Boolean).join(' '), to: link({ screen: 'gateways' }) };
+}
+
+/** Those of them whose rule watches a room, as entries of its screen. */
+export function reportedIn(room, overview) {
+  const watching = [...(room.watched_by ?? []), ...(room.limits ?? []).map(({ name }) => name)];
+  return (overview.alarms.last_known ?? []).filter(({ name, region }) => region === room.region && watching.includes(name)).map(row =>
+    ({ ...ringReported(row, overview), title: `“${row.name}” was ringing somewhere in ${regionName(overview, row.region)}`, level: row.ringing > row.acknowledged ? 'bad' : 'warn' }));
 }
 
 /** An alarm as something that needs somebody. */

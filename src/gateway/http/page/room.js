@@ -1,7 +1,7 @@
 // One room: its value, what that proves, its past, and who says what.
 
 import { ageOf, offlineCount, sensorsOf, unreachableText } from './age.js';
-import { ring, ringingIn, waitingIn } from './alarms.js';
+import { reportedIn, ring, ringingIn, waitingIn } from './alarms.js';
 import { askEventsOf, fromEstimates, fromEvents, isAboutRoom } from './annotations.js';
 import { ask } from './ask.js';
 import { boundsOf, chart, sketch } from './chart.js';
@@ -78,6 +78,7 @@ export function room({ overview, alarms, answer, trouble, place, redraw, isSearc
   if (!row) return [back, absence(overview, place.of, isSearching)];
   const [past, limits] = [answer ?? (row.past && place.from == null && place.to == null ? sketch(row) : null), row.limits ?? []];
   const active = [...ringingIn(row, alarms), ...waitingIn(row, alarms)];
+  const entries = [...active.map(alarm => ring(alarm, overview)), ...reportedIn(row, overview)];
   const watching = place.at == null ? [...new Set([...limits, ...active].map(({ name }) => name))] : [];
   const silence = name => silenceMenu({ name, label: watching.length > 1 ? `Silence “${name}”` : 'Silence', room: row.group, region: row.region }, overview, alarms);
   const listed = Object.values(sensorsOf(row)).flat();
@@ -92,7 +93,7 @@ export function room({ overview, alarms, answer, trouble, place, redraw, isSearc
       make('a', { class: 'button', href: alarmLink(row, overview) }, 'Add an alarm'),
       !isAutomatic(row) && make('a', { class: 'button', href: link({ screen: 'edit-room', of: [row.group, row.region ?? ''] }) }, 'Edit the room'))),
     make('div', { class: 'big' }, value(row, overview), make('p', {}, row.unreachable && make('span', { class: 'warn' }, `${row.unreachable.n < row.n ? '' : 'This room is '}${unreachableText(row, overview)}. `), proof(row))),
-    make('div', {}, active.length > 0 && make('ul', { class: 'needs' }, active.map(alarm => need(ring(alarm, overview))))),
+    make('div', {}, entries.length > 0 && make('ul', { class: 'needs' }, entries.map(need))),
     periodBar(place, [selection], listed.map(keyOf)),
     make('p', { class: 'warn' }, answer?.isPartial && 'Readings may be missing: a gateway that keeps them is unreachable. ',
       answer?.notes.map(note => `${sentence(note)}. `),

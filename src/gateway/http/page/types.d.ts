@@ -15,7 +15,7 @@ export type Overview = { time: string; past?: boolean; answered_by: string; reas
 export type LogEvent = { time: string; kind: string; text: string; region?: string; room?: string; quantity?: string; gateway?: string; channel?: string; alarm?: string };
 
 export type Alarm = { id: string | null; name: string; state: string; region: string; group?: string; sensor?: string; limit?: number; unit?: string; seen: string | null; silenced: boolean; told: { to: string; at: string | null; failed: string | null }[] };
-export type Reported = { name: string; region: string; ringing: number; silenced: number; as_of?: string };
+export type Reported = { name: string; region: string; ringing: number; acknowledged: number; silenced: number; as_of?: string };
 export type Silence = { id: number; alarm: string; about: string | null; region: string | null; from: string; until: string; comment: string; by: string };
 export type Alarms = { alarms: Alarm[]; silences?: Silence[]; silent?: string[]; omitted?: number; last_known?: Reported[] };
 
