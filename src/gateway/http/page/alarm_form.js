@@ -91,6 +91,9 @@ export function alarmForm({ answer: { rules, readings }, overview, place, redraw
   const values = draft(initialValues(saved, place, overview));
   const { target, when } = KINDS[values.kind];
 
+  // A fixed delay would ring for a sensor that reports less often.
+  if (when === 'silent' && saved?.when !== when && !isEdited('for')) values.for = '';
+
   const regionIds = isNew ? regionChoices(target, values, overview) : [];
   const droppedRegion = regionIds.length ? '' : values.in;
   values.in = regionIds.find(id => id === values.in) ?? regionIds[0] ?? '';
@@ -132,7 +135,9 @@ export function alarmForm({ answer: { rules, readings }, overview, place, redraw
         droppedRegion && `This kind of alarm is not limited to ${regionName(overview, droppedRegion)}.`),
       make('div', { class: 'row' }, !when && [field('Above', 'above', values, { ...NUMERIC, required: !values.below }), field('Below', 'below', values, NUMERIC),
         field('Clears at', 'until', values, { ...NUMERIC, placeholder: 'the limit' }), field('Unit', 'unit', values)]),
-      make('div', { class: 'row' }, field('Delay (30s, 5m, 1h)', 'for', values, { placeholder: 'none' }), choice('Severity', 'severity', values, [['info'], ['warning'], ['critical']])),
+      make('div', { class: 'row' }, field('Delay (30s, 5m, 1h)', 'for', values, { placeholder: when === 'silent' ? "each sensor's ttl" : 'none' }),
+        choice('Severity', 'severity', values, [['info'], ['warning'], ['critical']])),
+      make('p', { class: 'soft' }, when === 'silent' && "The delay counts from a sensor's last reading. Without one, the alarm rings when that sensor's ttl is over."),
       receivers.length > 0 && make('fieldset', {}, make('legend', {}, 'Notify (all, if none is chosen)'),
         receivers.map(name => make('label', { 'data-key': name }, make('input', { type: 'checkbox', name: `send ${name}`, checked: Boolean(values[`send ${name}`]) }), name))),
       make('div', { class: 'buttons' },

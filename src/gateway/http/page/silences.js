@@ -21,12 +21,13 @@ const chosen = new Map();
 export const silencesOf = (name, { silences = [] }) => silences.filter(({ alarm }) => alarm === literal(name));
 
 /**
- * `room` restricts the silence to one room or sensor. `region` is chosen at first, and `only` are the regions that can be chosen, if not all.
+ * `room` restricts the silence to one room or sensor. It is for its `region` or for all, and that of a rule for one of `only`, or for any.
  * @type {(what: { name: string, label?: string, room?: string, region?: string | null, only?: string[] }, overview: Overview, alarms: Alarms) => Element}
  */
 export function silenceMenu({ name, label = 'Silence', room, region: first, only }, overview, alarms) {
   const key = JSON.stringify([name, room, first, only]);
-  const choices = only ?? (overview.regions.length > 1 ? ['', ...overview.regions.map(({ id }) => id).sort()] : ['']);
+  const offered = first ? [first] : overview.regions.map(({ id }) => id).sort();
+  const choices = only ?? (overview.regions.length > 1 ? ['', ...offered] : ['']);
   const region = choices.find(id => id === (chosen.get(key) ?? first)) ?? choices[0];
   const about = room && literal(room);
 
