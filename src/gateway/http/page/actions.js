@@ -1,9 +1,10 @@
 // Buttons that change something, and their outcome. An error stays until it is dismissed or its action succeeds.
 
-/** @import { Action, Silence } from './types.js' */
+/** @import { Action, Overview, Silence } from './types.js' */
 import { gatewayNow } from './age.js';
 import { refusal } from './ask.js';
 import { make, show } from './dom.js';
+import { silenceSubject, withRegionLabels } from './names.js';
 import { moment } from './words.js';
 
 const TIMEOUT_MS = 60e3;
@@ -22,6 +23,8 @@ export const answers = new Map();
 let token = '';
 /** @type {{ button: HTMLButtonElement, request: string } | null} */
 let lastSubmit = null;
+/** @type {() => Pick<Overview, 'regions'>} */
+let known = () => ({ regions: [] });
 
 /** @type {(label: string, action: Action, attributes?: object) => Element} */
 export const button = (label, action, attributes) => make('button', { type: 'button', 'data-action': JSON.stringify(action), ...attributes }, label);
@@ -58,13 +61,21 @@ function dismiss(key) {
 
 /** @type {(done: string, silence: Silence) => void} */
 function warnOfSilence(done, silence) {
-  const { alarm, about, region, from, until } = silence;
+  const { from, until } = silence;
+  const [alarm, ...rest] = silenceSubject(silence, known());
   const when = `${Date.parse(from) > gatewayNow() ? `from ${moment(from)} ` : ''}until ${moment(until)}`;
-  const text = `${done} The silence of ${[`“${alarm}”`, about, region].filter(Boolean).join(', ')} mutes it ${when}.`;
+  const text = `${done} The silence of ${[`“${alarm}”`, ...rest].join(', ')} mutes it ${when}.`;
   const end = endSilence(silence);
   notices.set(noticeKey(end), { level: 'warn', text, offer: ['End the silence', end] });
   draw();
 }
+
+/**
+ * An error about a file of rules, in the terms of the form.
+ * @type {(message: string, action: Action) => string}
+ */
+const inFormTerms = (message, { fields = {} }) =>
+  withRegionLabels(message.replace(/^rules:\d+: /gm, '').replace(/\b(?:alarm|fusion\.group)\.(\w+)/g, (key, name) => (fields[name] ? `“${fields[name]}”` : key)), known());
 
 /** @type {(action: Action, key: string) => Promise<void>} */
 async function send(action, key) {
@@ -76,7 +87,7 @@ async function send(action, key) {
   if (!answer.ok) {
     const { message, hint } = await refusal(answer);
     const isDenied = answer.status === 401 || (token && [403, 429].includes(answer.status));
-    if (!isDenied) return notify(key, 'bad', `${failed}: ${message.replace(/^rules:\d+: /gm, '')}${hint ? ` (${hint})` : ''}`);
+    if (!isDenied) return notify(key, 'bad', `${failed}: ${inFormTerms(message, action)}${hint ? ` (${hint})` : ''}`);
     // The gateway ignores what is not one of its tokens, since that may be meant for a proxy.
     const why = /^sctl_/i.test(token) ? message : 'this is not a token, which begins with “sctl_”';
     const text = `${failed}${token && `: ${why}`}. ${help}`;
@@ -91,15 +102,19 @@ async function send(action, key) {
   const failures = tests.filter(test => test.failed).map(test => `${test.gateway}: ${test.failed}`);
   if (failures.length) notify(key, 'bad', `${failed}: ${failures.join('; ')}`);
   else if (action.isQuiet) dismiss(key);
-  else if (warnings.length) notify(key, 'warn', `${done} Note: ${warnings.join('; ')}`);
+  else if (warnings.length) notify(key, 'warn', `${done} Note: ${withRegionLabels(warnings.join('; '), known())}`);
   else if (silences.length || !done) dismiss(key);
   else notify(key, 'good', done);
   for (const silence of silences) warnOfSilence(done, silence);
   if (next && location.hash === hash) location.hash = next;
 }
 
-/** @param {() => void} refresh called after each action */
-export function listenToActions(refresh) {
+/**
+ * @param {() => void} refresh called after each action
+ * @param {() => Pick<Overview, 'regions'>} overview gives the labels of regions
+ */
+export function listenToActions(refresh, overview) {
+  known = overview;
   document.addEventListener('click', async ({ target }) => {
     if (!(target instanceof HTMLButtonElement)) return;
     if (target.dataset.dismiss) return dismiss(target.dataset.dismiss);

@@ -8,6 +8,7 @@ import { NUMERIC, choice, draft, field, isEdited, parseNumber } from './form.js'
 import { literal, patternText, regionName, regionNames, selectorOf } from './names.js';
 import { link } from './place.js';
 import { askRules, changedKeys, saveButton } from './rules.js';
+import { count } from './words.js';
 
 /** @type {Record<string, { label: string, target: Target, when?: string }>} */
 const KINDS = {
@@ -20,6 +21,7 @@ const KINDS = {
   region: { label: 'a region is offline', target: 'region', when: 'lost' },
 };
 const TARGETS = { group: 'Room', sensor: 'Sensor', gateway: 'Gateway', region: 'Region' };
+const LABELS = { ...TARGETS, name: 'Name', when: 'Ring when', quantity: 'Quantity', regions: 'Region', above: 'Above', below: 'Below', until: 'Clears at', unit: 'Unit', for: 'Delay', send: 'Notify' };
 
 export async function askAlarmForm() {
   const [rules, { readings }] = await Promise.all([askRules(), askReadings({ at: null })]);
@@ -44,7 +46,7 @@ function initialValues(saved, { of: [kind, name, quantity, above, until, delay =
   if (!saved) {
     const subject = kind === 'group' && quantity ? selectorOf({ group: name, quantity }, overview) : { [kind]: name && literal(name) };
     return { kind: 'group', for: delay, severity: 'warning', ...(Object.hasOwn(TARGETS, kind) && { kind, ...subject }),
-      in: region, unit, ...(above && { above, until, name: `${name} ${quantity} too high${region && region !== name ? ` in ${region}` : ''}` }) };
+      in: region, unit, ...(above && { above, until }) };
   }
   return { quantity: '', unit: '', severity: 'warning', ...saved, ...Object.fromEntries((saved.send ?? []).map(name => [`send ${name}`, 'on'])),
     kind: Object.keys(KINDS).find(kind => saved[KINDS[kind].target] != null && saved.when === KINDS[kind].when) ?? 'group' };
@@ -83,6 +85,12 @@ function keysOf(values, receivers) {
     severity: values.severity === 'warning' ? null : values.severity, send: receivers.filter(name => values[`send ${name}`]) };
 }
 
+/** @param {Record<string, string>} values */
+function suggestedName({ kind, group, quantity, in: region }) {
+  if (kind !== 'group' || !group) return '';
+  return [patternText(group), patternText(quantity), 'too high', region && region !== group && `in ${region}`].filter(Boolean).join(' ');
+}
+
 /** @param {{ answer: { rules: Rules, readings: Reading[] }, overview: Overview, place: Place, redraw: () => void }} view */
 export function alarmForm({ answer: { rules, readings }, overview, place, redraw }) {
   const isNew = place.screen === 'new-alarm';
@@ -107,6 +115,9 @@ export function alarmForm({ answer: { rules, readings }, overview, place, redraw
   const isFormer = isEdited('group') && !isEdited('quantity') && !offered.includes(values.quantity);
   if (values.quantity == null || isFormer) values.quantity = named[0]?.quantity ?? '';
 
+  // The name of a limit that was tried follows what is watched, until one is typed.
+  if (isNew && place.of[3] && !isEdited('name')) values.name = suggestedName(values);
+
   // The unit follows what is watched, until one is typed. A saved rule keeps its own while it watches the same.
   const receivers = [...new Set([...rules.receivers.map(({ name }) => name), ...(saved?.send ?? [])])];
   const { group, sensor, gateway, region, quantity } = keysOf(values, receivers);
@@ -125,23 +136,24 @@ export function alarmForm({ answer: { rules, readings }, overview, place, redraw
   return [
     make('h1', {}, saved ? `Edit “${saved.name}”` : 'Add an alarm'),
     make('form', { class: 'editor', 'data-key': place.hash },
-      isNew && field('Name', 'name', values, { required: true, maxlength: 100 }),
-      choice('Ring when', 'kind', values, Object.entries(KINDS).map(([kind, { label }]) => [kind, label]), resets),
+      isNew && field(LABELS.name, 'name', values, { required: true, maxlength: 100 }),
+      choice(LABELS.when, 'kind', values, Object.entries(KINDS).map(([kind, { label }]) => [kind, label]), resets),
       make('div', { class: 'row' }, choice(TARGETS[target], target, values, options(all, target, values[target]), { required: true, 'data-resets': 'unit quantity' }),
-        target === 'group' && choice('Quantity', 'quantity', values, [...new Set([...offered, values.quantity, ''])].map(name => [name, patternText(name) || 'all']), resets),
-        regionIds.length > 0 && choice('Region', 'in', values, regionIds.map(id => [id, id ? regionName(overview, id) : 'all']))),
+        target === 'group' && choice(LABELS.quantity, 'quantity', values, [...new Set([...offered, values.quantity, ''])].map(name => [name, patternText(name) || 'all']), resets),
+        regionIds.length > 0 && choice(LABELS.regions, 'in', values, regionIds.map(id => [id, id ? regionName(overview, id) : 'all']))),
+      make('p', { class: 'soft' }, target === 'group' && overview.more_rooms > 0 && `The list omits ${count(overview.more_rooms, 'room')}. Search for one, and add the alarm on its screen.`),
       make('p', { class: 'soft', role: 'status' }, preview && previewText(preview, overview)),
       make('p', { class: 'soft' }, saved?.regions && `It applies only in ${regionNames(saved.regions, overview)}.`,
         droppedRegion && `This kind of alarm is not limited to ${regionName(overview, droppedRegion)}.`),
-      make('div', { class: 'row' }, !when && [field('Above', 'above', values, { ...NUMERIC, required: !values.below }), field('Below', 'below', values, NUMERIC),
-        field('Clears at', 'until', values, { ...NUMERIC, placeholder: 'the limit' }), field('Unit', 'unit', values)]),
-      make('div', { class: 'row' }, field('Delay (30s, 5m, 1h)', 'for', values, { placeholder: when === 'silent' ? "each sensor's ttl" : 'none' }),
+      make('div', { class: 'row' }, !when && [field(LABELS.above, 'above', values, { ...NUMERIC, required: !values.below }), field(LABELS.below, 'below', values, NUMERIC),
+        field(LABELS.until, 'until', values, { ...NUMERIC, placeholder: 'the limit' }), field(LABELS.unit, 'unit', values)]),
+      make('div', { class: 'row' }, field(`${LABELS.for} (30s, 5m, 1h)`, 'for', values, { placeholder: when === 'silent' ? "each sensor's ttl" : 'none' }),
         choice('Severity', 'severity', values, [['info'], ['warning'], ['critical']])),
       make('p', { class: 'soft' }, when === 'silent' && "The delay counts from a sensor's last reading. Without one, the alarm rings when that sensor's ttl is over."),
-      receivers.length > 0 && make('fieldset', {}, make('legend', {}, 'Notify (all, if none is chosen)'),
+      receivers.length > 0 && make('fieldset', {}, make('legend', {}, `${LABELS.send} (all, if none is chosen)`),
         receivers.map(name => make('label', { 'data-key': name }, make('input', { type: 'checkbox', name: `send ${name}`, checked: Boolean(values[`send ${name}`]) }), name))),
       make('div', { class: 'buttons' },
-        saveButton('Save', { table: 'alarm', keys, create: isNew }, { next: back, question: preview ? questionOf(preview, overview) : undefined, disabled: isPending || isRefused }),
+        saveButton('Save', { table: 'alarm', keys, create: isNew }, { next: back, fields: LABELS, question: preview ? questionOf(preview, overview) : undefined, disabled: isPending || isRefused }),
         make('a', { class: 'button', href: back }, 'Cancel'))),
   ];
 }

@@ -4,7 +4,7 @@
 import { button, endSilence } from './actions.js';
 import { ring, ringReported } from './alarms.js';
 import { make } from './dom.js';
-import { patternText, regionName, regionNames } from './names.js';
+import { patternText, regionName, regionNames, silenceSubject } from './names.js';
 import { link } from './place.js';
 import { deleteButton, origin } from './rules.js';
 import { silenceMenu, silencesOf } from './silences.js';
@@ -28,7 +28,7 @@ export function alarmList({ answer: rules, alarms, overview }) {
     make('div', {}, problems.map(text => make('p', { class: 'warn' }, text))),
     make('div', {}, listed.length > 0 && entries('Active', listed, '')),
     entries('Rules', rules.alarms.map(rule => alarmRule(rule, overview, alarms)), 'No alarm is set up, so nobody is notified when something goes wrong.'),
-    make('div', {}, alarms.silences && entries('Silences', alarms.silences.map(silence), '')),
+    make('div', {}, alarms.silences && entries('Silences', alarms.silences.map(one => silence(one, overview)), '')),
     entries('Receivers', names.map(name => receiver(name, rules.receivers.filter(other => other.name === name))),
       ['There are none, so alarms are only shown here. For messages on a phone, run this on a gateway: ', make('code', {}, 'sensorctl alarms add-receiver ntfy https://ntfy.sh/MY-TOPIC')]),
   ];
@@ -78,13 +78,13 @@ function alarmRule(rule, overview, alarms) {
   const leftOver = silencesOf(name, alarms).length ? 'Its silence stays until it ends, and mutes any new alarm of this name.' : '';
   return entry([name, ...regions].join(), name, isRinging ? ['ringing', 'bad'] : ringing.length ? ['was ringing', 'warn'] : [severity, 'soft'], [describe(rule.keys, overview), watched(rule), origin(rule)],
     silenceMenu({ name, only }, overview, alarms),
-    make('a', { class: 'button', href: link({ screen: 'edit-alarm', of: [name, ...regions] }) }, 'Edit'), deleteButton('alarm', rule, leftOver));
+    make('a', { class: 'button', href: link({ screen: 'edit-alarm', of: [name, ...regions] }) }, 'Edit'), deleteButton('alarm', rule, overview, leftOver));
 }
 
-/** @param {Silence} one */
-function silence(one) {
-  const { id, alarm, about, region, from, until, comment, by } = one;
-  return entry(id, [alarm, about, region].filter(Boolean).join(', '), ['', ''], [`From ${moment(from)} until ${moment(until)}, by ${by}.`, comment],
+/** @type {(one: Silence, overview: Overview) => Element} */
+function silence(one, overview) {
+  const { id, from, until, comment, by } = one;
+  return entry(id, silenceSubject(one, overview).join(', '), ['', ''], [`From ${moment(from)} until ${moment(until)}, by ${by}.`, comment],
     button('End', endSilence(one)));
 }
 

@@ -75,7 +75,9 @@ export function ring(alarm, overview) {
 function what(alarm, overview) {
   const measured = `${number(alarm.value, alarm.sigma)}${sure(alarm)}${unit(alarm)}`;
   const value = alarm.value == null ? '' : alarm.last_known ? `Last known value ${measured}, ${ageOf(alarm.last_known, overview)} ago` : measured;
-  const detail = alarm.detail ? ` (${alarm.detail})` : '';
+  // The gateway's words have unrounded values, and may end with the one that is shown already.
+  const words = (alarm.sensor && value ? alarm.detail?.replace(/, last -?\d[^,]*$/, '') : alarm.detail)?.replace(/(?<=^| )-?\d+\.\d{3,}(?= |;|,|$)/g, raw => number(Number(raw), alarm.sigma));
+  const detail = words ? ` (${words})` : '';
   const beyond = `${value}, limit ${alarm.limit}${detail}.`;
   const told = { above: beyond, below: beyond, silent: `The sensor is offline${detail}.`,
     disagree: 'The sensors contradict each other.', lost: 'Offline.', 'cannot-tell': `${value || 'There is no reliable value'}${detail}.`, overflow: `${alarm.value} more are not listed.`,

@@ -223,9 +223,12 @@ class TimeChart extends HTMLElement {
 customElements.define('time-chart', TimeChart);
 
 /** The coarse line that comes with a room in the overview. */
-export function sketch({ past }) {
+export function sketch({ past, old }) {
   const from = Date.parse(past.from);
-  return { min: [], max: [], ...past, from, to: from + past.step_ms * past.values.length, step: past.step_ms, sensors: [] };
+  // The point of the last reading is computed only when its step is over.
+  const last = old && Math.floor((Date.parse(old.time) - from) / past.step_ms);
+  const values = past.values.map((value, index) => value ?? (index === last ? old.value : null));
+  return { min: [], max: [], ...past, values, from, to: from + past.step_ms * past.values.length, step: past.step_ms, sensors: [] };
 }
 
 export const boundsOf = row => (row.limits ?? []).flatMap(({ above, below }) => [above, below]).filter(limit => limit != null);

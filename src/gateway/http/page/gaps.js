@@ -1,7 +1,7 @@
 // The times in which a room's sensors have no readings: as words, and as holes in lines.
 
 /** @import { Annotation } from './types.js' */
-import { list, period } from './words.js';
+import { list, moment, period } from './words.js';
 
 /** @typedef {{ from: string, until: string }} Time */
 /** @typedef {Time & { sensor: string }} Gap */
@@ -28,10 +28,20 @@ export const outageMark = ({ from, until }) => ({ kind: 'outage', label: 'no rea
 const firstFew = parts => list(parts.length > NAMED_MAX ? [...parts.slice(0, NAMED_MAX), `${parts.length - NAMED_MAX} more`] : parts);
 
 /**
+ * Sentences about the gaps of a period. A sensor whose readings begin within it may be new, and lack none.
+ * @type {(gaps: Gap[], period: { from: number, to: number, step: number }) => string[]}
+ */
+export function gapNotes(gaps, { from, to, step }) {
+  const first = gaps.filter(gap => Date.parse(gap.from) < from + step && Date.parse(gap.until) < to);
+  const beginnings = first.length ? [`First readings in this period: ${firstFew(first.map(gap => `${gap.sensor} from ${moment(gap.until)}`))}. `] : [];
+  return [...beginnings, ...missingNotes(gaps.filter(gap => !first.includes(gap)))];
+}
+
+/**
  * A sentence for each set of sensors that have the same gaps.
  * @type {(gaps: Gap[]) => string[]}
  */
-export function gapNotes(gaps) {
+function missingNotes(gaps) {
   /** @type {Map<string, string[]>} */
   const bySensor = new Map();
   for (const { sensor, from, until } of gaps) {

@@ -4,6 +4,7 @@
 import { ask } from './ask.js';
 import { make } from './dom.js';
 import { stateOf } from './gateways.js';
+import { regionName } from './names.js';
 import { link, sensorLink } from './place.js';
 import { entries, entry } from './table.js';
 import { count, moment, sentence, span } from './words.js';
@@ -34,7 +35,7 @@ export function gateway({ answer, trouble, overview, place: { of: [id] } }) {
   return [
     make('p', {}, make('a', { class: 'plain back', href: link({ screen: 'gateways' }) }, '← Gateways')),
     make('div', { class: 'title' }, make('h1', {}, `${id} is ${state}`), make('a', { class: 'button', href: link({ screen: 'new-alarm', of: ['gateway', id] }) }, 'Add an alarm')),
-    make('p', { class: 'sum' }, `Region ${row.region}, version ${row.version}, ${count(row.sensors, 'sensor')}.`),
+    make('p', { class: 'sum' }, `Region ${regionName(overview, row.region)}, version ${row.version}, ${count(row.sensors, 'sensor')}.`),
     entries('Problems', problems.map(text => make('li', { class: 'bad' }, sentence(text))), known ? 'It reports none.' : 'Loading…'),
     known && entries('Sources', known.sources.toSorted((a, b) => Number(a.ok) - Number(b.ok)).map(one => source(one, id)), 'It has no sources.'),
     known && entries('Outputs', known.outputs?.map(output) ?? [], known.outputs ? 'It has no outputs.' : 'This gateway did not list its outputs.'),

@@ -11,6 +11,16 @@ export const regionName = ({ regions }, id) => regions.find(region => region.id 
 
 export const regionNames = (ids, overview) => list(ids.map(id => regionName(overview, id)));
 
+/** A sentence of the gateway, with labels for the regions that it names. Commands keep their ids. */
+export const withRegionLabels = (text, overview) => text.replace(/`[^`]*`|(?<=\b(?:region|in|from) )[\w-]+(?![\w/-]|:\S)/g, id => regionName(overview, id));
+
+/** What a silence is for. */
+export const silenceSubject = ({ alarm, about, region }, overview) =>
+  [patternText(alarm), about && patternText(about), region && regionName(overview, region)].filter(Boolean);
+
+/** A text in lower case, and without accents, as the gateway compares the words of a search. */
+export const folded = text => text.normalize('NFD').toLowerCase().replace(/[\u0300-\u036f]/g, '');
+
 /** A pattern that matches just this name. */
 export const literal = name => name.replace(/[[*?]/g, '[$&]');
 

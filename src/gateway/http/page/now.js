@@ -28,7 +28,7 @@ export function now({ overview, alarms, wanted, place }) {
       make('aside', {},
         make('h2', {}, 'What happened'),
         make('p', { class: 'soft' }, `As ${overview.answered_by} saw it`),
-        happened(overview.events ?? [], 9),
+        happened(overview.events ?? [], 9, overview),
         make('p', {}, make('a', { class: 'plain', href: link({ screen: 'events' }) }, 'All events →')),
         overview.rooms.length > 0 && make('p', { class: 'key' }, `Lines show ${SPANS[place.span]}${step ? `, as means of ${length(step)}` : ''}. `
           + 'Shaded: from the lowest to the highest reading. '

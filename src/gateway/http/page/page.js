@@ -264,7 +264,7 @@ if (location.pathname.endsWith('/login')) {
   listenToActions(() => {
     held.due = 0;
     look('current');
-  });
+  }, () => held.overview ?? { regions: [] });
   document.addEventListener('submit', event => event.preventDefault());
   document.querySelector('.skip').addEventListener('click', event => {
     event.preventDefault();

@@ -9,7 +9,7 @@ import { breakable, make } from './dom.js';
 import { isCompared } from './dots.js';
 import { gapNotes, outageMark, withHoles } from './gaps.js';
 import { askHistory, extremes, onGrid, selectSensor } from './history.js';
-import { isAutomatic, rejection, spotOf, titleOf } from './names.js';
+import { isAutomatic, regionName, rejection, spotOf, titleOf } from './names.js';
 import { need, value } from './now.js';
 import { periodBar, periodOf } from './period.js';
 import { keyOf, link, roomOf, sensorLink } from './place.js';
@@ -67,7 +67,7 @@ function limitText({ name, above, below }, row) {
 /** Why a room is not shown. It is said not to exist only if all rooms of its region are known. */
 function absence({ regions, problems = [] }, [id], isSearching) {
   if (isSearching) return make('p', { class: 'first' }, 'Looking for the room…');
-  const why = problems.find(({ region }) => region === id)?.text ?? (regions.some(region => region.id === id && region.state === 'unreachable') && `${id} cannot be reached`);
+  const why = problems.find(({ region }) => region === id)?.text ?? (regions.some(region => region.id === id && region.state === 'unreachable') && `${regionName({ regions }, id)} cannot be reached`);
   if (why) return [make('h1', {}, 'This room is not available.'), make('p', { class: 'sum' }, sentence(why))];
   return [make('h1', {}, 'There is no such room.'), make('p', { class: 'sum' }, 'It may have had another name, or be grouped in another way.')];
 }
@@ -102,7 +102,7 @@ export function room({ overview, alarms, answer, trouble, place, redraw, isSearc
     make('p', { class: 'key' }, trouble && `The full history is not available: ${trouble.message}. `, limits.map(limit => limitText(limit, row)),
       answer?.sensors.some(sensor => sensor.isCalibrated) && 'The lines of sensors and the download are raw, without their calibration. ',
       row.unit && `Values in ${row.unit}, `, zone()),
-    make('p', { class: 'key' }, answer && [stopNote(answer.stops) || null, gapNotes(answer.gaps)]),
+    make('p', { class: 'key' }, answer && [stopNote(answer.stops) || null, gapNotes(answer.gaps, answer)]),
     tried.form,
     table(row, overview),
   ];

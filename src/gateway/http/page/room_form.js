@@ -11,6 +11,7 @@ import { Count } from './words.js';
 
 const TYPING_PAUSE_MS = 200;
 const LISTED_MAX = 40;
+const LABELS = { name: 'Name', label: 'Label', channels: 'Sensors', nodes: 'Only on these gateways' };
 
 /** @type {{ query?: string, members?: Member[], silent?: string[], error?: string }} */
 let preview = {};
@@ -68,12 +69,12 @@ export function roomForm({ answer: { saved }, overview, place, redraw }) {
     saved && saved.name !== place.of[0] && make('p', { class: 'sum' }, `This rule makes “${place.of[0]}” and the rooms like it. A change applies to all of them.`),
     isShared && make('p', { class: 'sum' }, `A change applies in ${saved.regions ? regionNames(saved.regions, overview) : 'all regions'}.`),
     make('form', { class: 'editor', 'data-key': place.hash },
-      make('div', { class: 'row' }, !saved && field('Name', 'name', values, { required: true }), field('Label (optional)', 'label', values)),
-      field('Sensors', 'channels', values, { required: true, placeholder: 'cold/*/temp, probe/temp' }),
+      make('div', { class: 'row' }, !saved && field(LABELS.name, 'name', values, { required: true }), field(`${LABELS.label} (optional)`, 'label', values)),
+      field(LABELS.channels, 'channels', values, { required: true, placeholder: 'cold/*/temp, probe/temp' }),
       make('p', { class: 'soft' }, 'Channels, separated by commas. * is any text between two slashes, and ** is any number of such parts.',
         saved?.regions && ` Only sensors in ${regionNames(saved.regions, overview)} count.`),
       make('div', { class: 'matches', role: 'status', tabindex: 0 }, matched),
-      field('Only on these gateways (optional)', 'nodes', values),
-      make('div', { class: 'buttons' }, saveButton('Save', { table: 'fusion.group', keys, create: !saved }, { next: back, question, disabled: isPending }), make('a', { class: 'button', href: back }, 'Cancel'))),
+      field(`${LABELS.nodes} (optional)`, 'nodes', values),
+      make('div', { class: 'buttons' }, saveButton('Save', { table: 'fusion.group', keys, create: !saved }, { next: back, fields: LABELS, question, disabled: isPending }), make('a', { class: 'button', href: back }, 'Cancel'))),
   ];
 }

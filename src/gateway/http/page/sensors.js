@@ -2,11 +2,11 @@
 
 import { whyStopped } from './age.js';
 import { breakable, make } from './dom.js';
-import { regionName } from './names.js';
+import { folded, regionName, regionNames } from './names.js';
 import { roomLine } from './now.js';
 import { link, sensorLink } from './place.js';
 import { cell, head } from './table.js';
-import { clock, count, list, number, span, sure, unit } from './words.js';
+import { clock, count, number, quantity, span, sure, unit } from './words.js';
 
 /** Sensors that are listed at once. */
 const SENSORS_MAX = 500;
@@ -15,9 +15,9 @@ export function sensors({ answer: { readings, silent = [] }, overview, alarms, p
   const left = new Set(overview.rooms.flatMap(row => row.rejected).map(({ node, channel }) => `${node}:${channel}`));
   const isFaulty = row => row.quality !== 'good' || row.stopped === 'offline' || Boolean(row.unreachable) || left.has(`${row.node}:${row.channel}`);
   const byName = (a, b) => a.localeCompare(b, undefined, { numeric: true });
-  const wanted = place.find.toLowerCase().split(/\s+/);
+  const wanted = folded(place.find).split(/\s+/);
   const found = readings.filter(row => {
-    const text = `${row.channel} ${row.node} ${row.region} ${regionName(overview, row.region)}`.toLowerCase();
+    const text = folded(`${row.channel} ${quantity(row.channel.split('/').at(-1))} ${row.node} ${row.region} ${regionName(overview, row.region)}`);
     return wanted.every(word => text.includes(word));
   });
   found.sort((a, b) => isFaulty(b) - isFaulty(a) || byName(a.node, b.node) || byName(a.channel, b.channel));
@@ -34,7 +34,7 @@ export function sensors({ answer: { readings, silent = [] }, overview, alarms, p
   return [
     make('h1', {}, isPast && make('span', { class: 'then' }, `${clock(place.at)} `), rooms.length > 0 && `${count(rooms.length, 'room')} and `, count(found.length, 'sensor'), place.find && ` with “${place.find}”`),
     make('p', { class: 'sum' }, isPast && 'The latest readings at that time. ', found.length > 0 && faults),
-    make('p', { class: 'warn' }, silent.length > 0 && `No answer from ${list(silent)}: sensors there may be missing.`),
+    make('p', { class: 'warn' }, silent.length > 0 && `No answer from ${regionNames(silent, overview)}: sensors there may be missing.`),
     rooms.length > 0 && make('section', { class: 'rooms' }, rooms.map(row => roomLine(row, overview, alarms, { withRegion: overview.regions.length > 1 }))),
     place.find && make('p', {}, make('a', { href: link({ find: '' }) }, 'All sensors')),
     rows.length > 0 && make('table', { class: 'sensors' },

@@ -11,7 +11,7 @@ export function top(element, { cluster, place }, go) {
   show(element, make('a', { class: 'cluster', href: link({ screen: 'now', at: null }) }, cluster),
     make('nav', { 'aria-label': 'Screens' }, Object.entries(SCREENS).map(([screen, name]) =>
       make('a', { href: link({ screen }), 'aria-current': isHere(screen) && 'page' }, name))),
-    make('input', { type: 'search', id: 'find', placeholder: 'Search', 'aria-label': 'Find a room or a sensor' }));
+    make('input', { type: 'search', id: 'find', value: place.find, placeholder: 'Search', 'aria-label': 'Find a room or a sensor' }));
   element.querySelector('#find').oninput = event => go(link({ screen: 'sensors', find: event.target.value }), read().screen !== 'sensors');
 }
 

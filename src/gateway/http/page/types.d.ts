@@ -11,7 +11,7 @@ export type RoomRow = Room & Record<'sensors' | 'rejected', Part[]> & { n: numbe
 export type Estimate = Room & { status: string; contributions?: (Sensor & { value: number | null; weight: number; reason?: string })[] };
 export type PastEstimate = Room & { time: string; n: number; rejected: Sensor[]; sensors_min?: number };
 export type Gateway = { id: string; region: string; liveness: string; unreachable?: boolean; connecting?: boolean; version: string; sensors: number };
-export type Overview = { time: string; past?: boolean; answered_by: string; reasons: string[]; problems?: { text: string; gateways?: string[] }[]; rooms: RoomRow[]; gateways: Gateway[]; regions: { id: string; leader: string | null }[] };
+export type Overview = { time: string; past?: boolean; answered_by: string; reasons: string[]; problems?: { text: string; gateways?: string[] }[]; rooms: RoomRow[]; more_rooms: number; gateways: Gateway[]; regions: { id: string; label?: string; leader: string | null }[] };
 export type LogEvent = { time: string; kind: string; text: string; region?: string; room?: string; quantity?: string; gateway?: string; channel?: string; alarm?: string };
 
 export type Alarm = { id: string | null; name: string; state: string; region: string; group?: string; sensor?: string; limit?: number; unit?: string; seen: string | null; silenced: boolean; told: { to: string; at: string | null; failed: string | null }[] };
@@ -29,8 +29,8 @@ export type AlarmPreview = { count: number; first: Watched[]; silent: string[]; 
 export type Receiver = { name: string; gateway: string; online: boolean; failed: string | null };
 export type Rules = { alarms: Rule<AlarmKeys>[]; groups: Rule<GroupKeys>[]; receivers: Receiver[]; problems: string[] };
 
-/** A request that a button sends. `done` and `failed` are messages, `then` are sent after success, `next` is the address to show, and `keep` is stored with the answer. */
-export type Action = { method: string; path: string; body?: object; done?: string; failed: string; question?: string; then?: Action[]; next?: string; help?: string; keep?: object; isQuiet?: boolean };
+/** A request that a button sends. `done` and `failed` are messages, `then` are sent after success, `next` is the address to show, `keep` is stored with the answer, and `fields` are the labels of a form by the keys that errors name. */
+export type Action = { method: string; path: string; body?: object; done?: string; failed: string; question?: string; then?: Action[]; next?: string; help?: string; keep?: object; fields?: Record<string, string>; isQuiet?: boolean };
 
 /** A time span that a chart marks. A rejection has the `gateway` of its sensor. */
 export type Annotation = { kind: 'alarm' | 'rejected' | 'outage'; label: string; from: number; to: number; gateway?: string };
