@@ -131,7 +131,7 @@ class Tab {
   /** Presses a key such as `j`, `Enter` or `Escape`. */
   async press(key) {
     const text = { Enter: '\r' }[key] ?? (key.length === 1 ? key : undefined);
-    const event = { key, text, windowsVirtualKeyCode: { Enter: 13, Escape: 27, Tab: 9, ArrowLeft: 37, ArrowRight: 39 }[key] };
+    const event = { key, text, windowsVirtualKeyCode: { Enter: 13, Escape: 27, Tab: 9, ' ': 32, ArrowLeft: 37, ArrowRight: 39 }[key] };
     await this.send('Input.dispatchKeyEvent', { type: text ? 'keyDown' : 'rawKeyDown', ...event });
     await this.send('Input.dispatchKeyEvent', { type: 'keyUp', ...event });
   }

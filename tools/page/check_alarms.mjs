@@ -163,10 +163,16 @@ await check("one region's alarm hides no problem of another, and the search know
 await check('the alarms of a region that is cut off are last known, in every browser and in a terminal', async () => {
   const first = await visit(page, 'One thing needs you.');
   const admin = await visit(`${page}#/alarms`, 'thawing');
-  // This alarm has no sender outside its region.
+  // These alarms have no sender outside their region.
   appendFileSync(shops.fileOf('south-1'), '\n[[send]]\nname = "bell"\ncommand = ["true"]\n');
   shops.run('reload', '--node', 'south-1');
   await admin.sees('Sent by south-1');
+  const keys = { name: 'gesehen', group: 'freezer', quantity: 'temp', above: -13, regions: ['south'], send: ['bell'] };
+  const headers = { 'content-type': 'application/json', authorization: `Bearer ${shops.run('token', 'admin')}` };
+  await fetch(`${page}v1/rules`, { method: 'PATCH', body: JSON.stringify({ table: 'alarm', create: true, keys }), headers });
+  await first.sees('Two things need you.');
+  shops.run('alarms', 'acknowledge', 'gesehen');
+  await first.sees('One thing needs you.');
   await admin.open(`${page}#/new-alarm/group/freezer/temp/-12///south`);
   await admin.until('document.querySelector(\'[name="send bell"]\').click() ?? true');
   await admin.fill({ name: 'tür offen' });
@@ -185,15 +191,21 @@ await check('the alarms of a region that is cut off are last known, in every bro
     assert.match(await tab.get('document.querySelector(\'[data-key^="reported"]\').innerText'), /1 alarm was ringing\. Last known, \d+ s ago: Laden Süd does not answer\.$/);
   }
   await inspect('last-known', second, AXE);
+  await second.open(roomAt(page, 'south', 'freezer'));
+  await second.sees('“tür offen” was ringing somewhere in Laden Süd');
+  assert.match(await second.text(), /“gesehen” was ringing somewhere in Laden Süd\s+1 alarm was ringing\. 1 was acknowledged\./);
+  await inspect('last-known-room', second);
+  await second.open(roomAt(page, 'north', 'freezer'));
+  assert.doesNotMatch(await second.sees('freezer, temperature, north'), /somewhere/);
   await second.click('Gateways');
   await second.sees('Two gateways are');
 
   const { stdout, status } = outcome('alarms');
-  assert.match(stdout, /last known \S+ s ago +thawing[^]*south +tür offen +1 +0 +last known \S+ s ago/);
+  assert.match(stdout, /last known \S+ (s|min) ago +thawing[^]*south +tür offen +1 +0 +last known \S+ (s|min) ago/);
   assert.equal(status, 3);
   await first.click('Acknowledge');
   await eventually(() => outcome('alarms').status === 4);
-  assert.deepEqual(JSON.parse(outcome('alarms', '-o', 'json').stdout).last_known.map(({ name, ringing }) => [name, ringing]), [['tür offen', 1]]);
+  assert.deepEqual(JSON.parse(outcome('alarms', '-o', 'json').stdout).last_known.map(({ name, ringing }) => [name, ringing]), [['gesehen', 1], ['tür offen', 1]]);
 });
 
 await check('a change for a region that is cut off says when it arrives, and the alarms there end with its return', async () => {
@@ -202,9 +214,9 @@ await check('a change for a region that is cut off says when it arrives, and the
   await authorize(tab, shops, 'Not silenced');
   assert.doesNotMatch(await tab.sees('Silenced “cold”'), /arrives/);
   await tab.click('1 hour', 'thawing,south');
-  await tab.sees('Note: no answer from south: the change arrives there when the region is back');
+  await tab.sees('Note: no answer from Laden Süd: the change arrives there when the region is back');
   await addAlarm(tab, 'south', { name: 'hot', above: '30' });
-  await tab.sees('Saved “hot”. Note: no answer from south');
+  await tab.sees('Saved “hot”. Note: no answer from Laden Süd');
   assert.match(tab.questions.join(), /^No answer from Laden Süd/);
   assert.match(outcome('--node', 'south-1', 'alarms', 'silence', 'thawing', '--for', '1h').stderr, /region south is cut off/);
 

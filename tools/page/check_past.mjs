@@ -31,7 +31,8 @@ const at = (address, time) => `${address}?at=${new Date(time).toISOString()}`;
 put('gw-1', probe('attic', 'a', 30), probe('hall', 'a', 20), probe('hall', 'brief', 20), probe('hall', 'us', 68, { unit: '°F' }));
 put('gw-1', ...[0, 1].map(value => ({ channel: `porch/${value}/door`, value, unit: undefined, sigma: undefined })), { channel: 'meter', value: 1234569.4, unit: 'kWh', sigma: undefined });
 put('gw-4', probe('shed', 'a', 7));
-put('gw-5', probe('kühlkeller', 'a', 12.5));
+put('gw-5', probe('kühlkeller', 'a', 12.5), probe('lager', 'held', 9));
+put('gw-1', ...['a', 'b', 'c'].map(spot => probe('lager', spot, 4)));
 
 await check('a button keeps the focus while other alarms leave the list', async () => {
   const tab = await visit(page, 'Three things need you.');
@@ -89,12 +90,14 @@ let [outage, live] = [];
 await check('the past shows an outage as it was shown live, and a gateway that was only cut off has its values', async () => {
   const tab = await visit(page, 'Gateway gw-5 is offline');
   house.put([probe('shed', 'a', 8)], '--node', 'gw-4');
-  await tab.until(`/old/.test(${lineOf('main', 'kühlkeller')}.innerText) && /old/.test(${lineOf('main', 'shed')}.innerText)`, OLD_WITHIN_MS);
+  await tab.until(`/, old/.test(${lineOf('main', 'kühlkeller')}.innerText) && /, old/.test(${lineOf('main', 'shed')}.innerText)`, OLD_WITHIN_MS);
+  assert.match(await tab.text(), /Gateway gw-5 is offline\s+Its \d sensors are offline/);
   live = await needsOf(tab);
   // The events date a loss a moment after the gateway has noticed it.
   const noticed = Date.now();
   await eventually(() => Date.now() > noticed + 2000);
   outage = Date.now();
+  house.put([probe('shed', 'a', 9)], '--node', 'gw-4');
 
   house.run('cluster', 'heal');
   house.run('cluster', 'start', '--name', 'house', '--detach');
@@ -124,6 +127,49 @@ await check('the past shows an outage as it was shown live, and a gateway that w
   await tab.click('Now');
   await tab.sees('Four things needed you.');
   assert.deepEqual(tab.errors, []);
+});
+
+await check('the gateway that was dead shows its outage too', async () => {
+  const { nodes } = await (await fetch(`${page}v1/status`)).json();
+  const tab = await visit(at(`http://${nodes.find(({ id }) => id === 'gw-5').api}/#/`, outage), 'Gateway gw-5 is offline');
+  assert.match(await tab.get(`${lineOf('main', 'kühlkeller')}.innerText`), /12\.5 °C, old/);
+});
+
+await check('a chart shades an outage from the stop of the readings, and draws only what was measured in it', async () => {
+  const tab = await browser.tab();
+  /** The marks of a room, and its lines as functions of the time. */
+  const chartOf = async (room, gateway) => {
+    await tab.open(`${roomAt(page, 'main', room)}?from=${new Date(outage - 60e3).toISOString()}&to=${new Date(outage + 30e3).toISOString()}`);
+    await tab.sees(`Offline or unreachable: ${gateway} from`);
+    const { past, marks } = await tab.until(`{ const { spec } = document.querySelector('time-chart'); document.querySelector('h1').textContent.startsWith('${room}') && spec }`);
+    const line = ({ values }) => time => values[Math.floor((time - past.from) / past.step)];
+    return { past, marks, estimate: line(past), sensor: name => line(past.sensors.find(sensor => sensor.name.includes(name))) };
+  };
+  const [before, during] = [outage - 45e3, outage - 1000];
+
+  const cellar = await chartOf('kühlkeller', 'gw-5');
+  assert.deepEqual([before, during].flatMap(time => [cellar.estimate(time), cellar.sensor('a')(time)]), [12.5, 12.5, null, null]);
+  assert.ok(cellar.marks.some(({ kind, label, from, to }) => kind === 'outage' && label.includes('gw-5') && before < from && during < to));
+  await inspect('stopped', tab, AXE);
+
+  const store = await chartOf('lager', 'gw-5');
+  const isRejected = time => store.marks.some(({ kind, from, to }) => kind === 'rejected' && from <= time && time < (to ?? Infinity));
+  assert.deepEqual([store.estimate(during), store.sensor('held')(during), isRejected(before), isRejected(during)], [4, null, true, false]);
+
+  const { past } = await chartOf('shed', 'gw-4');
+  assert.ok([past, ...past.sensors].every(({ values }) => values.some(value => value > 8)), 'the reading from behind the split');
+
+  await tab.open(`${roomAt(page, 'main', 'attic')}?span=15m`);
+  assert.doesNotMatch(await tab.sees('First readings in this period: gw-1:attic/a/temp from'), /Offline or unreachable|No usable readings/);
+
+  // The lines of an overview may still be computed.
+  const lineAt = async (room, time) => {
+    const { rooms } = await (await fetch(`${page}v1/overview?span=90s&at=${new Date(outage).toISOString()}`)).json();
+    const { past } = rooms.find(({ group }) => group === room);
+    return past.values[Math.floor((time - Date.parse(past.from)) / past.step_ms)];
+  };
+  await eventually(async () => await lineAt('lager', during) === 4 && await lineAt('kühlkeller', before) === 12.5);
+  assert.equal(await lineAt('kühlkeller', during), null);
 });
 
 await check('before the cluster there are no gateways, and imported readings show', async () => {

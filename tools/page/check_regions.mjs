@@ -136,10 +136,23 @@ await check('a test entry has its time', async () => {
 const killed = Date.now();
 stores.kill('north-3');
 
-await check('nothing turns old while a gateway may be restarting', async () => {
+await check('sensors are unreachable, and nothing turns old, while a gateway may be restarting', async () => {
   const tab = await visit(north, 'Gateway north-3 is offline');
   const isOld = await isGrey(tab, lineOf('north', 'kühlzelle'));
   assert.ok(!isOld || Date.now() - killed > STOP_AFTER_MS);
+
+  await tab.sees('Its 3 sensors are unreachable.');
+  await shows(tab, lineOf('north', 'kühlzelle'), /−20\.0 ± [^]*\sunreachable, \d+ (s|min) old/);
+  await shows(tab, lineOf('north', 'fridge'), /1 of 3 sensors unreachable/);
+  assert.doesNotMatch(await tab.get(`${lineOf('north', 'dairy')}.innerText`), /unreachable/);
+  await inspect('unreachable', tab);
+
+  await tab.open(roomAt(north, 'north', 'fridge'));
+  await shows(tab, rowOf('north-3:fridge/probe/temp'), /unreachable, last reading \d+ (s|min) ago/);
+  await inspect('unreachable-room', tab);
+  await tab.click('Sensors');
+  await tab.sees('2 sensors with a fault first.');
+  await shows(tab, rowOf('north-3:kühlzelle/probe/temp'), /unreachable/);
 });
 
 const hub = new Machine('hub-1', 1, ['init', 'greenhouse', '--region', 'hub']);
@@ -164,6 +177,8 @@ await check('the rooms of a metered site do not turn old between its batches', a
   await shows(atHub, lineOf('filtered', 'freezer'), /−7\.0 °C, old/);
   await shows(atHub, lineOf('metered', 'freezer'), /−9\.0/);
 
+  for (const tab of [atSite, atHub]) assert.doesNotMatch(await tab.get('document.querySelector(".rooms").parentNode.innerText'), /unreachable/);
+
   const { readings } = await get(pageOf(hub), 'v1/readings?pattern=metered-1:**');
   const { rooms } = await get(pageOf(hub), 'v1/overview?region=metered');
   assert.ok((!readings[0].stopped && !rooms[0].old) || Date.now() - written > BATCH_MS);
@@ -174,6 +189,7 @@ await check('a filtered site shows what is current and old elsewhere, and its fi
   const tab = await visit(`${pageOf(filtered)}#/?span=1h`, 'answered at');
   await shows(tab, lineOf('hub', 'freezer'), /−11\.0 °C, old \([56] min\)/);
   await shows(tab, lineOf('hub', 'hall'), /18\.0 ± [\d.]+ °C/);
+  assert.doesNotMatch(await tab.text(), /unreachable/);
   const asked = tab.asked.filter(url => url.includes('/v1/')).map(url => url.split('/v1/')[1]);
   assert.deepEqual([...new Set(asked)].sort(), ['overview?span=1h&access=false&alarms=cached']);
 
@@ -286,6 +302,8 @@ await check('a room beyond the first 200 is opened, and found by its label', asy
   await tab.sees('Try a limit on this history');
   await tab.open(roomAt(north, 'south', 'zelle-310'));
   await tab.sees('There is no such room.');
+  await tab.open(`${north}#/new-alarm`);
+  await tab.sees('The list omits');
   stores.run('--node', 'south-2', 'forget', 'zelle-*/**');
 });
 
@@ -307,6 +325,8 @@ await check('a cut shows old values, no deposed leader, and whom a test entry do
   const token = stores.run('token', 'admin');
   stores.run('cluster', 'partition', home);
   const tab = await visit(roomAt(page, other, 'store'), 'answered at');
+  await tab.sees('This room is unreachable,');
+  assert.equal(await isGrey(tab, BIG), false);
   await tab.sees('°C, old', MINUTE + STOP_AFTER_MS);
   await shows(tab, rowOf(`${other}-1:store/probe/temp`), /offline/);
   await tab.open(roomAt(page, home, 'store'));
