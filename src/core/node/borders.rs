@@ -103,7 +103,8 @@ impl Borders {
     /// Takes note of the border gateway of our region. Call before [`Borders::claim_to_publish`].
     pub(crate) fn observe_incumbent(&mut self, now: Mono, topology: Topology<'_>) {
         let highest = self.claimants(topology).get(&topology.params.region).copied();
-        let Some((node, term)) = highest.map(|(node, claim)| (node.clone(), claim.term)) else {
+        let Some((node, term, has_link)) = highest.map(|(node, it)| (node.clone(), it.term, !it.links.is_empty()))
+        else {
             return self.forget_incumbent();
         };
         if node == topology.me.node {
@@ -111,7 +112,7 @@ impl Borders {
         }
 
         self.incumbent.take_if(|incumbent| !incumbent.holds(&node, term));
-        self.incumbent.get_or_insert_with(|| Incumbent::new(now, node, term)).observe(now, topology);
+        self.incumbent.get_or_insert_with(|| Incumbent::new(now, node, term)).observe(now, has_link, topology);
     }
 
     pub(crate) fn forget_incumbent(&mut self) {
@@ -152,7 +153,7 @@ impl Borders {
     /// This node's claim, if it is the border gateway or is to take over. An empty one if its region may have none.
     fn claim_of_border_gateway(&self, now: Mono, topology: Topology<'_>) -> Option<BorderClaim> {
         let me = &topology.me.node;
-        let takes_over = self.incumbent.as_ref().is_some_and(|incumbent| incumbent.is_to_be_replaced(topology));
+        let takes_over = self.incumbent.as_ref().is_some_and(|incumbent| incumbent.is_to_be_replaced(now, topology));
         if !takes_over && !self.has_claim_of(me) && !topology.group().is_some_and(Group::is_voter) {
             return None;
         }

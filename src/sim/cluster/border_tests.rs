@@ -49,6 +49,19 @@ fn an_observer_succeeds_a_hung_border_gateway_and_hands_the_border_back_if_it_ha
 }
 
 #[test]
+#[ignore = "long"]
+fn a_voter_takes_the_border_back_from_an_observer_that_reaches_no_other_region() {
+    let mut fleet = with_site(2, false, 1);
+    fleet.stall(OBSERVER, [HUB], 3600 * SECOND);
+    fleet.pass(20 * SECOND);
+
+    fleet.pause(VOTER, 4 * SECOND);
+    fleet.pass(60 * SECOND);
+    assert_eq!(fleet.claims(), [(VOTER, 3), (OBSERVER, 2)]);
+    assert_eq!(fleet.view(VOTER).border_links.len(), 1);
+}
+
+#[test]
 fn an_outpost_never_takes_the_border() {
     let mut fleet = with_site(1, true, 1);
     fleet.hang(VOTER);

@@ -9,6 +9,8 @@ use sensorctl_values::time::Mono;
 
 /// A gateway that wakes from a pause suspects all its neighbours, and withdraws that once it has reached them again.
 const LONE_SUSPICION_MIN: Duration = Duration::from_millis(500);
+/// An observer that lists no border link for this long may have no way to other regions. A link takes up to 6 s to be listed.
+const UNLINKED_MAX: Duration = Duration::from_secs(15);
 
 /// What this node has seen of another gateway that holds the highest claim of its region.
 #[derive(Debug)]
@@ -20,6 +22,8 @@ pub(super) struct Incumbent {
     /// other would take the border from each other for ever.
     was_linked: bool,
     suspicion: OwnSuspicion,
+    /// When its claim was last seen to list a border link, or else first seen.
+    had_border_link: Mono,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,15 +36,18 @@ enum OwnSuspicion {
 
 impl Incumbent {
     pub(super) fn new(now: Mono, node: NodeId, term: u64) -> Self {
-        Self { node, term, claim_seen: now, was_linked: false, suspicion: OwnSuspicion::None }
+        Self { node, term, claim_seen: now, was_linked: false, suspicion: OwnSuspicion::None, had_border_link: now }
     }
 
     pub(super) fn holds(&self, node: &NodeId, term: u64) -> bool {
         self.node == *node && self.term == term
     }
 
-    /// Takes note of the link to it, and of our suspicion.
-    pub(super) fn observe(&mut self, now: Mono, topology: Topology<'_>) {
+    /// Takes note of its border links, of our link to it, and of our suspicion.
+    pub(super) fn observe(&mut self, now: Mono, has_border_link: bool, topology: Topology<'_>) {
+        if has_border_link {
+            self.had_border_link = now;
+        }
         self.was_linked |= topology.sessions.heard(&self.node).is_some_and(|at| at > self.claim_seen);
 
         self.suspicion = match self.suspicion {
@@ -57,8 +64,17 @@ impl Incumbent {
     }
 
     /// True if this node is to take over now.
-    pub(super) fn is_to_be_replaced(&self, topology: Topology<'_>) -> bool {
-        self.has_failed(topology) && successor(topology, Some(&self.node)).as_ref() == Some(&topology.me.node)
+    pub(super) fn is_to_be_replaced(&self, now: Mono, topology: Topology<'_>) -> bool {
+        (self.has_failed(topology) || self.is_to_yield_to_voter(now, topology))
+            && successor(topology, Some(&self.node)).as_ref() == Some(&topology.me.node)
+    }
+
+    /// True if we vote, and it is an observer without border links. Other regions need not be able to reach observers.
+    fn is_to_yield_to_voter(&self, now: Mono, topology: Topology<'_>) -> bool {
+        self.had_border_link + UNLINKED_MAX <= now
+            && topology
+                .group()
+                .is_some_and(|group| group.is_voter() && group.voters().iter().all(|voter| voter.node != self.node))
     }
 
     /// A gateway that is cut off suspects all others, and a bad uplink makes other regions suspect it. So it takes two
