@@ -245,7 +245,7 @@ impl<'a> Topology<'a> {
     }
 
     /// The gateways that a metered region may dial: all of the first regions but outposts (M3).
-    pub(crate) fn hub_gateways(&self) -> Vec<HubGateway> {
+    pub(crate) fn hub_gateways(&self, wants_host: bool) -> Vec<HubGateway> {
         let (regions, voters) = (self.preferred_regions(), self.hubs());
         let members = self.replication.members().filter(|(_, info)| regions.contains(&info.region));
         let observers = members.map(|(node, _)| node).filter(|node| !voters.contains(node) && !self.is_outpost(node));
@@ -254,6 +254,7 @@ impl<'a> Topology<'a> {
             node: node.clone(),
             votes: voters.contains(node),
             liveness: self.replication.liveness_of(node),
+            drops_copy: wants_host && self.replication.info_of(node).is_some_and(|info| !info.confirms),
         };
         voters.iter().chain(observers).map(describe).collect()
     }

@@ -34,7 +34,7 @@ impl Node {
             let is_wanted = self.metering.wants_uplink(topology!(self), cx.now.mono);
             let regions = self.topology().preferred_regions();
             let outposts = self.access.roster().outposts().cloned().collect();
-            let hubs = self.topology().hub_gateways();
+            let hubs = self.topology().hub_gateways(self.history.is_some() && self.wants_host());
 
             let gossip = self.replication.gossip_mut();
             gossip.set_hub_regions(regions, outposts);

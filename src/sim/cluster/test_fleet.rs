@@ -28,6 +28,8 @@ pub(super) struct Shape<'a> {
     /// Whether the last region has an outpost too, which is the last gateway.
     pub has_outpost: bool,
     pub has_history: bool,
+    /// The gateway that keeps no history nevertheless.
+    pub without_history: Option<usize>,
     pub seed: u64,
 }
 
@@ -55,6 +57,9 @@ impl Fleet {
 
         cluster.populate();
         cluster.computes_at_once = true;
+        if let Some(member) = shape.without_history {
+            cluster.members[member].keeps_history = false;
+        }
         configure(&mut cluster);
 
         let mut fleet = Self {

@@ -219,6 +219,32 @@ fn the_hub_keeps_the_history_of_a_site_whose_uplink_moves() {
 
 #[test]
 #[ignore = "long"]
+fn a_site_leaves_a_gateway_without_history_once_one_with_history_is_back() {
+    for (uplink, is_kept_by_observer) in [(Filtered, false), (Metered, false), (Filtered, true)] {
+        let regions = &[(2, Unmetered), (1, uplink)];
+        let without_history = (!is_kept_by_observer).then_some(1);
+        let mut fleet =
+            Fleet::new(Shape { regions, voters: 1, has_history: true, without_history, ..Shape::default() });
+
+        fleet.site.0.crash(0, true);
+        fleet.time_to(2, &[1], 5 * SECOND).expect("the reading reaches the observer");
+        fleet.pass(20 * SECOND);
+        fleet.site.0.start(0);
+        fleet.pass(90 * SECOND);
+
+        let (host, link) = fleet.uplink(2).unwrap();
+        assert_eq!(host, usize::from(is_kept_by_observer), "{uplink:?}");
+        let chain = fleet.site.0.members[2].voter.chain();
+        let tail = |at| fleet.site.node(at).history().unwrap().segments_after(&chain, Default::default());
+        assert_eq!(tail(host), tail(2), "{uplink:?}");
+
+        fleet.pass(60 * SECOND);
+        assert_eq!(fleet.uplink(2), Some((host, link)), "{uplink:?}");
+    }
+}
+
+#[test]
+#[ignore = "long"]
 fn the_alarm_of_a_metered_site_does_not_wait_for_a_hung_sender_wherever_the_uplink_ends() {
     for (hub, peer) in [(2, 0), (2, 1), (3, 0), (3, 2)] {
         let mut fleet = hub_and_site(hub, 1, Metered, 1);

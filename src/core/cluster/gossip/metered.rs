@@ -50,15 +50,15 @@ impl Gossip {
     /// A link to another region is up while ours is metered. It becomes the uplink or is closed.
     pub(super) fn on_hub_up(&mut self, cx: &mut Cx<'_>, replica: &Replica, peer: Peer) {
         // A site pays for each link, so it keeps only one, which it has dialed itself (M3).
-        let unanswered = self.overlay.unanswered_uplink();
-        let is_replacement = unanswered.is_some() && self.overlay.is_hub(&peer.node);
+        let former = self.overlay.uplink_to_leave();
+        let is_replacement = former.is_some() && self.overlay.is_hub(&peer.node);
         if peer.dialed.is_none() || !(is_replacement || self.overlay.lacks_uplink()) {
             return self.decline(cx, peer.link);
         }
 
         self.overlay.on_uplink(peer.link);
         self.uplinks.open(cx.now.mono, peer.link, self.params.region.clone(), true, self.params.uplink.filtered);
-        if let Some(former) = unanswered {
+        if let Some(former) = former {
             self.uplinks.succeed(peer.link, former);
             self.decline(cx, former);
         }

@@ -15,17 +15,23 @@ pub(crate) struct HubGateway {
     pub node: NodeId,
     pub votes: bool,
     pub liveness: Option<Liveness>,
+    /// True if the site wants a copy of its history at the hub, and this gateway would keep none (M6).
+    pub drops_copy: bool,
 }
 
 impl HubGateway {
     /// Lower ranks are dialed first.
-    fn rank(&self) -> (u8, bool) {
+    fn rank(&self) -> (u8, bool, bool) {
         let doubt = match self.liveness {
             Some(Liveness::Alive) => 0,
             Some(Liveness::Suspect) | None => 1,
             Some(Liveness::Dead | Liveness::Left) => 2,
         };
-        (doubt, !self.votes)
+        (doubt, self.drops_copy, !self.votes)
+    }
+
+    fn is_living_host(&self) -> bool {
+        self.liveness == Some(Liveness::Alive) && !self.drops_copy
     }
 }
 
@@ -45,10 +51,16 @@ pub(super) struct Hubs {
 }
 
 impl Hubs {
-    /// The gateways of the best rank among those that have not had their turn. None is left out of a round: after the
+    /// True if this gateway keeps no copy of the site's history, while a living one would.
+    fn has_better_host_than(&self, node: &NodeId) -> bool {
+        self.gateways.iter().any(|hub| hub.node == *node && hub.drops_copy)
+            && self.gateways.iter().any(HubGateway::is_living_host)
+    }
+
+    /// The candidates of the best rank among those that have not had their turn. None is left out of a round: after the
     /// site's own outage, all look dead.
-    fn next_in_turn(&mut self, is_linked: impl Fn(&NodeId) -> bool) -> Vec<HubGateway> {
-        let mut waiting: Vec<HubGateway> = self.gateways.iter().filter(|hub| !is_linked(&hub.node)).cloned().collect();
+    fn next_in_turn(&mut self, is_candidate: impl Fn(&HubGateway) -> bool) -> Vec<HubGateway> {
+        let mut waiting: Vec<HubGateway> = self.gateways.iter().filter(|hub| is_candidate(hub)).cloned().collect();
         if waiting.iter().all(|hub| self.tried.contains(&hub.node)) {
             self.tried.clear();
         }
@@ -146,9 +158,11 @@ impl Overlay {
         }
     }
 
-    /// Our uplink, if an answer is overdue on it.
-    pub(crate) fn unanswered_uplink(&self) -> Option<LinkId> {
-        self.links.iter().find(|(_, n)| n.is_unanswered && !n.is_closing).map(|(link, _)| link)
+    /// Our uplink, if an answer is overdue on it, or if only another gateway would keep our history.
+    pub(crate) fn uplink_to_leave(&self) -> Option<LinkId> {
+        let hubs = self.hubs.as_ref()?;
+        let mut uplinks = self.links.iter().filter(|(_, n)| n.uplink && !n.is_closing);
+        uplinks.find(|(_, n)| n.is_unanswered || hubs.has_better_host_than(&n.node)).map(|(link, _)| link)
     }
 
     pub(crate) fn is_hub(&self, node: &NodeId) -> bool {
@@ -165,11 +179,12 @@ impl Overlay {
         self.may_dial(node) || self.lacks_uplink()
     }
 
-    /// Dials a gateway of the hub, if the uplink is missing or gives no answer.
+    /// Dials a gateway of the hub, if the uplink is missing or is to be left.
     pub(super) fn dial_hub(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         let lacks_uplink = self.lacks_uplink();
-        let is_unanswered = self.unanswered_uplink().is_some();
+        let is_leaving = self.uplink_to_leave().is_some();
+        let only_seeks_host = is_leaving && self.links.iter().all(|(_, n)| !n.is_unanswered || n.is_closing);
         let is_lasting = self.links.iter().any(|(_, n)| n.uplink && n.up + self.params.gossip.redial_max <= now);
         let least = self.params.gossip.redial_min * 10;
         let most = self.params.gossip.redial_max;
@@ -177,23 +192,24 @@ impl Overlay {
         let Some(hubs) = &mut self.hubs else { return };
         // Only a link that has lasted resets the backoff. Otherwise a hub that accepts and closes at once would be
         // redialed in a tight loop, at the site's cost.
-        if is_lasting && !is_unanswered {
+        if is_lasting && !is_leaving {
             hubs.retry = Retry::default();
             hubs.tried.clear();
         }
-        if !lacks_uplink && !is_unanswered {
+        if !lacks_uplink && !is_leaving {
             return;
         }
 
         // The hub that was lost is dialed first, and has a moment to answer.
-        let is_due = hubs.retry.due <= now && (is_unanswered || hubs.retry.due != Mono::ZERO);
+        let is_due = hubs.retry.due <= now && (is_leaving || hubs.retry.due != Mono::ZERO);
         if hubs.retry.due <= now {
             hubs.retry.back_off(now, cx.rng, least, most);
         }
         let due = hubs.retry.due;
 
         // The draw is made even if no dial is due.
-        let drawn = cx.rng.pick(&hubs.next_in_turn(|node| self.links.has(node))).cloned();
+        let is_candidate = |hub: &HubGateway| !self.links.has(&hub.node) && (!only_seeks_host || hub.is_living_host());
+        let drawn = cx.rng.pick(&hubs.next_in_turn(is_candidate)).cloned();
         if is_due && let Some(hub) = drawn {
             hubs.tried.push(hub.node.clone());
             if let Some(addr) = self.members.addr(&hub.node).filter(|addr| !self.is_busy(addr)) {
