@@ -23,7 +23,7 @@ use sensorctl_runtime::task;
 const BUILDERS_MAX: usize = 2;
 /// Short answers with readings that are built at a time. Each compares the readers of all devices.
 const SHORT_BUILDERS_MAX: usize = 4;
-/// Views of a past time that are built at a time: for clients, and as many for other gateways.
+/// Views of a past time that are built at a time: of all regions, and as many of this region alone.
 const PAST_BUILDERS_MAX: usize = 3;
 /// A client that takes nothing of a long answer for this long is disconnected.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -37,8 +37,8 @@ pub(super) struct Answers {
     of_gateways: Budget,
     builders: Semaphore,
     short_builders: Semaphore,
-    past_for_clients: Semaphore,
-    past_for_gateways: Semaphore,
+    past_of_all: Semaphore,
+    past_of_region: Semaphore,
     stall_timeout: Duration,
 }
 
@@ -81,8 +81,8 @@ impl Default for Answers {
             of_gateways: Budget::default(),
             builders: Semaphore::new(BUILDERS_MAX),
             short_builders: Semaphore::new(SHORT_BUILDERS_MAX),
-            past_for_clients: Semaphore::new(PAST_BUILDERS_MAX),
-            past_for_gateways: Semaphore::new(PAST_BUILDERS_MAX),
+            past_of_all: Semaphore::new(PAST_BUILDERS_MAX),
+            past_of_region: Semaphore::new(PAST_BUILDERS_MAX),
             stall_timeout: STALL_TIMEOUT,
         }
     }
@@ -100,10 +100,10 @@ impl Answers {
         self.short_builders.acquire().await.expect("the semaphore is never closed")
     }
 
-    /// Waits for a turn to build a view of a past time. A client's turn includes asking other gateways for their parts, so
-    /// those requests have turns of their own.
-    pub(super) async fn past_turn(&self, is_part_for_gateway: bool) -> SemaphorePermit<'_> {
-        let turns = if is_part_for_gateway { &self.past_for_gateways } else { &self.past_for_clients };
+    /// Waits for a turn to build a view of a past time. That turn includes the wait for other regions, so views of the own
+    /// region, which other gateways ask for, have turns of their own.
+    pub(super) async fn past_turn(&self, is_of_own_region: bool) -> SemaphorePermit<'_> {
+        let turns = if is_of_own_region { &self.past_of_region } else { &self.past_of_all };
         turns.acquire().await.expect("the semaphore is never closed")
     }
 

@@ -49,7 +49,7 @@ export async function askReadings({ at }) {
 
 /** The rooms with a `region`, `group` and `quantity`, or with the words in `find`: also those that an overview omits. */
 export const askRoomsWith = (filter, { at, span }) =>
-  ask(`v1/overview?${new URLSearchParams({ ...filter, span, ...(at && { at: new Date(at).toISOString() }) })}`).then(({ rooms }) => rooms);
+  ask(`v1/overview?${new URLSearchParams({ ...filter, span, ...(at && { at: new Date(at).toISOString() }) })}`, at ? HISTORY_PATIENCE_MS : PATIENCE_MS).then(({ rooms }) => rooms);
 
 /** Whether there are readings from more than an hour ago. The lines of an overview may not be computed yet. */
 export async function hasOlderReadings({ rooms, answered_by: gateway }) {

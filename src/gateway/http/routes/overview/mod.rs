@@ -18,14 +18,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use axum::Json;
 use axum::extract::State;
-use axum::{Extension, Json};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::config::Span;
 use crate::fusion::EstimateView;
-use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::region_cache::ChartPoll;
@@ -100,7 +99,6 @@ enum AlarmAge {
 
 pub(super) async fn overview(
     State(api): State<Api>,
-    Extension(caller): Extension<Caller>,
     Query(query): Query<OverviewQuery>,
 ) -> Result<Json<Overview>, Failure> {
     let selects = [&query.region, &query.group, &query.quantity, &query.find].iter().any(|wanted| wanted.is_some());
@@ -110,8 +108,7 @@ pub(super) async fn overview(
         ));
     }
 
-    let is_part_for_gateway = caller.is_forwarded() && query.here;
-    let _turn = if query.at.is_some() { Some(api.answers.past_turn(is_part_for_gateway).await) } else { None };
+    let _turn = if query.at.is_some() { Some(api.answers.past_turn(query.here).await) } else { None };
 
     let polled = async {
         match query.alarms {
