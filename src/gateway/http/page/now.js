@@ -36,8 +36,11 @@ export function now({ overview, alarms, wanted, place }) {
   ];
 }
 
+/** Whether the gateway has just started, and cannot tell yet that all is well. */
+export const isConnecting = (problems = []) => problems.some(({ code }) => code === 'connecting');
+
 /** The worst that the screen shows. */
-function headline(wanted, { rooms, gateways }, { alarms, last_known: reported = [] }, isPast) {
+function headline(wanted, { rooms, gateways, problems }, { alarms, last_known: reported = [] }, isPast) {
   if (wanted) return `${isPast ? `${Count(wanted, 'thing')} needed` : Count(wanted, 'thing needs', 'things need')} you.`;
   const [is, are] = isPast ? ['was', 'were'] : ['is', 'are'];
   const found = [
@@ -49,6 +52,7 @@ function headline(wanted, { rooms, gateways }, { alarms, last_known: reported = 
     [sum(rooms, offlineCount), 'sensor', 'offline'],
     [sum(rooms, unreachableCount), 'sensor', 'unreachable'],
   ].find(([n]) => n > 0);
+  if (!found && isConnecting(problems)) return 'This gateway is connecting to the others.';
   if (!found) return isPast ? 'No problem is on record.' : 'Nothing needs you.';
   const [n, what, state] = found;
   return `${Count(n, `${what} ${is}`, `${what}s ${are}`)} ${state}.`;

@@ -14,7 +14,7 @@ import { askGateways, gateways } from './gateways.js';
 import { login } from './login.js';
 import { icon } from './marks.js';
 import { needs } from './needs.js';
-import { now } from './now.js';
+import { isConnecting, now } from './now.js';
 import { listenToPeriod } from './period.js';
 import { hasPast, link, read, roomOf, setDefaultSpan } from './place.js';
 import { askPast, find, room } from './room.js';
@@ -170,7 +170,7 @@ function draw() {
   at('time').hidden = !hasPast(place.screen);
   drawTimeBar(false);
   document.title = (wanted.length ? `(${wanted.length}) ` : '') + name;
-  at('icon').href = icon(wanted.length ? 'bad' : overview.alarms.alarms.some(({ state }) => state === 'waiting') ? 'warn' : 'good');
+  at('icon').href = icon(wanted.length ? 'bad' : isConnecting(overview.problems) || overview.alarms.alarms.some(({ state }) => state === 'waiting') ? 'warn' : 'good');
   document.documentElement.classList.remove('old');
   if (held.failure) fade(held.failure);
 }

@@ -11,7 +11,7 @@ export type RoomRow = Room & Record<'sensors' | 'rejected', Part[]> & { n: numbe
 export type Estimate = Room & { status: string; contributions?: (Sensor & { value: number | null; weight: number; reason?: string })[] };
 export type PastEstimate = Room & { time: string; n: number; rejected: Sensor[]; sensors_min?: number };
 export type Gateway = { id: string; region: string; liveness: string; unreachable?: boolean; connecting?: boolean; version: string; sensors: number };
-export type Overview = { time: string; past?: boolean; answered_by: string; reasons: string[]; problems?: { text: string; gateways?: string[] }[]; rooms: RoomRow[]; more_rooms: number; gateways: Gateway[]; regions: { id: string; label?: string; leader: string | null }[] };
+export type Overview = { time: string; past?: boolean; answered_by: string; reasons: string[]; problems?: { code: string; text: string; gateways?: string[] }[]; rooms: RoomRow[]; more_rooms: number; gateways: Gateway[]; regions: { id: string; label?: string; leader: string | null }[] };
 export type LogEvent = { time: string; kind: string; text: string; region?: string; room?: string; quantity?: string; gateway?: string; channel?: string; alarm?: string };
 
 export type Alarm = { id: string | null; name: string; state: string; region: string; group?: string; sensor?: string; limit?: number; unit?: string; seen: string | null; silenced: boolean; told: { to: string; at: string | null; failed: string | null }[] };

@@ -37,7 +37,7 @@ use sensorctl_api::alarms::AlarmList;
 use sensorctl_api::events::Event;
 use sensorctl_api::kinds::RegionState;
 use sensorctl_api::model::ClusterRef;
-use sensorctl_api::problem::{self, Problem};
+use sensorctl_api::problem::{self, Code, Problem};
 use sensorctl_api::{endpoints, rfc3339};
 use sensorctl_core::interface::view::{Liveness, MemberView, RegionView, Role, View};
 use sensorctl_core::node::Node;
@@ -123,7 +123,9 @@ pub(super) async fn overview(
         && let Some(alarms) = polled.or(recorded.alarms)
     {
         let mut problems = needs::problems(&overview, &alarms);
-        if !overview.past {
+        // A loss that is found when the connecting ends has lasted for that long, and is listed at the first look.
+        let is_connecting = overview.problems.iter().any(|problem| problem.code == Code::Connecting);
+        if !overview.past && !is_connecting {
             api.first_seen.retain_lasting(&mut problems, needs::identity, api.node.clock().now().mono);
         }
         needs::drop_connecting(&mut problems, &overview);

@@ -20,8 +20,7 @@ pub(super) fn problems(overview: &Overview, alarms: &AlarmList) -> Vec<Need> {
     let unreachable = regions.iter().filter(|region| region.state == RegionState::Unreachable);
     all.extend(unreachable.map(|region| Need::new(NeedKind::Region, Some(&region.id))));
 
-    // The time in which a gateway is connecting counts for the age of its entry, if it turns out to be dead.
-    for gateway in gateways.iter().filter(|gateway| gateway.liveness == GatewayState::Dead || gateway.connecting) {
+    for gateway in gateways.iter().filter(|gateway| gateway.liveness == GatewayState::Dead) {
         all.push(Need { gateway: Some(gateway.id.clone()), ..Need::new(NeedKind::Gateway, Some(&gateway.region)) });
     }
 
