@@ -99,14 +99,14 @@ fn a_border_gateway_that_wakes_up_does_not_take_the_border_back() {
 }
 
 #[test]
-fn the_last_living_voter_takes_the_border_when_the_other_counts_as_dead() {
+fn the_last_living_voter_takes_the_border_at_its_own_suspicion() {
     let mut fleet = Fleet::new(6, 2, 1);
     fleet.sim.kill(2);
     fleet.pass(5 * SECOND);
 
     fleet.sim.fail(0, Failure::Hang);
     fleet.pass(3 * SECOND);
-    assert!(!claimants(&fleet).contains(&4), "its own suspicion is not enough");
+    assert!(claimants(&fleet).contains(&4), "no second accuser is left");
     fleet.pass(12 * SECOND);
     assert_eq!(fleet.sim.border_gateway(0), Some(4));
 }
