@@ -93,15 +93,15 @@ await check('a view of the past recovers from a failure that it noticed while it
   await tab.until('!document.body.innerText.includes("has not answered")');
 });
 
-await check('a sensor and a room say that their gateway is down, also while its values count', async () => {
+await check('a sensor and a room say that they are unreachable, while their values count', async () => {
   const tab = await visit(`${page}#/sensors`, 'büro/temp');
   const row = gateway => `document.querySelector('tr[data-key="${gateway}:büro/temp"]').innerText`;
   kill(second, 'barn-2');
-  assert.match(await tab.until(`${row('barn-2')}.match(/.*gateway.*/)?.[0]`), /its gateway does not answer/);
-  assert.doesNotMatch(await tab.get(row('barn-1')), /gateway/);
+  await tab.until(`${row('barn-2')}.includes('unreachable')`);
+  assert.doesNotMatch(await tab.get(row('barn-1')), /unreachable|gateway/);
 
   await tab.open(page);
-  await tab.sees('barn-2 does not answer');
+  await tab.sees('1 of 2 sensors unreachable, ');
   assert.match(await tab.get(`${lineOf('hub', 'kühlraum')}.innerText`), /all 2 agree/);
 });
 
