@@ -1,9 +1,13 @@
-//! File permissions and atomic replacement: a power cut leaves either the old file or the complete new one.
+//! File permissions, locks, and atomic replacement: a power cut leaves either the old file or the complete new one.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const LOCK_ATTEMPTS: u32 = 2000;
+const LOCK_PAUSE: Duration = Duration::from_millis(5);
 
 /// Changes a temporary file before it gets its final name.
 pub type Prepare<'a> = &'a dyn Fn(&Path) -> io::Result<()>;
@@ -48,6 +52,25 @@ pub fn replace_with(path: &Path, bytes: &[u8], options: &Options<'_>) -> io::Res
 
     let dir = path.parent().filter(|dir| !dir.is_empty()).unwrap_or(Path::new("."));
     if options.sync { sync_dir(dir) } else { Ok(()) }
+}
+
+/// Takes a file's exclusive lock, unless somebody has that. It waits for shared locks, which others hold for a moment to
+/// find out whether the file is locked.
+///
+/// # Errors
+/// `WouldBlock` if the file is locked exclusively, or if shared locks last for ten seconds.
+pub fn try_lock_exclusive(file: &File) -> Result<(), TryLockError> {
+    for _ in 0..LOCK_ATTEMPTS {
+        match file.try_lock() {
+            Err(TryLockError::WouldBlock) => file.try_lock_shared()?,
+            done => return done,
+        }
+
+        file.unlock().map_err(TryLockError::Error)?;
+        #[expect(clippy::disallowed_methods, reason = "a blocking lock would also wait for an exclusive one")]
+        std::thread::sleep(LOCK_PAUSE);
+    }
+    Err(TryLockError::WouldBlock)
 }
 
 /// Makes the names in a directory durable. Some network file systems cannot do that and do not need it.

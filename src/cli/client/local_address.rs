@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use crate::client::DEFAULT_API;
 use sensorctl_gateway::config::address::plain;
+use sensorctl_runtime::file::try_lock_exclusive;
 use sensorctl_runtime::storage::is_in_use;
 
 const RECORD_FILE: &str = "api-address";
@@ -24,7 +25,7 @@ impl Record {
     /// process holds it.
     pub(crate) fn starting(data_dir: &Path) -> Option<Self> {
         let file = File::options().write(true).open(data_dir.join(RECORD_FILE)).ok()?;
-        file.try_lock().ok()?;
+        try_lock_exclusive(&file).ok()?;
         file.set_len(0).ok()?;
         Some(Self(file))
     }

@@ -45,6 +45,23 @@ fn write(storage: &Storage, records: Vec<Record>) {
 }
 
 #[test]
+fn a_store_opens_while_commands_look_whether_it_is_in_use_and_only_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let look = std::fs::File::create(dir.path().join("lock")).unwrap();
+    look.lock_shared().unwrap();
+
+    let (sender, result) = std::sync::mpsc::channel();
+    let path = dir.path().to_owned();
+    std::thread::spawn(move || sender.send(Storage::open(&path)).is_ok());
+    assert!(result.recv_timeout(Duration::from_millis(100)).is_err() && !is_in_use(dir.path()));
+    look.unlock().unwrap();
+
+    let opened = result.recv().unwrap();
+    assert!(opened.is_ok() && is_in_use(dir.path()));
+    assert!(matches!(Storage::open(dir.path()), Err(OpenError::InUse { .. })));
+}
+
+#[test]
 fn a_store_gives_back_what_was_written() {
     for depth in [Depth::Disk, Depth::System] {
         gives_back_what_was_written(depth);

@@ -22,7 +22,7 @@ use sensorctl_core::data::roster::{NotAdmitted, Roster, Welcome};
 use sensorctl_core::interface::params::{Params, UplinkKind};
 use sensorctl_gateway::config::joined;
 use sensorctl_runtime::access::{Identity, Token, seed};
-use sensorctl_runtime::file::{create_private_dir, sync_dir};
+use sensorctl_runtime::file::{create_private_dir, sync_dir, try_lock_exclusive};
 use sensorctl_runtime::history::lost;
 use sensorctl_runtime::transport;
 use sensorctl_runtime::transport::JoinError;
@@ -266,7 +266,7 @@ fn lock(dir: &Path, hint: &str) -> Result<Option<File>, CliError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         lock => lock.map_err(|error| failed(dir, &error))?,
     };
-    match lock.try_lock() {
+    match try_lock_exclusive(&lock) {
         Ok(()) => Ok(Some(lock)),
         Err(TryLockError::Error(error)) => Err(failed(dir, &error)),
         Err(TryLockError::WouldBlock) => {
