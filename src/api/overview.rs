@@ -230,7 +230,8 @@ pub struct RoomRow {
     /// Sensors that are stale or lost: 12 of them, and all that `sensors` and `rejected` list.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub offline: Vec<OfflineRow>,
-    /// Set if some of the `n` sensors are unreachable.
+    /// Set if some of the `n` sensors are unreachable. With `here`, it is set and empty if other gateways read all those
+    /// of an unreachable one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unreachable: Option<UnreachableSensors>,
     /// Set if the room has no current value, whatever `value` says.

@@ -152,6 +152,11 @@ impl Freshness {
         self.unreachable_regions.iter().any(|unreachable| unreachable.as_str() == region)
     }
 
+    /// Whether a gateway is dead or out of reach.
+    pub(crate) fn is_gateway_unreachable(&self, node: &str) -> bool {
+        self.unreachable.iter().any(|unreachable| unreachable.as_str() == node)
+    }
+
     /// Whether a sensor's gateway is dead or out of reach, and no other one reads it.
     pub(crate) fn is_unreachable(&self, node: &NodeId, channel: &Channel) -> bool {
         self.unreachable.contains(node) && !self.read_elsewhere.contains(&Key::new(node.clone(), channel.clone()))

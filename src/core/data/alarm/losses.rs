@@ -154,6 +154,11 @@ impl Losses {
         self.0.get(node).is_some_and(|loss| loss.is_detected())
     }
 
+    /// Whether a gateway's readings have stopped, and it is not known to have run since.
+    pub fn lasts(&self, node: &NodeId) -> bool {
+        self.0.get(node).is_some_and(|loss| loss.state != LossState::Returned)
+    }
+
     /// The loss that has stopped a gateway's reading of this `time`. Another gateway may read its sensor.
     pub fn of_reading(&self, node: &NodeId, time: Wall) -> Option<Loss> {
         self.0.get(node).copied().filter(|loss| loss.stop().applies(time))

@@ -40,6 +40,16 @@ fn returned() -> Loss {
     Loss::from(StopRecord { began: NOW, stopped: NOW, has_returned: true })
 }
 
+#[test]
+fn a_recorded_loss_lasts_until_the_gateway_has_run_again() {
+    let [node, other] = ["gw-1", "gw-2"].map(|name| NodeId::new(name).unwrap());
+    for has_returned in [false, true] {
+        let record = StopRecord { began: NOW, stopped: NOW, has_returned };
+        let losses = Losses::from_iter([(node.clone(), record.into())]);
+        assert_eq!((losses.lasts(&node), losses.lasts(&other)), (!has_returned, false));
+    }
+}
+
 fn finding_after(loss: Loss, rule: Rule, readings: &[(Key, Reading)]) -> Finding {
     let cold = GroupRule { name: "cold".into(), channels: vec!["cold/**".into()], ..GroupRule::default() };
     let derived = [("sum", Operation::Sum, "cold/*/temp"), ("highest", Operation::Maximum, "cold:temp")]

@@ -21,6 +21,8 @@ use sensorctl_values::time::Wall;
 pub(super) struct Age {
     offline: Vec<Contribution>,
     unreachable: Vec<Contribution>,
+    /// True if a sensor's gateway is unreachable, also if another one reads that sensor.
+    has_unreachable_gateway: bool,
     /// The number of stale channels whose sensors another gateway reads.
     replaced: u64,
     /// The room's last estimate and its time, if it has no current one.
@@ -76,7 +78,7 @@ impl Age {
                 None if freshness.is_unreachable(&part.sensor.node, &part.sensor.channel) => {
                     age.unreachable.push(part.clone());
                 }
-                None => {}
+                None => age.has_unreachable_gateway |= freshness.is_gateway_unreachable(part.sensor.node.as_str()),
             }
         }
         age
@@ -110,7 +112,7 @@ impl Age {
 
         let shown = self.offline.iter().enumerate().filter(|(index, part)| *index < SENSORS_MAX || is_listed(part));
         let offline = shown.map(|(_, part)| to_row(part)).collect();
-        let unreachable = (!self.unreachable.is_empty()).then(|| UnreachableSensors {
+        let unreachable = (self.has_unreachable_gateway || !self.unreachable.is_empty()).then(|| UnreachableSensors {
             n: self.unreachable.len() as u64,
             sensors: self.unreachable.iter().filter(|part| is_listed(part)).map(to_row).collect(),
         });
@@ -119,8 +121,8 @@ impl Age {
     }
 }
 
-/// Marks a room as old if its whole region is lost, and before that as unreachable. Its row may be from a cache, or of so
-/// many sensors that it has no contributions.
+/// Marks a room as old if its whole region is lost, and before that its sensors as unreachable. Its row may be from a
+/// cache, or of so many sensors that it has no contributions.
 pub(super) fn mark_by_region(row: &mut RoomRow, freshness: &Freshness, at: Wall) {
     let (Some(region), Some(age_ms), None) = (&row.region, row.newest_age_ms, &row.old) else { return };
     let time = rfc3339(at - Duration::from_millis(age_ms));
@@ -130,16 +132,23 @@ pub(super) fn mark_by_region(row: &mut RoomRow, freshness: &Freshness, at: Wall)
         row.old = Some(OldValue { time, value, sigma, interval, status: row.status.clone(), used });
         row.lost = row.n;
         row.unreachable = None;
-    } else if freshness.is_region_unreachable(region) && row.unreachable.as_ref().is_none_or(|it| it.n < row.n) {
-        let used = row.sensors.iter().map(|it| (&it.node, &it.channel, it.value));
-        let listed = used.chain(row.rejected.iter().map(|it| (&it.node, &it.channel, it.value)));
-        let sensors = listed.map(|(node, channel, value)| OfflineRow {
-            node: node.clone(),
-            channel: channel.clone(),
-            value,
-            time: time.clone(),
-        });
-        row.unreachable = Some(UnreachableSensors { n: row.n, sensors: sensors.collect() });
+        return;
+    }
+
+    let used = row.sensors.iter().map(|it| (&it.node, &it.channel, it.value));
+    let listed = used.chain(row.rejected.iter().map(|it| (&it.node, &it.channel, it.value)));
+    let to_row = |(node, channel, value): (&String, &String, _)| OfflineRow {
+        node: node.clone(),
+        channel: channel.clone(),
+        value,
+        time: time.clone(),
+    };
+
+    if freshness.is_region_unreachable(region) && row.unreachable.as_ref().is_none_or(|it| it.n < row.n) {
+        row.unreachable = Some(UnreachableSensors { n: row.n, sensors: listed.map(to_row).collect() });
+    } else if row.unreachable.is_none() {
+        let sensors = Vec::from_iter(listed.filter(|(node, ..)| freshness.is_gateway_unreachable(node)).map(to_row));
+        row.unreachable = (!sensors.is_empty()).then_some(UnreachableSensors { n: sensors.len() as u64, sensors });
     }
 }
 
@@ -312,10 +321,26 @@ mod tests {
         let readings = ["a", "b"]
             .map(|node| (probe_of(node), Reading { device: Some("radio".into()), ..Reading::new(4.0, ago(1)) }));
 
-        for (other, expected) in [(Liveness::Alive, false), (Liveness::Dead, true)] {
+        for (other, expected) in [(Liveness::Alive, 0), (Liveness::Dead, 1)] {
             let mut freshness = freshness_with([(Liveness::Dead, 5), (other, 5)]).await;
             freshness.find_replaced(&site(), &readings);
-            assert_eq!(room(&[("a", 4.0, 1)], &freshness).unreachable.is_some(), expected, "{other:?}");
+            let mut row = room(&[("a", 4.0, 1)], &freshness);
+            mark_by_region(&mut row, &freshness, NOW);
+            assert_eq!(row.unreachable.map(|it| it.n), Some(expected), "{other:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_cached_room_has_the_sensors_of_one_dead_gateway_as_unreachable() {
+        for (states, expected) in [
+            ([Liveness::Dead, Liveness::Alive], vec!["a"]),
+            ([Liveness::Alive, Liveness::Dead], vec!["b"]),
+            ([Liveness::Suspect, Liveness::Alive], vec![]),
+        ] {
+            let mut row = room(&[("a", -20.0, 10), ("b", -20.0, 1)], &plain());
+            mark_by_region(&mut row, &freshness_with(states.map(|state| (state, 5))).await, NOW);
+            assert_eq!(Vec::from_iter(unreachable(&row).into_iter().map(|(node, _)| node)), expected);
+            assert_eq!(row.unreachable.map(|it| it.n), expected.first().map(|_| 1));
         }
     }
 
@@ -327,7 +352,7 @@ mod tests {
             (row.unreachable.is_some(), row.old.is_some())
         };
 
-        assert_eq!(marks([(Liveness::Dead, 200), (Liveness::Suspect, 5)]).await, (false, false));
+        assert_eq!(marks([(Liveness::Suspect, 5), (Liveness::Dead, 200)]).await, (false, false));
         assert_eq!(marks([(Liveness::Dead, 200), (Liveness::Dead, 89)]).await, (true, false));
         assert_eq!(marks([(Liveness::Dead, 200), (Liveness::Dead, 90)]).await, (false, true));
         assert_eq!(marks([(Liveness::Left, 299), (Liveness::Dead, 200)]).await, (true, false));

@@ -39,6 +39,7 @@ use sensorctl_api::kinds::RegionState;
 use sensorctl_api::model::ClusterRef;
 use sensorctl_api::problem::{self, Code, Problem};
 use sensorctl_api::{endpoints, rfc3339};
+use sensorctl_core::data::alarm::losses::Losses;
 use sensorctl_core::interface::view::{Liveness, MemberView, RegionView, Role, View};
 use sensorctl_core::node::Node;
 use sensorctl_fusion::estimate::Subject;
@@ -284,7 +285,7 @@ async fn assemble(api: &Api, query: &OverviewQuery) -> Result<(Overview, Recorde
         gateways: view
             .members
             .iter()
-            .map(|member| gateway_row(api, &view, member, &sensors, until, at.is_some()))
+            .map(|member| gateway_row(api, &view, member, freshness.losses(), &sensors, until, at.is_some()))
             .collect(),
         rooms: rooms.collect(),
         more_rooms,
@@ -303,6 +304,7 @@ async fn assemble(api: &Api, query: &OverviewQuery) -> Result<(Overview, Recorde
     }
     for room in &mut overview.rooms {
         age::mark_by_region(room, &freshness, until);
+        room.unreachable.take_if(|sensors| sensors.n == 0 && !query.here);
     }
     for region in overview.regions.iter_mut().filter(|region| of_unknown_state.contains(&region.id)) {
         region.state = RegionState::Ok;
@@ -382,19 +384,21 @@ fn gateway_row(
     api: &Api,
     view: &View,
     member: &MemberView,
+    losses: &Losses,
     sensors: &BTreeMap<NodeId, u64>,
     at: Wall,
     is_past: bool,
 ) -> GatewayRow {
     let is_own = member.node == api.node.params().node && !is_past;
     let last_seen = member.last_heard.map(|last_seen| last_seen.as_millis() as u64);
+    let presence = view.presence_of(member);
     GatewayRow {
         id: member.node.to_string(),
         region: member.region.to_string(),
         liveness: if is_own { Liveness::Alive } else { member.liveness }.into(),
         unreachable: !is_own && member.liveness == Liveness::Dead && member.is_unreachable(),
         connecting: member.is_connecting,
-        readings_stopped: view.presence_of(member).loss(at).is_some(),
+        readings_stopped: presence.loss(at).is_some() || (!presence.is_running() && losses.lasts(&member.node)),
         last_heard_ms: if is_own { Some(0) } else { last_seen },
         version: member.version.clone(),
         sensors: sensors.get(&member.node).copied().unwrap_or_default(),
