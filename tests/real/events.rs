@@ -319,6 +319,14 @@ fn a_restarted_gateway_calls_the_others_connecting_before_it_blames_them() {
         let codes = Vec::from_iter(status["problems"].as_array()?.iter().map(|problem| &problem["code"]));
         let is_connecting = status["nodes"].as_array()?.iter().any(|node| node["connecting"] == true);
         assert!(status["healthy"] == false && (!is_connecting || codes == ["connecting"]), "{status}");
+
+        // The page is never without both: the problem `connecting`, and something that needs somebody.
+        let (_, body) = ask(&c.apis[0], "GET", "/v1/overview?alarms=cached", &[("Host", &c.apis[0])], "").ok()?;
+        let overview: Value = serde_json::from_str(&body).unwrap();
+        let is_connecting = overview["problems"].as_array()?.iter().any(|problem| problem["code"] == "connecting");
+        let needs = overview["needs"].as_array().map_or(0, Vec::len);
+        assert_eq!(is_connecting, needs == 0, "{overview}");
+
         codes.iter().any(|code| *code == "no_majority").then_some(())
     });
 }

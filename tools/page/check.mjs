@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { appendFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { AXE, authorize, browser, check, downloaded, downloadedOnce, folder, inspect, look, startBrowser } from './check_steps.mjs';
+import { AXE, authorize, browser, check, downloaded, downloadedOnce, folder, inspect, look, startBrowser, visit } from './check_steps.mjs';
 import { Cluster, User } from './cluster.mjs';
 import { WRONG, start } from './many.mjs';
 
@@ -30,6 +30,26 @@ async function fromElsewhere(url) {
 const here = `http://${cluster.api}/`;
 
 await check('a healthy cluster needs nobody', () => look('well', here, 'Nothing needs you.'));
+
+await check('a gateway that is connecting gives no good news', async () => {
+  const tab = await visit(here, 'Nothing needs you.');
+  const icon = () => tab.get('document.getElementById("icon").href');
+  const good = await icon();
+  await tab.get(`{
+    const ask = fetch;
+    window.connecting = [{ code: 'connecting', text: '' }];
+    window.fetch = async (url, options) => {
+      const answer = await ask(url, options);
+      return /overview\\?/.test(url) ? Response.json({ ...await answer.json(), problems: window.connecting }) : answer;
+    };
+  }`);
+  await tab.sees('This gateway is connecting to the others.');
+  assert.notEqual(await icon(), good);
+
+  await tab.get('void (window.connecting = [])');
+  await tab.sees('Nothing needs you.');
+  assert.equal(await icon(), good);
+});
 
 await check('the first view is small, and whoever needs another way finds one', async () => {
   const tab = await browser.tab();
