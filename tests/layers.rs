@@ -65,7 +65,7 @@ const GATEWAY: Layers = &[
     &["tls", "machine", "membership"],
     &["config", "fusion"],
     &["connect", "intake", "names", "own_address", "preflight", "spans"],
-    &["alarms", "history"],
+    &["alarms", "history", "sharing"],
     &["status"],
     &["events", "systemd", "outputs", "sensors"],
     &["reload"],

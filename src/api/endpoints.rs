@@ -24,6 +24,7 @@ use crate::model::{
 };
 use crate::outputs::{OutputList, OutputTest, Resend, ResendRequest};
 use crate::overview::{Overview, StopList};
+use crate::receivers::ReceiverLocations;
 use crate::request::{Endpoint, Raw};
 use crate::rules::{AgreedRules, EditRule, NewSilence, ReceiverTests, ReplaceRules, RulesApplied};
 use crate::stamps::Stamps;
@@ -170,6 +171,8 @@ endpoints! {
     /// the alarms and groups in effect, agreed or from files, and the state of each receiver. `watches=true` adds what
     /// each alarm watches
     EFFECTIVE_RULES: GET "/v1/rules/effective", READER => EffectiveRules as "sensorctl/effective-rules/v1";
+    /// the names of the receivers that each gateway has in its file, or holds a copy of
+    RECEIVERS: GET "/v1/receivers", READER => ReceiverLocations as "sensorctl/receivers/v1";
     /// what an alarm with this `group`, `quantity` or `sensor` would watch, and whether its `unit` fits
     ALARM_PREVIEW: GET "/v1/rules/preview", READER => AlarmPreview as "sensorctl/alarm-preview/v1";
     /// the groups of each sensor; with `channels`, the sensors that a group with these patterns would contain

@@ -67,6 +67,9 @@ pub struct RunningConfig {
     /// The file that they were read from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<ConfigFile>,
+    /// The absolute path of the data directory, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_dir: Option<String>,
 }
 
 /// A file on a gateway's machine.

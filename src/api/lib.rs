@@ -26,6 +26,7 @@ pub mod problem;
 pub mod test_entries;
 pub mod text;
 mod time;
+pub mod receivers;
 pub mod request;
 pub mod rules;
 pub mod stamps;

@@ -15,6 +15,7 @@ use tracing::{info, warn};
 
 use crate::alarms::{Names, Notifier};
 use crate::config::NodeConfig;
+use crate::config::receivers::alarm_names;
 use crate::events::{Events, LastRun};
 use crate::fusion::Fuser;
 use crate::history::checkpointed;
@@ -30,6 +31,7 @@ use crate::machine::{ports, time_sync};
 use crate::membership::{new_regions, rekey};
 use crate::reload::{Receivers, Tasks, Wiring};
 use crate::sensors::Positions;
+use crate::sharing::Sharing;
 use crate::status::health::{Health, SourcesStatus};
 use crate::status::problems::Problems;
 use crate::status::{reasons, warnings};
@@ -141,10 +143,11 @@ impl Gateway {
     /// The future is boxed so that it is compiled here, and not again in each crate that awaits it.
     pub fn start_in(config: NodeConfig, host: Host<'_>) -> BoxFuture<'_, Result<Self, StartError>> {
         Box::pin(async move {
-            let notifier = Notifier::new(config.sends.clone(), Names::of(&config.params), None);
+            let sharing = Sharing::open(&config);
+            let notifier = Notifier::new(sharing.receivers(), Names::of(&config.params), None);
             let name = config.params.node.clone();
             let dir = config.data_dir.clone();
-            let started = Self::open(config, host).await;
+            let started = Self::open(config, sharing, host).await;
             if let Some(why) = started.as_ref().err().filter(|error| error.is_disk_failure()).map(|error| chain(error))
             {
                 notifier.notify_stop(name.as_str(), &why, dir.as_deref()).await;
@@ -154,7 +157,7 @@ impl Gateway {
     }
 
     /// Binds the ports, opens the store, and then starts the node, its sources and outputs, and the API.
-    async fn open(mut config: NodeConfig, host: Host<'_>) -> Result<Self, StartError> {
+    async fn open(mut config: NodeConfig, sharing: Sharing, host: Host<'_>) -> Result<Self, StartError> {
         let process = match host {
             Host::Shared(process) => Some(process),
             Host::OwnProcess | Host::Embedded => None,
@@ -223,6 +226,9 @@ impl Gateway {
         }
 
         let settings = config.clone();
+        config.sends = sharing.receivers();
+        config.params.alarms.sends = alarm_names(&config.sends);
+
         let scheme = if closed.api { "https" } else { "http" };
         let page = config.params.api.as_ref().map(|api| format!("{scheme}://{api}/"));
         let receivers = Receivers::new(Notifier::of(&config, page, keyring.identity()));
@@ -259,11 +265,13 @@ impl Gateway {
             fuser: fuser.clone(),
             problems: problems.clone(),
             receivers: receivers.clone(),
+            sharing,
             admission,
             positions,
             sensed: out,
         };
         let tasks = Tasks::start(wiring, settings);
+        task::spawn(stop.clone().run_until_cancelled_owned(tasks.clone().share_receivers()));
 
         // The tasks hold the API through `admission`, so the API must not hold them.
         let weak = Arc::downgrade(&tasks);

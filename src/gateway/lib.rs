@@ -26,6 +26,7 @@ pub mod own_address;
 pub mod preflight;
 // What is reported to people.
 pub mod alarms;
+pub mod sharing;
 pub mod spans;
 pub mod history;
 pub mod status;

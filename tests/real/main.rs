@@ -70,6 +70,7 @@ mod service;
 mod service_accounts;
 #[cfg(target_os = "linux")]
 mod setup;
+mod shared_receivers;
 mod shops;
 mod skipped;
 #[cfg(target_os = "linux")]

@@ -16,7 +16,7 @@ use crate::restarts::Running;
 const TUTORIAL: &str = include_str!("../../src/docs/tutorial.md");
 const WATCH_IT_WORK: &str = include_str!("../../src/docs/watch.md");
 /// Set for the copy of this test that runs in a network namespace.
-const ISOLATED: &str = "WALKTHROUGH_ISOLATED";
+pub(crate) const ISOLATED: &str = "WALKTHROUGH_ISOLATED";
 /// Without network namespaces, the tests take turns on the default ports.
 static DEFAULT_PORTS: Mutex<()> = Mutex::new(());
 
@@ -102,7 +102,7 @@ enum Measurements {
 }
 
 /// Runs a test again in a network of its own. False if this is that run, or if the system allows no namespaces.
-fn run_isolated(test: &str) -> bool {
+pub(crate) fn run_isolated(test: &str) -> bool {
     let isolated = || {
         let mut command = Command::new("unshare");
         let setup = "ip link set lo up && ip address add 10.0.0.1/32 dev lo && exec \"$@\"";

@@ -205,7 +205,7 @@ codes! {
     }
     "Rules and receivers" {
         ReceiverFailing = "receiver_failing", "receiver",
-            "A gateway cannot send to a receiver, or to one of its addresses.",
+            "A gateway cannot send to a receiver, or to one of its addresses. For a copy, this is a warning once another gateway has sent.",
             "Correct it, and run `sensorctl alarms test NAME`.";
         ReceiverMissing = "receiver_missing", "receiver",
             "A rule names a receiver that no running gateway has.",
@@ -238,7 +238,10 @@ codes! {
             "Add a receiver.";
         SingleSender = "single_sender", "cluster",
             "Only one gateway has a receiver.",
-            "Add it under the same name on a second gateway.";
+            "Repeat `sensorctl alarms add-receiver` on that gateway, which shares it. Or add it on a second gateway.";
+        ReceiverOrphaned = "receiver_orphaned", "receiver",
+            "A gateway uses the last copy of a shared receiver, whose owner was removed or has a new disk.",
+            "Add the receiver again, or delete the copy's file and reload.";
         NotFiltered = "not_filtered", "region",
             "A region gets all readings, although it is configured as filtered.",
             "Set `node.uplink` on all its gateways, and take its vote away.";

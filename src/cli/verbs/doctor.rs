@@ -179,7 +179,7 @@ fn warnings(status: &Status) -> impl Iterator<Item = Finding> {
     let notes = |code| status.warnings.iter().filter(move |note| note.code == code).map(|note| &note.text);
     let votes = notes(Code::FragileTop).map(|note| ("votes", note));
     let files = status.nodes.iter().filter_map(|node| Some(("config", node.own.config_note.as_ref()?)));
-    let senders = notes(Code::SingleSender).map(|note| ("alarms", note));
+    let senders = notes(Code::SingleSender).chain(notes(Code::ReceiverOrphaned)).map(|note| ("alarms", note));
     votes.chain(senders).chain(files).map(|(check, what)| Finding::warning(check, what.clone()))
 }
 

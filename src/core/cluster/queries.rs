@@ -136,6 +136,7 @@ fn bytes(message: &QueryMessage) -> usize {
         QueryMessage::Query(query) => match &query.ask {
             Ask::Start { method, path, body } => method.len() + path.len() + body.len(),
             Ask::Part(_) => 0,
+            Ask::Hold(copy) => copy.len(),
         },
         QueryMessage::QueryAnswer(answer) => match &answer.outcome {
             Outcome::Part(part) => {

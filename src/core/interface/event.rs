@@ -115,6 +115,10 @@ pub enum Command {
     RecoverRegion { region: RegionId },
     /// This node has these receivers from now on.
     SetReceivers { names: BTreeSet<String> },
+    /// Publish which receivers this node shares.
+    PublishShares { shares: crate::data::system::Shares },
+    /// Publish which copies of receivers this node holds.
+    PublishCopies { copies: crate::data::system::Copies },
     /// Let in a new gateway that has a token. `me` is the key of this node.
     Admit { newcomer: Newcomer, me: Hash },
     /// Record a token's permissions. `token` is the SHA-256 of its secret.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::cluster::consensus::Group;
 use crate::data::roster::NotAdmitted;
 use crate::data::state::entry::Key;
+use crate::data::system;
 use crate::history::{FlushWait, History};
 use crate::interface::cx::Cx;
 use crate::interface::event::{Ack, Command, RefusedCommand, Reply, Unconfirmed};
@@ -54,6 +55,8 @@ impl Node {
                 self.tick_alarms(cx);
                 cx.reply(request, Reply::Done);
             }
+            Command::PublishShares { shares } => self.publish_for_driver(cx, request, system::SHARES, &shares),
+            Command::PublishCopies { copies } => self.publish_for_driver(cx, request, system::COPIES, &copies),
             Command::Admit { newcomer, me } => {
                 self.change_roster(cx, request, admission::admit(self.topology(), cx.now.wall, &newcomer, me))
             }

@@ -23,7 +23,8 @@
 //! The methods of [`Node`] connect the parts: [`agreement`] for groups and archive, [`spreading`] for gossip,
 //! [`succession`] for leaders that are gone, [`access`] for the roster, [`history`] for the history, [`alarms`] for
 //! alerting, [`top`] and [`epochs`] for the top level, [`reporting`], [`uplink`], [`hub_senders`] and [`hub_time`]
-//! for traffic between regions, [`test_entries`] for measuring propagation, and [`commands`] for clients.
+//! for traffic between regions, [`test_entries`] for measuring propagation, [`sharing`] for copies of receivers, and
+//! [`commands`] for clients.
 //!
 //! Large handlers off the hot path of readings are never inlined: they would spread that path over many code pages.
 
@@ -67,6 +68,7 @@ mod history;
 mod filling;
 mod tail_readings;
 mod queries;
+mod sharing;
 mod test_entries;
 mod leadership;
 mod losses;
@@ -386,7 +388,7 @@ impl Node {
                 self.deliveries.on_progress(cx, &mut self.replication, channel, serving)
             }
             Event::Asked { request, command } => self.on_request(cx, request, command),
-            Event::Query { message } => queries::route(cx, topology!(self), &mut self.queries, *message),
+            Event::Query { message } => self.on_own_query(cx, *message),
             Event::Leave => self.on_leave(cx),
             Event::StoreFailed => {
                 if let Some(history) = &mut self.history {

@@ -8,7 +8,7 @@ use crate::data::roster::Role;
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::interface::message::QueryMessage;
-use crate::interface::message::query::{Outcome, Query, QueryAnswer};
+use crate::interface::message::query::{Ask, Outcome, Query, QueryAnswer};
 use crate::interface::notice::Notice;
 use crate::node::topology::Topology;
 use sensorctl_values::id::{LinkId, NodeId};
@@ -42,6 +42,13 @@ pub(super) fn on_message(
         };
     if !is_allowed || !is_within_limits(&message) {
         let why = format!("{} is too large, or an outpost sent it in another's name", message.type_name());
+        return cx.notice(Notice::Rejected { link, why });
+    }
+
+    if let QueryMessage::Query(Query { ask: Ask::Hold(_), to, route, .. }) = &message
+        && !(*to == topology.me.node && *route == [peer.clone()] && topology.may_carry_secrets(link))
+    {
+        let why = "the copy of a receiver is taken only directly from a gateway of this region".to_owned();
         return cx.notice(Notice::Rejected { link, why });
     }
 

@@ -200,6 +200,12 @@ impl<'a> Topology<'a> {
         self.access.roster().outposts().any(|outpost| outpost == node)
     }
 
+    /// Whether both ends of a link are gateways of one region of a closed cluster, and no outposts (Q6).
+    pub(crate) fn may_carry_secrets(&self, link: LinkId) -> bool {
+        let is_local = self.sessions.peer_on(link).is_some_and(|peer| peer.region == self.params.region);
+        is_local && self.access.may_change_roster(link) && !self.is_outpost(&self.me.node)
+    }
+
     /// Whether a region has no gateway but this one. The roster also knows those that are stopped, or not met yet.
     pub(crate) fn is_alone_in(&self, region: &RegionId, gateway: &NodeId) -> bool {
         let mut members = self.replication.members().filter(|(_, info)| info.region == *region);

@@ -95,7 +95,7 @@ pub(super) fn node(
         versions: (lowest, highest),
         alarms: AlarmParams {
             rules: alarms.iter().map(|rule| rule.rule().clone()).collect(),
-            sends: raw.send.iter().filter(|send| send.heartbeat.is_none()).map(|send| send.name.clone()).collect(),
+            sends: receivers::alarm_names(&raw.send),
         },
         software: crate::version::get().to_owned(),
         ..Params::new(&raw.cluster.name, id, region, advertise.as_str().into())

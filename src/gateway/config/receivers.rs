@@ -13,6 +13,7 @@ use crate::config::duration::Span;
 use crate::config::error::did_you_mean;
 use crate::config::findings::Findings;
 use crate::config::hours::{Hours, first_gap};
+use crate::config::locator::Locator;
 use crate::config::path_settings::{self, PathKind, PathSetting};
 use crate::config::proxy;
 use sensorctl_core::data::alarm::rule::NAME_BYTES_MAX;
@@ -151,6 +152,13 @@ impl SendConfig {
         Hours::parse("", &self.days, &self.time_zone).ok()?.minute_at(&self.test_at)
     }
 
+    /// Whether a file with this receiver would be accepted. No file that it names is opened.
+    pub(crate) fn is_valid(&self) -> bool {
+        let mut findings = Findings::new(Locator::new("", ""));
+        check(std::slice::from_ref(self), &mut findings);
+        findings.finish().is_ok()
+    }
+
     pub(crate) fn attempt_timeout(&self) -> Duration {
         self.timeout.map_or(TIMEOUT_DEFAULT, |timeout| timeout.0)
     }
@@ -209,6 +217,11 @@ impl SendConfig {
         };
         (what, keys.concat())
     }
+}
+
+/// The names of the receivers that get alarms: all but heartbeats.
+pub(crate) fn alarm_names(sends: &[SendConfig]) -> BTreeSet<String> {
+    sends.iter().filter(|send| send.heartbeat.is_none()).map(|send| send.name.clone()).collect()
 }
 
 /// Whether an address is one that messages can be posted to.

@@ -66,7 +66,7 @@ fn build(tls: rustls::ClientConfig, proxy: &str, timeout: Duration) -> Result<Cl
 }
 
 /// Whether an address is local, so that a proxy would reach a different host.
-fn is_local(url: &Url) -> bool {
+pub(crate) fn is_local(url: &Url) -> bool {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']', '.']);
     match host.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
         Ok(IpAddr::V4(ip)) => ip.is_loopback() || ip.is_unspecified() || ip.is_link_local(),

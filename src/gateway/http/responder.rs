@@ -58,7 +58,7 @@ pub(super) async fn run(node: NodeHandle, service: Arc<ApiService>) {
                 continue;
             }
             (Ask::Start { .. }, None) => format!("it is already handling {OPEN_MAX} requests from other gateways"),
-            (Ask::Part(_), None) => "the gateway has discarded this response".to_owned(),
+            (Ask::Part(_) | Ask::Hold(_), None) => "the gateway has discarded this response".to_owned(),
         };
         node.answer_query(&query, Outcome::Failed(why)).await;
     }

@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 use tracing::info;
 
 use crate::alarms::Notifier;
+use crate::config::receivers::alarm_names;
 use crate::config::{ConfigError, NodeConfig, Origin, SourceConfig};
 use crate::fusion::Fuser;
 use crate::intake::Sensed;
@@ -21,6 +22,7 @@ use crate::outputs::{self, OutputHandle, Outputs};
 use crate::preflight::{self, PreflightError};
 use crate::sensors::listener::PendingAdmission;
 use crate::sensors::{self, Positions, Sources};
+use crate::sharing::Sharing;
 use crate::status::problems::Problems;
 use sensorctl_api::fleet::Reloaded;
 use sensorctl_api::model::SourceStatus;
@@ -35,6 +37,7 @@ pub(crate) struct Wiring {
     pub fuser: Fuser,
     pub problems: Problems,
     pub receivers: Receivers,
+    pub sharing: Sharing,
     pub admission: PendingAdmission,
     pub positions: Positions,
     pub sensed: mpsc::Sender<Sensed>,
@@ -166,8 +169,9 @@ impl Tasks {
         // A source also changes with the files of its profiles.
         let have_sources_changed = self.running().sources.iter().map(|(config, _)| config).ne(&new.sources);
         self.replace_sources(&new.sources).await;
+        self.wiring.sharing.set_own(&new.sends).await;
         if raw.send != old.send {
-            self.replace_receivers(&new).await;
+            self.replace_receivers().await;
         }
         if raw.outputs != old.outputs || raw.mqtt != old.mqtt {
             self.replace_outputs(&new).await;
@@ -203,24 +207,44 @@ impl Tasks {
         }
     }
 
-    async fn replace_receivers(&self, config: &NodeConfig) {
-        let Wiring { node, receivers, problems, .. } = &self.wiring;
+    /// Shares receivers with other gateways, and uses the copies that this one holds, until the node stops.
+    pub(crate) async fn share_receivers(self: Arc<Self>) {
+        let Wiring { node, sharing, .. } = &self.wiring;
+        let use_copies = async {
+            loop {
+                sharing.copies_changed().await;
+                let is_stopped = self.is_stopped.lock().await;
+                if *is_stopped {
+                    return;
+                }
+                self.replace_receivers().await;
+            }
+        };
+        tokio::select! {
+            () = sharing.run(node) => {}
+            () = use_copies => {}
+        }
+    }
+
+    async fn replace_receivers(&self) {
+        let Wiring { node, receivers, sharing, problems, .. } = &self.wiring;
+        let sends = sharing.receivers();
         for task in self.running().receiver_tasks.drain(..) {
             task.abort();
         }
 
-        let notifier = receivers.current().with_receivers(&config.sends);
+        let notifier = receivers.current().with_receivers(&sends);
         for name in notifier.stopped_targets() {
             problems.end(&name);
         }
         receivers.replace(notifier);
 
         // The task that follows the hours of receivers runs only if one has any. A node that has stopped needs no update.
-        if config.sends.iter().all(|send| send.active_hours().is_none()) {
+        if sends.iter().all(|send| send.active_hours().is_none()) {
             let _ = node.order(Command::OffHours { receivers: BTreeSet::new() }).await;
         }
         self.running().receiver_tasks = self.wiring.start_receivers();
-        let _ = node.order(Command::SetReceivers { names: config.params.alarms.sends.clone() }).await;
+        let _ = node.order(Command::SetReceivers { names: alarm_names(&sends) }).await;
     }
 
     async fn replace_outputs(&self, config: &NodeConfig) {

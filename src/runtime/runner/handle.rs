@@ -224,6 +224,11 @@ impl NodeHandle {
         self.queries.subscribe()
     }
 
+    /// Like [`NodeHandle::incoming_queries`], for those with [`Ask::Hold`].
+    pub fn incoming_copies(&self) -> mpsc::Receiver<Query> {
+        self.queries.subscribe_to_copies()
+    }
+
     /// Sends a query's response back along the query's route.
     pub async fn answer_query(&self, query: &Query, outcome: Outcome) {
         let _ = self.inputs.send(Input::Event(queries::answer(&self.params.node, query, outcome))).await;

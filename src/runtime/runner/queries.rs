@@ -10,7 +10,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use crate::runner::Input;
 use sensorctl_core::interface::event::Event;
 use sensorctl_core::interface::message::QueryMessage;
-use sensorctl_core::interface::message::query::{Outcome, Part, Query, QueryAnswer};
+use sensorctl_core::interface::message::query::{Ask, Outcome, Part, Query, QueryAnswer};
 use sensorctl_values::id::NodeId;
 use sensorctl_values::vec_map::VecMap;
 
@@ -42,6 +42,8 @@ pub(super) struct Queries(Mutex<State>);
 struct State {
     open: VecMap<u64, Outgoing>,
     incoming: Option<mpsc::Sender<Query>>,
+    /// Copies of shared receivers, which never reach the API.
+    copies: Option<mpsc::Sender<Query>>,
 }
 
 /// A query that awaits its answer.
@@ -71,13 +73,17 @@ impl Queries {
                 return None;
             }
         };
-        let sent = match &state.incoming {
+        let (incoming, lack) = match query.ask {
+            Ask::Hold(_) => (&state.copies, "has no data directory"),
+            Ask::Start { .. } | Ask::Part(_) => (&state.incoming, "runs no API"),
+        };
+        let sent = match incoming {
             Some(incoming) => incoming.try_send(query),
             None => Err(TrySendError::Closed(query)),
         };
         let (query, why) = match sent.err()? {
             TrySendError::Full(query) => (query, format!("too many requests wait at {me}")),
-            TrySendError::Closed(query) => (query, format!("{me} runs no API")),
+            TrySendError::Closed(query) => (query, format!("{me} {lack}")),
         };
         Some(answer(me, &query, Outcome::Failed(why)))
     }
@@ -130,6 +136,13 @@ impl Queries {
         incoming
     }
 
+    /// Replaces the receiver of incoming copies.
+    pub(super) fn subscribe_to_copies(&self) -> mpsc::Receiver<Query> {
+        let (sender, incoming) = mpsc::channel(INCOMING_MAX);
+        self.state().copies = Some(sender);
+        incoming
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock()
     }
@@ -150,6 +163,21 @@ pub(super) fn answer(me: &NodeId, query: &Query, outcome: Outcome) -> Event {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_copy_never_reaches_the_api_and_no_request_of_a_client_is_taken_for_one() {
+        let (queries, me) = (Queries::default(), NodeId::new("gw-1").unwrap());
+        let (api, copies) = (queries.subscribe(), queries.subscribe_to_copies());
+        let deliver = |ask| {
+            let role = sensorctl_core::data::roster::Role::Admin;
+            let query = Query { id: 7, to: me.clone(), route: Vec::new(), avoid: Vec::new(), role, ask };
+            queries.deliver(&me, QueryMessage::Query(query));
+            (api.len(), copies.len())
+        };
+
+        assert_eq!(deliver(Ask::Hold(b"{}".to_vec())), (0, 1));
+        assert_eq!(deliver(Ask::Start { method: "hold".into(), path: "/v1/receivers".into(), body: vec![1] }), (1, 1));
+    }
 
     #[test]
     fn an_answer_of_another_gateway_does_not_count() {

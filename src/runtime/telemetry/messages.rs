@@ -188,6 +188,7 @@ fn describe_query(message: &QueryMessage) -> String {
         QueryMessage::Query(query) => match &query.ask {
             Ask::Start { path, .. } => format!("{} for {}", topic(path), query.to),
             Ask::Part(number) => format!("part {number} from {}", query.to),
+            Ask::Hold(_) => format!("the copy of a receiver for {}", query.to),
         },
         QueryMessage::QueryAnswer(answer) => match &answer.outcome {
             Outcome::Part(part) if part.number == 0 => format!("status {} from {}", part.status, answer.by),
@@ -220,6 +221,13 @@ mod tests {
         let paths = ["/via/gw-2/v1/tokens/secret?x=secret", "/ack/gw-1/secret", "/v1/\u{1b}[2J", "/a?/v1/secret"];
 
         assert_eq!(paths.map(topic), ["/v1/tokens", "a request", "/v1/", "a request"]);
+    }
+
+    #[test]
+    fn the_copy_of_a_receiver_shows_only_its_recipient() {
+        let copy = r#"{"type":"QUERY","id":7,"to":"gw-2","route":["gw-1"],"role":"read","ask":{"hold":"c2VjcmV0"}}"#;
+
+        assert_eq!(described(copy), Description::routine("the copy of a receiver for gw-2"));
     }
 
     #[test]

@@ -1,10 +1,11 @@
 //! `sensorctl alarms add-receiver`: appends a `[[send]]` to the files of up to two gateways of this machine, reloads
-//! them, and sends one test.
+//! them, and sends one test. The only gateway of a machine shares the receiver with another one.
 //!
 //! Invariants: if a gateway refuses the receiver or the test fails, all files are restored and the secrets are removed.
-//! No secret leaves this machine.
+//! No request carries a secret.
 
 mod senders;
+mod sharing;
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read as _, Write as _};
@@ -28,9 +29,12 @@ use sensorctl_api::endpoints;
 use sensorctl_api::fleet::Reloaded;
 use sensorctl_formats::text::utf8;
 use sensorctl_gateway::config::{NodeConfig, Overrides};
+use sensorctl_gateway::sharing::is_local_address;
 use sensorctl_values::vec_map::VecMap;
 
 const SECRET_BYTES_MAX: u64 = 4096;
+/// Settings that are added by hand, and leave a receiver the same.
+const SCHEDULE: [&str; 6] = ["hours", "days", "time_zone", "test_at", "send_resolved", "timeout"];
 
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
 enum ReceiverKind {
@@ -70,7 +74,7 @@ pub(super) struct AddReceiverArgs {
     /// The sender of mail [default: the first recipient]
     #[arg(long, value_name = "ADDRESS", requires = "server")]
     from: Option<String>,
-    /// Change only this gateway's file [default: those of up to two running gateways of this machine]
+    /// Change only this gateway's file, and share nothing [default: those of up to two running gateways of this machine]
     #[arg(long, value_name = "FILE", value_parser = values::path())]
     config: Option<PathBuf>,
     /// Keep the receiver even if the test fails
@@ -91,14 +95,22 @@ impl Receiver {
         self.settings["name"].as_str().unwrap_or_default()
     }
 
-    /// Whether a gateway's file has this receiver. Fails if it has another one of the same name.
-    fn is_in(&self, file: &Path) -> Result<bool, CliError> {
+    /// Whether its address leads elsewhere on another machine.
+    fn is_local(&self) -> bool {
+        let server = self.settings.get("server").and_then(toml::Value::as_str);
+        self.secrets.get(&"webhook").map(String::as_str).into_iter().chain(server).any(is_local_address)
+    }
+
+    /// Whether a gateway's file has this receiver. Fails if it has another one of the same name. It may have a schedule if
+    /// this `is_only_file`: a second file would get the receiver without that.
+    fn is_in(&self, file: &Path, is_only_file: bool) -> Result<bool, CliError> {
         let (text, _) = gateway_file::read(file)?;
         let all: Table = text.parse().unwrap_or_default();
         let mut receivers = all.get("send").and_then(toml::Value::as_array).into_iter().flatten();
         let named = receivers.find(|receiver| receiver.get("name") == self.settings.get("name"));
         let Some(mut theirs) = named.and_then(toml::Value::as_table).cloned() else { return Ok(false) };
 
+        theirs.retain(|key, _| !(is_only_file && SCHEDULE.contains(&key)));
         let mut ours = self.settings.clone();
         for (key, secret) in &self.secrets {
             ours.insert((*key).to_owned(), secret.as_str().into());
@@ -151,7 +163,7 @@ impl AddReceiverArgs {
 pub(super) async fn run(cx: &Context, args: &AddReceiverArgs) -> Result<(), CliError> {
     let receiver = args.receiver()?;
     let name = receiver.name();
-    let Senders { present, new, client } = Senders::choose(cx, args.config.as_deref(), &receiver).await?;
+    let Senders { present, new, client, may_share } = Senders::choose(cx, args.config.as_deref(), &receiver).await?;
 
     let mut edits = Vec::new();
     if let Err(error) = add_and_test(&receiver, &new, args.force, &mut edits).await {
@@ -166,7 +178,13 @@ pub(super) async fn run(cx: &Context, args: &AddReceiverArgs) -> Result<(), CliE
     for file in &present {
         print_note(&format!("{} has the receiver {name:?} already", file.display()));
     }
-    if present.len() + new.len() < SENDERS_WANTED
+
+    let shared = if may_share && !receiver.is_local() { sharing::share(&client, name).await } else { Ok(false) };
+    if let Err(error) = &shared {
+        print_note(&format!("warning: {name:?} may not be shared: {}", error.message));
+    }
+    if !shared.unwrap_or(false)
+        && present.len() + new.len() < SENDERS_WANTED
         && let Some(advice) = senders::second_sender_advice(&client, name).await
     {
         print_note(&advice);

@@ -24,7 +24,7 @@ enum AlarmsVerb {
     Seen(list::SeenArgs),
     /// Try alarms on the history: list each excursion with its duration and worst value
     Try(past::TryArgs),
-    /// Add a receiver to the gateways of this machine, at most two: ntfy, a chat, mail or a webhook. It gets a test message
+    /// Add a receiver, which two gateways then send to: ntfy, a chat, mail or a webhook. It gets a test message
     AddReceiver(add_receiver::AddReceiverArgs),
     /// Send a test message to a receiver
     Test(receivers::TestArgs),

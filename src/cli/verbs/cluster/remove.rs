@@ -32,6 +32,8 @@ const GONE_TIMEOUT: Duration = Duration::from_secs(30);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for checking whether a gateway is running.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for listing its receivers.
+const RECEIVERS_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Args)]
 pub struct RemoveArgs {
@@ -112,6 +114,7 @@ async fn remove_remote(client: &Client, args: &RemoveArgs) -> Result<(), CliErro
     }
 
     client.command(&endpoints::REMOVE_VOTER.at(id), VOTERS_TIMEOUT).await?;
+    name_receivers(client, id).await;
     forget(client, id).await?;
     wait_for_leader(client, id).await?;
     eprintln!("{id} is removed, with its readings");
@@ -241,6 +244,7 @@ async fn locked_out(client: &Client, id: &str) -> Result<Outcome, CliError> {
 
 /// Makes all gateways of a closed cluster disconnect this one and refuse it from now on.
 pub(super) async fn revoke_key(client: &Client, id: &str) -> Result<(), CliError> {
+    name_receivers(client, id).await;
     if !tokens::is_closed(client).await? {
         return Ok(());
     }
@@ -264,6 +268,23 @@ pub(super) async fn revoke_key(client: &Client, id: &str) -> Result<(), CliError
         eprintln!("if {id} may be in the wrong hands, revoke them: sensorctl token rm --made-by {id}");
     }
     Ok(())
+}
+
+/// Names the receivers that a gateway has in its file, or holds a copy of. A failure must not hold up its removal.
+async fn name_receivers(client: &Client, id: &str) {
+    let Ok(all) = client.get(&endpoints::RECEIVERS, RECEIVERS_TIMEOUT).await else {
+        return print_note(&format!("warning: it is not known which receivers {id} had"));
+    };
+
+    let rows = all.receivers.into_iter().filter(|row| row.gateway == id);
+    let names = Vec::from_iter(rows.map(|row| match row.copy_of {
+        Some(owner) => format!("{:?} (a copy from {owner})", row.name),
+        None => format!("{:?}", row.name),
+    }));
+    if !names.is_empty() {
+        eprintln!("{id} had the secrets of these receivers: {}", printable(&names.join(", ")));
+        eprintln!("if {id} may be in the wrong hands, change them at their services, and then in the gateways' files");
+    }
 }
 
 /// Deletes the readings of a gateway that has stopped, once the others have noticed that it is gone.

@@ -3,6 +3,7 @@
 mod health;
 mod output;
 mod policy;
+mod sharing;
 mod typed;
 mod version;
 
@@ -29,6 +30,7 @@ pub use health::{Health, Problem, ProblemDetails};
 pub use output::{ChainProgress, OutputProgress};
 pub use output::{OutputSettings, ProgressStep, SenderState};
 pub(crate) use policy::policy;
+pub use sharing::{Copies, Shares};
 pub use typed::SystemChannel;
 pub(crate) use version::LEVEL;
 pub use version::upgrade_advice;
@@ -88,6 +90,13 @@ pub struct NodeInfo {
     /// True once it has left on purpose.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub left: bool,
+}
+
+impl NodeInfo {
+    /// Whether its version holds copies of shared receivers.
+    pub fn holds_copies(&self) -> bool {
+        self.level >= version::COPIES_LEVEL
+    }
 }
 
 /// A gateway's progress in switching to a metered uplink (M1).
@@ -355,6 +364,10 @@ pub(crate) const HEALTH: &str = "@health";
 pub const HISTORY: &str = "@history";
 /// Channel of [`AlarmConfig`].
 pub const ALARMS: &str = "@alarms";
+/// Channel of [`Shares`].
+pub const SHARES: &str = "@shares";
+/// Channel of [`Copies`].
+pub const COPIES: &str = "@copies";
 /// Channel of [`Receipts`].
 pub(crate) const RECEIPTS: &str = "@told";
 /// Channel of [`Delegations`].

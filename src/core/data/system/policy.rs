@@ -4,8 +4,9 @@ use crate::data::ledger::rules_report;
 use crate::data::signature::SIGNED;
 use crate::data::state::entry::Scope;
 use crate::data::system::{
-    ALARMS, BORDER, CHECKPOINT, DELEGATIONS, FORGET, FORGET_CHANNEL, HEALTH, HISTORY, INCIDENTS, LEADER, MISSED, NODE,
-    OUTPUT, RECEIPTS, STOPS, SUMMARY, SUSPECT, TEST_ENTRY, TOP, TURN, UPGRADE, UPLINK, VOTERS, WAITING,
+    ALARMS, BORDER, CHECKPOINT, COPIES, DELEGATIONS, FORGET, FORGET_CHANNEL, HEALTH, HISTORY, INCIDENTS, LEADER,
+    MISSED, NODE, OUTPUT, RECEIPTS, SHARES, STOPS, SUMMARY, SUSPECT, TEST_ENTRY, TOP, TURN, UPGRADE, UPLINK, VOTERS,
+    WAITING,
 };
 use sensorctl_values::id::Channel;
 
@@ -49,6 +50,8 @@ fn of_system_channel(name: &str) -> Policy {
         // Every region publishes these with each checkpoint.
         CHECKPOINT | SUMMARY => Policy { suits_shared_tree: true, ..GLOBAL },
         UPLINK | BORDER => GLOBAL,
+        // Both ends of an uplink must filter alike, and 0.3.0 keeps unknown channels from sites.
+        SHARES | COPIES => GLOBAL,
         MISSED | INCIDENTS | STOPS => Policy { scope: Some(Scope::Region), is_stored: true, ..PLAIN },
         OUTPUT => Policy { is_stored: true, may_wait: true, ..PLAIN },
         HISTORY | WAITING | TURN => Policy { may_wait: true, ..PLAIN },

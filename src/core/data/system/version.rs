@@ -1,8 +1,10 @@
 //! Which versions of gateways work together.
 
 /// The protocol level of this version. A new feature between gateways raises it, and adds no field to `@node`. Version
-/// 0.3.0 has the same level, so no code compares levels.
-pub(crate) const LEVEL: u32 = 6;
+/// 0.3.0 has level 6.
+pub(crate) const LEVEL: u32 = 7;
+/// From this level on, a gateway holds copies of shared receivers.
+pub(super) const COPIES_LEVEL: u32 = 7;
 
 /// The oldest release that may run in a cluster with this version.
 const OLDEST_RELEASE: [u64; 3] = [0, 3, 0];

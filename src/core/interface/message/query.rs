@@ -37,6 +37,8 @@ pub enum Ask {
     },
     /// The part with this number.
     Part(u64),
+    /// That the recipient holds this copy of a shared receiver. It has secrets, and takes only a direct link (Q6).
+    Hold(#[serde(with = "base64_bytes")] Vec<u8>),
 }
 
 /// The answer to one [`Query`].

@@ -153,6 +153,54 @@ fn an_outpost_may_only_read_and_only_in_its_own_name() {
     assert_eq!(send(&mut world, "gw-4", QueryMessage::Query(Query { route: vec![name("gw-1")], ..asked })), []);
 }
 
+fn copy_for(to: &str) -> Query {
+    Query { ask: Ask::Hold(b"secret".to_vec()), ..query(to, Vec::new()) }
+}
+
+/// Whether a copy reaches its recipient. Otherwise it must fail at its sender.
+fn is_copy_delivered(world: &mut World, from: &str, to: &str) -> bool {
+    match &send(world, from, QueryMessage::Query(copy_for(to)))[..] {
+        [(at, QueryMessage::Query(_))] if at == to => true,
+        [(at, QueryMessage::QueryAnswer(QueryAnswer { outcome: Outcome::Failed(_), .. }))] if at == from => false,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn the_copy_of_a_receiver_takes_the_direct_link_and_is_never_relayed() {
+    let mut world = three();
+    assert!(is_copy_delivered(&mut world, "gw-1", "gw-3"));
+    unlink(&mut world, "gw-1", "gw-3");
+    // The broken link has interrupted the first copy, which got no answer.
+    world.queried.clear();
+    assert!(!is_copy_delivered(&mut world, "gw-1", "gw-3"));
+
+    let link = world.nodes["gw-2"].sessions.link_of(&name("gw-1")).unwrap();
+    for (to, route) in [("gw-3", vec![name("gw-1")]), ("gw-2", vec![name("gw-3"), name("gw-1")])] {
+        let message = Box::new(QueryMessage::Query(Query { route, ..copy_for(to) }).into());
+        world.queue.push_back(("gw-2".to_owned(), Event::Received { link, message }));
+        world.drain();
+        assert_eq!(world.queried, []);
+    }
+}
+
+#[test]
+fn the_copy_of_a_receiver_passes_no_link_of_an_outpost_or_of_an_open_cluster() {
+    let mut world = three();
+    let (token, until) = (Hash::of(b"secret"), world.now.wall + SECONDS(3600));
+    let grant = Grant::Newcomers { issuer: key_of("gw-1"), uses: 1, until, node: None, region: None, outpost: true };
+    world.ask("gw-1", Command::Grant { token, grant });
+    let welcome = admit(&mut world, token, key_of("gw-4")).unwrap();
+    start_welcomed(&mut world, &welcome, 4);
+    let knows = |w: &World, at: &str, of: &str| w.nodes[at].replication.info_of(&name(of)).is_some();
+    world.run_until(SECONDS(20), |w| linked(w, "gw-2", "gw-4") && knows(w, "gw-2", "gw-4") && knows(w, "gw-4", "gw-2"));
+    assert!(!is_copy_delivered(&mut world, "gw-2", "gw-4") && !is_copy_delivered(&mut world, "gw-4", "gw-2"));
+
+    assert!(is_copy_delivered(&mut world, "gw-1", "gw-2"));
+    world.ask("gw-1", Command::Close { closed: crate::data::roster::Closed { links: false, api: false } });
+    assert!(!is_copy_delivered(&mut world, "gw-1", "gw-2"));
+}
+
 #[test]
 fn two_gateways_that_cannot_reach_each_other_give_different_names() {
     let mut world = three();

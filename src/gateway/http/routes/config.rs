@@ -16,7 +16,8 @@ use sensorctl_runtime::task;
 pub(super) async fn show(State(api): State<Api>) -> Result<Json<RunningConfig>, Failure> {
     let tasks = api.tasks().ok_or(ReloadError::NoFile)?;
     let file = tasks.origin().and_then(|origin| ConfigFile::here(&origin.path));
-    Ok(Json(RunningConfig { toml: tasks.settings(), file }))
+    let data_dir = api.node.storage().dir().and_then(|dir| Some(std::path::absolute(dir).ok()?.to_str()?.to_owned()));
+    Ok(Json(RunningConfig { toml: tasks.settings(), file, data_dir }))
 }
 
 pub(super) async fn reload(State(api): State<Api>) -> Result<Json<Reloaded>, Failure> {

@@ -113,6 +113,7 @@ pub(super) fn all() -> Routes {
         .route(endpoints::TRY_ALARMS, backtest::run)
         .route(endpoints::RULES, rules::show)
         .route(endpoints::EFFECTIVE_RULES, effective_rules::list)
+        .route(endpoints::RECEIVERS, receivers::list)
         .route(endpoints::ALARM_PREVIEW, alarm_preview::preview)
         .route(endpoints::GROUP_MEMBERS, effective_rules::members)
         .route(endpoints::TEST_ENTRY_TARGETS, test_entries::targets)

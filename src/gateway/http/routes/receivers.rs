@@ -1,4 +1,4 @@
-//! `POST /v1/receivers/{name}/test`: each gateway that has a receiver sends it a test message.
+//! `GET /v1/receivers` says which gateways have a receiver. With `POST /v1/receivers/{name}/test`, each sends it a test.
 
 use std::time::Duration;
 
@@ -16,7 +16,9 @@ use crate::http::extract::Query;
 use crate::http::remote;
 use crate::http::routes::effective_rules::alarm_configs;
 use crate::http::state::Api;
+use crate::sharing::report;
 use sensorctl_api::endpoints;
+use sensorctl_api::receivers::ReceiverLocations;
 use sensorctl_api::rules::{ReceiverTest, ReceiverTests};
 use sensorctl_core::interface::event::Command;
 use sensorctl_values::id::NodeId;
@@ -25,6 +27,10 @@ const TIMEOUT: Duration = Duration::from_secs(40);
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 /// Maximum other gateways to test, so that a large cluster does not flood the receiver.
 const OTHERS_MAX: usize = 4;
+
+pub(super) async fn list(State(api): State<Api>) -> Result<Json<ReceiverLocations>, Failure> {
+    Ok(Json(api.node.inspect(|node, _| report::locations(node)).await?))
+}
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct TestQuery {

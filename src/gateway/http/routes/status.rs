@@ -17,6 +17,7 @@ use crate::http::routes::effective_rules::alarm_configs;
 use crate::http::routes::fuse::labelled;
 use crate::http::routes::{calibrations, disk};
 use crate::http::state::Api;
+use crate::sharing;
 use crate::status::ringing::Firing;
 use crate::status::{history_lag, members, reasons, warnings};
 use sensorctl_api::kinds::{ClusterMode, ErrorKind};
@@ -75,7 +76,7 @@ pub(super) async fn local_status(api: &Api) -> Result<LocalStatus, Failure> {
         let lags: Vec<_> = view.members.iter().map(|member| node.history_lag_of(&member.node)).collect();
         let configs = alarm_configs(node);
         let firing = Firing::of(node, &view, &configs);
-        let published = warnings::of_others(node, &view);
+        let published = [warnings::of_others(node, &view), sharing::report::warnings(node)].concat();
         (view, lags, now, configs, firing, published)
     };
     let (view, lags, now, configs, firing, published) = api.node.inspect(inspect).await?;
@@ -98,7 +99,7 @@ pub(super) async fn local_status(api: &Api) -> Result<LocalStatus, Failure> {
     let incomplete = history.iter().flat_map(|history| &history.incomplete);
 
     let mut warnings = notes(api, &view);
-    warnings.extend(single_senders(&view, &configs));
+    warnings.extend(single_senders(&view, &configs, roster.is_closed()));
     warnings.extend(warnings::mixed_versions(&view, &roster));
     warnings.extend(history_lag::note(&nodes));
     warnings
@@ -163,7 +164,7 @@ fn notes(api: &Api, view: &View) -> Vec<Problem> {
 }
 
 /// A note on the receivers that only one of several gateways has.
-fn single_senders(view: &View, configs: &[(NodeId, AlarmConfig)]) -> Option<Problem> {
+fn single_senders(view: &View, configs: &[(NodeId, AlarmConfig)], is_closed: bool) -> Option<Problem> {
     let mut senders = BTreeMap::<&str, Vec<&NodeId>>::new();
     for (node, config) in configs {
         for receiver in &config.sends {
@@ -175,9 +176,11 @@ fn single_senders(view: &View, configs: &[(NodeId, AlarmConfig)]) -> Option<Prob
     let single =
         first_few(senders.iter().map(|(receiver, nodes)| format!("only {} sends to {receiver:?}", nodes[0])), 5);
     (view.members.len() > 1 && !senders.is_empty()).then(|| {
+        let share = ", or repeat `sensorctl alarms add-receiver` on the first, which shares it within its region";
         let text = format!(
             "one failure would keep alarms from being sent: {single}; add the receiver under the same name on a second \
-             gateway"
+             gateway{}",
+            if is_closed { share } else { "" }
         );
         Problem::new(Code::SingleSender, "", text)
     })

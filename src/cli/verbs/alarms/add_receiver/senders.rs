@@ -30,20 +30,23 @@ pub(super) struct Senders {
     pub new: Vec<LocalGateway>,
     /// Reaches the first gateway that runs.
     pub client: Client,
+    /// True if the machine has one gateway, and no option has named it.
+    pub may_share: bool,
 }
 
 impl Senders {
     /// The gateway that `--node` or `config` names, or else as many as are lacking.
     pub(super) async fn choose(cx: &Context, config: Option<&Path>, receiver: &Receiver) -> Result<Self, CliError> {
-        let (file, client) = find_gateway(cx, config).await?;
+        let (first_file, client) = find_gateway(cx, config).await?;
         let client = client
             .ok_or_else(|| CliError::failed("the test needs a running gateway").hint("start it, and run this again"))?;
         let name = client.get(&endpoints::NODE, API_TIMEOUT).await?.id;
-        let mut running = vec![LocalGateway { name, file, client: client.clone() }];
+        let mut running = vec![LocalGateway { name, file: first_file.clone(), client: client.clone() }];
 
         // A gateway that is stopped keeps its receiver, so a repetition must not add a third.
         let mut files = Vec::new();
-        if config.is_none() && cx.node.is_none() {
+        let is_named = config.is_some() || cx.node.is_some();
+        if !is_named {
             let all = cx.client()?;
             add_others(&all, &client, &mut running).await?;
             let cluster = all.target.cluster.and_then(|name| cx.home.cluster(&name).ok());
@@ -55,15 +58,17 @@ impl Senders {
         let is_among = |files: &[PathBuf], file: &Path| {
             files.iter().any(|other| other.canonicalize().ok() == file.canonicalize().ok())
         };
+        let mut existing = files.iter().filter(|file| file.exists());
+        let may_share = !is_named && existing.all(|file| is_among(std::slice::from_ref(&first_file), file));
         for file in files {
-            if file.exists() && !is_among(&present, &file) && receiver.is_in(&file)? {
+            if file.exists() && !is_among(&present, &file) && receiver.is_in(&file, may_share)? {
                 present.push(file);
             }
         }
 
         running.retain(|gateway| !is_among(&present, &gateway.file));
         running.truncate(SENDERS_WANTED.saturating_sub(present.len()));
-        Ok(Self { present, new: running, client })
+        Ok(Self { present, new: running, client, may_share })
     }
 }
 
