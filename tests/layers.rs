@@ -53,7 +53,7 @@ const RUNTIME: Layers = &[
     &["clock", "entropy", "file", "waiting"],
     &["guard"],
     &["task"],
-    &["access", "backoff", "telemetry"],
+    &["access", "backoff", "source_names", "telemetry"],
     &["storage"],
     &["live_rules"],
     &["history", "transport"],
@@ -69,7 +69,7 @@ const GATEWAY: Layers = &[
     &["status"],
     &["events", "systemd", "outputs", "sensors"],
     &["reload"],
-    &["http", "store_loss"],
+    &["http", "source_names", "store_loss"],
     &["gateway"],
     &["testing"],
 ];

@@ -19,7 +19,7 @@ use crate::fleet::{AddRegion, RegionSettings, Reloaded, RosterBackup, RunningCon
 use crate::import::ImportReply;
 use crate::model::{
     AccessState, BlockChains, BlockHeaders, CheckpointInfo, Checkpoints, DiskUse, Estimates, GatewayKeys, HistoryPage,
-    Invitation, Latest, LossAccepted, MadeToken, NodeStatus, Opened, PastEstimates, PutReply, Readings, Sources,
+    Invitation, Latest, Links, LossAccepted, MadeToken, NodeStatus, Opened, PastEstimates, PutReply, Readings, Sources,
     Status, Tails, Tokens, WantedAccess, WantedAdmin, WantedServices, WantedToken,
 };
 use crate::outputs::{OutputList, OutputTest, Resend, ResendRequest};
@@ -81,11 +81,13 @@ endpoints! {
     /// the times in which the readings of lost or shut down gateways had stopped, by the events of this gateway
     STOPS: GET "/v1/overview/stops", READER => StopList as "sensorctl/stops/v1";
     /// what happened, as the gateway saw it, newest first. If `since` is an event's `id`, it returns the later events,
-    /// oldest first. `room=` and `channel=` filter them; `access=false`, here and in the overview, leaves out keys and
+    /// oldest first. `region=`, `room=` and `channel=` filter them; `access=false`, here and in the overview, leaves out keys and
     /// tokens. `cluster=true` merges the lists of all gateways, and names those that it lacks in `silent` and `metered`
     EVENTS: GET "/v1/events", READER => EventList as "sensorctl/events/v1";
     /// the status of this gateway alone, with the traffic of a metered `uplink`
     NODE: GET "/v1/node", READER => NodeStatus;
+    /// the links of this gateway, the worst first
+    LINKS: GET "/v1/links", READER => Links as "sensorctl/links/v1";
     /// all valid tokens, without their secrets, and when each was last used at this gateway
     TOKENS: GET "/v1/tokens", READER => Tokens as "sensorctl/tokens/v1";
     /// what `sensorctl sensors` shows: the sources of this gateway
@@ -294,6 +296,8 @@ endpoints! {
     RECOVER_REGION: POST "/v1/regions/{region}/recover", ADMIN => Value;
     /// the roster with the hashes of its tokens; with `key=true`, a hub's gateway adds its private key
     ROSTER_BACKUP: GET "/v1/roster/backup", ADMIN => RosterBackup;
+    /// gives up a source that this gateway lacks since its new disk; 404 if it lacks none of this name
+    GIVE_UP_SOURCE: DELETE "/v1/lacking-sources/{*name}", ADMIN => Value;
     /// the settings in effect
     CONFIG: GET "/v1/config", ADMIN => RunningConfig;
     /// applies changed sources, receivers and outputs of the gateway's file; 409 `config` if the file has a mistake

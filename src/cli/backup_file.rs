@@ -2,12 +2,12 @@
 //!
 //! The SHA-256 of the first line is the checkpoint's hash, and its `body` field is the SHA-256 of the readings. History
 //! lines begin with `{"history":`, and the last one has the hash of all the others. They include the roster with the
-//! record of alarms, and a marker line before the history of each additional region. Rules that the checkpoint names by
-//! hash are such a line too.
+//! record of alarms, and a marker line before the history of each additional region, with its record of alarms. Rules
+//! that the checkpoint names by hash are such a line too.
 //!
 //! Version 0.3.0 refuses a new kind of line and ignores a new field, so the format grows only by fields.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::Path;
@@ -16,6 +16,7 @@ use std::sync::Arc;
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 
+use sensorctl_api::Time;
 use sensorctl_api::events::Event;
 use sensorctl_api::fleet::RosterBackup;
 use sensorctl_core::data::ledger::body::Body;
@@ -112,9 +113,30 @@ enum Line {
         events: Vec<Event>,
     },
     /// The history that follows is that of this region.
-    Region { name: RegionId },
+    Region {
+        name: RegionId,
+        #[serde(flatten)]
+        record: AlarmRecord,
+    },
     /// The last line, with the hash of all earlier history lines.
     End { sum: Hash },
+}
+
+/// The events of the alarms of an additional region.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct AlarmRecord {
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub events: Vec<Event>,
+    /// For each gateway, the last event of its list that was fetched. The next backup continues there.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub fetched: BTreeMap<String, EventMark>,
+}
+
+/// An event in one gateway's list. Its time tells it from one with the same number on another disk.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct EventMark {
+    pub id: u64,
+    pub time: Time,
 }
 
 /// The time until which a file has the readings of one disk of a gateway.
@@ -174,8 +196,8 @@ impl<W: Write> HistoryWriter<W> {
         self.write(&Line::Rules { text })
     }
 
-    pub(crate) fn region(&mut self, name: RegionId) -> io::Result<()> {
-        self.write(&Line::Region { name })
+    pub(crate) fn region(&mut self, name: RegionId, record: AlarmRecord) -> io::Result<()> {
+        self.write(&Line::Region { name, record })
     }
 
     /// # Errors
@@ -206,6 +228,8 @@ pub(crate) struct Contents {
     pub events: Vec<Event>,
     /// The regions whose history follows that of the checkpoint's region.
     pub regions: Vec<RegionId>,
+    /// The records of their alarms.
+    pub records: BTreeMap<RegionId, AlarmRecord>,
     /// The blocks whose payload is missing although retention has not deleted it, with their additional region.
     pub lost_blocks: Vec<(Option<RegionId>, Header)>,
     times: Vec<(Option<RegionId>, BackupTime)>,
@@ -216,6 +240,14 @@ impl Contents {
     pub(crate) fn rules(&self, checkpoint: &Document) -> Result<Option<&Body>, BackupError> {
         let is_named = self.rules.as_ref().map(Body::hash) == checkpoint.rules_body();
         if is_named { Ok(self.rules.as_ref()) } else { Err(BackupError::RulesMismatch) }
+    }
+
+    /// The record of the alarms of an additional region, or with `None` of the region of the checkpoint.
+    pub(crate) fn events_of(&self, region: Option<&RegionId>) -> &[Event] {
+        match region {
+            Some(region) => self.records.get(region).map_or(&[], |record| &record.events),
+            None => &self.events,
+        }
     }
 
     pub(crate) fn roster_lines(&self) -> Roster {
@@ -314,7 +346,10 @@ pub(crate) fn read_with_offsets(
                 contents.roster = Some(roster);
                 contents.events = events;
             }
-            Line::Region { name } => contents.regions.push(name),
+            Line::Region { name, record } => {
+                contents.records.insert(name.clone(), record);
+                contents.regions.push(name);
+            }
             Line::End { sum: written } if written == sum => is_complete = true,
             Line::End { .. } => return Err(BackupError::HistoryAltered),
         }
@@ -388,5 +423,18 @@ mod tests {
         let written = serde_json::to_string(&line).unwrap();
         let further = written.strip_prefix(released.strip_suffix('}').unwrap()).unwrap();
         assert!(further.starts_with(r#","is_own_addr":true,"events":[{"#) && further.contains("Kühlraum"), "{written}");
+    }
+
+    #[test]
+    fn the_record_of_a_further_region_is_only_further_fields_of_its_line() {
+        let released = r#"{"history":"region","name":"shop"}"#;
+        let Ok(Line::Region { name, mut record }) = serde_json::from_str(released) else { panic!("no region") };
+        assert_eq!(record, AlarmRecord::default());
+
+        record.events.push(Event { text: "Kühlraum".into(), ..Event::default() });
+        record.fetched.insert("shop-1".into(), EventMark { id: 7, time: Time::default() });
+        let written = serde_json::to_string(&Line::Region { name, record: record.clone() }).unwrap();
+        assert!(written.starts_with(&released.replace('}', r#","events":[{"#)), "{written}");
+        assert!(matches!(serde_json::from_str(&written), Ok(Line::Region { record: read, .. }) if read == record));
     }
 }

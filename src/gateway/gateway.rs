@@ -35,7 +35,7 @@ use crate::sharing::Sharing;
 use crate::status::health::{Health, SourcesStatus};
 use crate::status::problems::Problems;
 use crate::status::{reasons, warnings};
-use crate::{events, store_loss};
+use crate::{events, source_names, store_loss};
 use sensorctl_api::text::chain;
 use sensorctl_core::data::hlc::Hlc;
 use sensorctl_core::interface::effect::StopReason;
@@ -313,8 +313,12 @@ impl Gateway {
         let weak = Arc::downgrade(&tasks);
         let has_unloaded_config = move || weak.upgrade().is_some_and(|tasks| tasks.note().is_some());
         task::spawn(warnings::publish(node.clone(), shutdown.program.clone(), has_unloaded_config));
+        task::spawn(source_names::publish(node.clone(), Arc::downgrade(&tasks)));
         if process.is_none() {
             task::spawn(new_regions::run(node.clone()));
+            if let Some(dir) = config.data_dir {
+                task::spawn(source_names::store_those_of_others(node.clone(), dir));
+            }
         }
 
         let stopped = stop.clone();

@@ -37,6 +37,7 @@ pub mod outputs;
 pub mod sensors;
 // Runs those tasks according to the current configuration.
 mod reload;
+mod source_names;
 mod store_loss;
 
 // The API.

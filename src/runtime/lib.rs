@@ -12,6 +12,7 @@ pub mod guard;
 pub mod history;
 mod live_rules;
 pub mod runner;
+pub mod source_names;
 pub mod storage;
 pub mod task;
 pub mod telemetry;

@@ -56,6 +56,7 @@ pages! {
     api "reference/api.md"
     commands "reference/commands.md"
     conditions "reference/conditions.md"
+    drop_ins "reference/drop-ins.md"
     estimates "reference/estimates.md"
     exit_codes "reference/exit-codes.md"
     glossary "reference/glossary.md"

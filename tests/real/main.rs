@@ -16,6 +16,7 @@ mod commands;
 mod corrections;
 mod crashes;
 mod device_clocks;
+mod desk;
 mod devices;
 mod disk_states;
 mod unattended_join;

@@ -386,7 +386,9 @@ fn adoption_first_names_what_the_service_could_not_do_and_replaces_no_gateway_in
 #[test]
 fn an_interrupted_adoption_resumes_and_the_former_gateway_cannot_start_meanwhile() {
     let mut image = Image::new();
-    init_on(&mut image);
+    let drop_ins = init_on(&mut image).join("node.toml.d");
+    fs::create_dir(&drop_ins).unwrap();
+    fs::write(drop_ins.join("fleet.toml"), "[[sources]]\nkind = 'simulated'\nname = 'lobby'\n").unwrap();
     image.machine.ok(&["put", "door", "1", "--ack", "checkpoint"]);
     assert_eq!(image.setup(&[]).0, Some(0));
 
@@ -401,4 +403,5 @@ fn an_interrupted_adoption_resumes_and_the_former_gateway_cannot_start_meanwhile
     assert_eq!(code, Some(0), "{output}");
     image.start();
     assert!(image.machine.ok(&["get", "door"]).contains("door"));
+    assert!(image.machine.ok(&["sensors"]).contains("lobby"));
 }

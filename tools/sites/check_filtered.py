@@ -35,12 +35,18 @@ def main(bed: Fleet) -> None:
         machine.sensorctl("join", hub.token("gateway", "--region", machine.region, *flags), "--name", machine.name)
     all_are_filtered(bed)
 
+    hub.says("status", "healthy")
+    fleet.check_from_desk(hub, kiosk)
+    print("ok: the hub reloads a site, looks into it, and selects its events")
+
     kiosk.sensorctl("put", "door/temp", "12.5", "--ack", "disk")
     for machine in hub, shop[1]:
         machine.says("get kiosk-1:door/temp", "12.5", seconds=10)
         machine.says("get kiosk-1:door/temp --since 10m", "12.5", seconds=10)
     kiosk.kill()
     shop[1].says("status", "kiosk-1 is dead", code=3, seconds=30)
+    hub.says("status kiosk", "no answer", code=4, seconds=10)
+    hub.says("reload --all", "no answer", code=4, seconds=10)
     hub.says("get kiosk-1:door/temp --since 10m", "12.5", code=4, seconds=10)
     hub.sensorctl("regions", "close", "kiosk")
 

@@ -118,6 +118,12 @@ def main(bed: Fleet) -> None:
     await_on_page(shop[2], "kiosk", is_unconfirmed=False, seconds=55)
     passed("an alarm takes its reading along at once, and another site shows it with its next batch")
 
+    fleet.check_from_desk(hub[2], shop[2])
+    backup = bed.folder / "backup"
+    hub[0].sensorctl("backup", str(backup), "--all")
+    assert any('"name":"kiosk","events":' in line and "freezer warm" in line for line in backup.read_text().splitlines())
+    passed("the hub reloads a site, looks into it, selects its events, and backs up its alarms")
+
     with bed.without_uplink("kiosk"):
         hub[2].attempt("alarms")
         await_silent(hub[2], "kiosk")

@@ -106,6 +106,13 @@ class Machine:
             file.write(f'\n[[send]]\nname = "duty"\ncommand = ["/bin/sh", "-c", "/bin/cat >>{inbox}"]\n')
         self.sensorctl("reload")
 
+    def drop_in(self, name: str, text: str) -> Path:
+        """Writes a drop-in file, and does not reload."""
+        path = next(self.home.rglob("node.toml")).with_name("node.toml.d") / name
+        path.parent.mkdir(exist_ok=True)
+        path.write_text(text)
+        return path
+
     def traffic(self) -> int:
         """The bytes that its interface has sent and received."""
         counters = json.loads(run(f"ip -n {self.namespace} -s -j link show eth0"))[0]["stats64"]
@@ -211,6 +218,25 @@ class Fleet:
         run(f"ip netns exec {self.router} nft -f -", f"table ip cut {{ chain forward {{ {rules} }}; }}")
         yield
         run(f"ip netns exec {self.router} nft delete table ip cut")
+
+
+def check_from_desk(hub: Machine, site: Machine) -> None:
+    """The hub rolls a source out to a site behind NAT, looks into it, and selects its events."""
+    file = site.drop_in("fleet.toml", '[[sources]]\nkind = "simulated"\nname = "lobby"\nchannel = "lobby/temp"\n')
+    assert "applied sources" in hub.sensorctl("reload", "--all")
+    (described,) = json.loads(hub.sensorctl("-o", "json", "status", site.name))["gateways"]
+    assert "lobby" in [source["name"] for source in described["sources"]], described
+    assert any(link["peer"].startswith("hub-") and link["round_trip_us"] for link in described["links"]), described
+
+    file.write_text("[[sources]\n")
+    assert "mistake" in hub.sensorctl("reload", "--all", code=78)
+    file.unlink()
+    hub.sensorctl("reload", "--all")
+    hub.sensorctl("forget", f"{site.name}:lobby/temp")
+
+    events = json.loads(hub.sensorctl("-o", "json", "events", "--region", site.region))
+    assert site.name in [event.get("recorded_by") for event in events["events"]], events
+    assert all(event.get("region", site.region) == site.region for event in events["events"]), events
 
 
 def is_possible() -> bool:

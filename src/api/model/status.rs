@@ -39,6 +39,9 @@ pub struct Status {
     /// With `rejected=true`: the sensors, `NODE:CHANNEL`, that fusion leaves out of the readings which this gateway has.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rejected: Vec<String>,
+    /// With `heard=true`: the time since the newest message or entry of each gateway, in milliseconds.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub heard_ms: std::collections::BTreeMap<String, u64>,
     /// Name and id of the cluster.
     pub cluster: ClusterRef,
     /// `flat` or `hierarchical`.
@@ -255,6 +258,28 @@ pub struct OwnStatus {
     /// The last comparison that brought it entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_repair: Option<ComparisonRow>,
+}
+
+/// `GET /v1/links`: the connections of a gateway to others.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Links {
+    /// `sensorctl/links/v1`.
+    pub schema: String,
+    /// By falling share of retransmitted segments, and then by falling round trip.
+    pub links: Vec<LinkRow>,
+}
+
+/// One connection. The kernel's figures are known only on Linux.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct LinkRow {
+    /// The gateway at the other end.
+    pub peer: String,
+    /// The time since it was opened.
+    pub age_ms: Option<u64>,
+    /// The kernel's smoothed round trip, in microseconds.
+    pub round_trip_us: Option<u64>,
+    /// The share of retransmissions among the segments with data that this gateway has sent on it, 0 to 1.
+    pub retransmitted: Option<f64>,
 }
 
 /// One exchange of anti-entropy.

@@ -175,6 +175,12 @@ codes! {
         SourceFailing = "source_failing", "source",
             "A source fails, or refuses some of its input.",
             "`sensorctl sensors` shows its error.";
+        SourceLacking = "source_lacking", "source",
+            "The gateway has had this source before its new disk, and its settings lack it.",
+            "Add it under that name, or give it up with `sensorctl source rm NAME`.";
+        ConfigSkipped = "config_skipped", "file",
+            "The gateway has started without a drop-in file, which has a mistake.",
+            "`sensorctl reload` names the mistake. Correct or delete the file, and reload again.";
         OutputFailing = "output_failing", "output",
             "The target of an output is unreachable, or refuses the gateway.",
             "`sensorctl outputs` shows the error. Values are queued meanwhile.";
@@ -261,7 +267,7 @@ codes! {
             "The history lacks blocks of a gateway.",
             "Restore them, or run `sensorctl history accept-loss NAME`.";
         ConfigNotLoaded = "config_not_loaded", "gateway",
-            "The gateway's file has changes that are not in effect.",
+            "The gateway's file or its drop-in files have changes that are not in effect.",
             "Reload or restart it, as the sentence says.";
         DiskSlow = "disk_slow", "gateway",
             "Most flushes of the disk are slow.",

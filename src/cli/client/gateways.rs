@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 
 use crate::client::Client;
 use crate::error::CliError;
+use crate::print::order::natural;
 use crate::print::output::print_note;
 use sensorctl_api::endpoints;
 use sensorctl_api::model::{NodeStatus, Status};
@@ -63,6 +64,25 @@ impl Client {
         let mut in_region: Vec<_> = status.nodes.iter().filter(|node| node.region == region).collect();
         in_region.sort_by_key(|node| (!node.is_alive(), node.id != status.answered_by));
         self.with_addrs(in_region.into_iter().flat_map(|node| self.of_gateway(node).target.addrs).collect())
+    }
+
+    /// The gateways of a region, each with its client. The region is asked if it has some that `status` does not list.
+    pub(crate) async fn gateways_of(&self, status: &Status, region: &str) -> Vec<(NodeStatus, Self)> {
+        let in_region = |node: &&NodeStatus| node.region == region;
+        let listed = status.nodes.iter().filter(in_region);
+        let mut all = Vec::from_iter(listed.map(|node| (node.clone(), self.of_gateway(node))));
+
+        let alive = all.iter().filter(|(node, _)| node.is_alive()).count() as u64;
+        let regional = self.of_region(status, region);
+        if status.regions.iter().any(|known| known.id == region && known.alive > alive)
+            && let Ok(theirs) = regional.get(&endpoints::STATUS, LOOK_UP_TIMEOUT).await
+        {
+            let further = theirs.nodes.iter().filter(in_region).filter(|node| by_name(status, &node.id).is_err());
+            all.extend(further.map(|node| (node.clone(), regional.of_gateway(node))));
+        }
+
+        all.sort_by(|(a, _), (b, _)| natural(&a.id, &b.id));
+        all
     }
 
     /// Asks the `wanted` gateways of `status` concurrently, and keeps their order.

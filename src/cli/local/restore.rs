@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::backup_file::{Contents, read_file};
+use crate::backup_file::read_file;
 use crate::error::CliError;
 use crate::print::output::{print_note, size};
+use sensorctl_api::events::Event;
 use sensorctl_core::interface::keeping::Keep;
 use sensorctl_gateway::config::NodeConfig;
 use sensorctl_gateway::events::alarm_record;
@@ -33,9 +34,9 @@ pub(crate) struct Restored {
     pub disk_since: Option<Wall>,
 }
 
-/// Adds the backup's events of alarms to the log in a data directory. Returns how many the log has lacked.
-pub(crate) fn alarm_record(dir: &Path, contents: &Contents) -> Result<usize, CliError> {
-    alarm_record::restore(dir, &contents.events)
+/// Adds a region's events of alarms to the log in a data directory. Returns how many the log has lacked.
+pub(crate) fn alarm_record(dir: &Path, events: &[Event]) -> Result<usize, CliError> {
+    alarm_record::restore(dir, events)
         .map_err(|error| CliError::because("the record of alarms is not restored", &error))
 }
 

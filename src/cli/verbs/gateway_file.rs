@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::error::{CliError, Kind};
 use sensorctl_api::endpoints;
 use sensorctl_api::fleet::{ConfigFile, RunningConfig};
-use sensorctl_gateway::config::RawNode;
+use sensorctl_gateway::config::{RawNode, drop_ins};
 use sensorctl_runtime::file;
 
 pub(super) const API_TIMEOUT: Duration = Duration::from_secs(60);
@@ -73,6 +73,28 @@ pub(super) fn read(path: &Path) -> Result<(String, RawNode), CliError> {
         error.hint(format!("`sensorctl config check {}` says more", path.display()))
     })?;
     Ok((text, raw))
+}
+
+/// The settings of each drop-in file of the gateway's file at `path`. A reload names the files with mistakes.
+pub(super) fn read_drop_ins(path: &Path) -> Vec<(PathBuf, RawNode)> {
+    let files = drop_ins::read(path).into_iter();
+    files.filter_map(|file| Some((file.path, RawNode::parse(&file.text.ok()?).ok()?))).collect()
+}
+
+/// The first file with settings that `has_entry` accepts: the gateway's file at `path`, or one of its drop-in files.
+fn file_with(path: &Path, has_entry: impl Fn(&RawNode) -> bool) -> Option<PathBuf> {
+    let own = read(path).ok().map(|(_, raw)| (path.to_owned(), raw));
+    own.into_iter().chain(read_drop_ins(path)).find(|(_, raw)| has_entry(raw)).map(|(file, _)| file)
+}
+
+/// The file that has this source of the gateway whose file is at `path`; that file itself if none has it.
+pub(super) fn file_of_source(path: &Path, name: &str) -> PathBuf {
+    file_with(path, |raw| raw.sources.iter().any(|source| source.name() == name)).unwrap_or_else(|| path.to_owned())
+}
+
+/// The same for a receiver.
+pub(super) fn file_of_receiver(path: &Path, name: &str) -> PathBuf {
+    file_with(path, |raw| raw.send.iter().any(|send| send.name == name)).unwrap_or_else(|| path.to_owned())
 }
 
 /// An element of the array of tables `array`, as it is appended to a file.

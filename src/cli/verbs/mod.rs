@@ -73,7 +73,7 @@ pub enum Verb {
     Reload(reload::ReloadArgs),
     /// Finish an upgrade, once all gateways run the new version and are healthy
     Upgrade(upgrade::UpgradeArgs),
-    /// Show all gateways, and any problems
+    /// Show all gateways and any problems, or describe one
     Status(status::StatusArgs),
     /// Show the latest readings
     Get(get::GetArgs),

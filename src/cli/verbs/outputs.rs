@@ -282,7 +282,7 @@ fn last_error(row: &OutputStatus) -> String {
     error.map(|(at, error)| format!("{}: {error}", time::date_time(at))).unwrap_or_default()
 }
 
-const COLUMNS: &[Column<OutputStatus>] = &[
+pub(super) const COLUMNS: &[Column<OutputStatus>] = &[
     text("output", |row| row.name.clone()),
     wide(text("kind", |row| row.kind.to_string())),
     wide(text("address", |row| row.address.clone())),

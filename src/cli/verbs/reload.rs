@@ -1,5 +1,7 @@
 //! `sensorctl reload`: applies changed sources, receivers and outputs without a restart.
 
+mod all;
+
 use std::time::Duration;
 
 use clap::Args;
@@ -15,10 +17,18 @@ use sensorctl_api::kinds::ErrorKind;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
-pub struct ReloadArgs {}
+pub struct ReloadArgs {
+    /// Reload all gateways of the cluster, except those of closed regions
+    #[arg(long)]
+    all: bool,
+}
 
-pub(super) async fn run(cx: &Context, _: ReloadArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: ReloadArgs) -> Result<(), CliError> {
     let client = cx.client()?;
+    if args.all {
+        return all::run(cx, &client).await;
+    }
+
     let gateways = match &client.target.addrs[..] {
         addrs @ [_, _, ..] if cx.node.is_none() => addrs.iter().map(|addr| client.at(addr)).collect(),
         _ => vec![client],

@@ -30,7 +30,7 @@ pub struct RestoreArgs {
     /// On a machine of a real cluster: configuration of the gateway to restore on
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Only add the history of the gateway's region; the gateway stays in its cluster
+    /// Only add the history and the record of alarms of the gateway's region; the gateway stays in its cluster
     #[arg(long)]
     history_only: bool,
     /// On an empty machine: where to listen for clients; 0.0.0.0 lets other computers use the API, with a token [default: 127.0.0.1, 100 above the gateway's port]
@@ -99,9 +99,7 @@ async fn add_history(
         let opened = Storage::open(dir)?;
         let part = Part { file: &args.file, region: (region != first).then_some(region) };
         let restored = part.restore(config, opened.identity.id)?;
-        if region == first {
-            restore::alarm_record(dir, contents)?;
-        }
+        restore::alarm_record(dir, contents.events_of(part.region))?;
         print_note(&format!("{} has the history of region {region} from the backup", config.params.node));
 
         let mut roster = opened.recovered.roster;

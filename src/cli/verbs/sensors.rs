@@ -110,7 +110,7 @@ fn print_notes(report: &Sources) {
 /// A gateway's name and one of its sources.
 type Row<'a> = (&'a str, &'a SourceStatus);
 
-fn columns<'a>() -> [Column<Row<'a>>; 9] {
+pub(super) fn columns<'a>() -> [Column<Row<'a>>; 9] {
     [
         text("node", |(node, _)| (*node).to_owned()),
         text("source", |(_, source)| source.name.clone()),

@@ -62,6 +62,8 @@ pub enum Event {
     Problems { problems: Vec<Problem> },
     /// The codes of this node's warnings, which leave it healthy.
     Warnings { codes: Vec<String> },
+    /// The names of the sources that this node has or lacks.
+    Sources { names: Vec<String> },
     /// This node's progress for an output target; `channel` is the target's.
     Serving { channel: Channel, serving: OutputProgress },
     /// A write of the store has failed, so the node ends soon. Its history saves what it can.

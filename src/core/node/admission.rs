@@ -173,6 +173,7 @@ fn welcome(topology: Topology<'_>, assignment: Assignment, changes: Vec<Change>)
             .clone()
             .or_else(|| topology.region_of(newcomer))
             .unwrap_or_else(|| topology.params.region.clone()),
+        sources: topology.replication.replica().sources_of(newcomer),
         node: assignment.node,
         voters: topology.params.initial_voters.clone(),
         roster: roster.lines().map(|(hash, line)| (*hash, line.clone())).collect(),

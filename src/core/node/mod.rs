@@ -384,6 +384,7 @@ impl Node {
             }
             Event::Problems { problems } => self.replication.publish_health(cx, problems),
             Event::Warnings { codes } => self.replication.publish_warnings(cx, codes),
+            Event::Sources { names } => self.replication.publish_sources(cx, names),
             Event::Serving { channel, serving } => {
                 self.deliveries.on_progress(cx, &mut self.replication, channel, serving)
             }

@@ -15,7 +15,7 @@ use crate::node::metering::Metering;
 use crate::node::quiet::Quiet;
 use crate::node::topology::Topology;
 use crate::node::{Node, new_disks, rules};
-use sensorctl_values::id::{GroupId, NodeId, RegionId, Term, Voter};
+use sensorctl_values::id::{GroupId, LinkId, NodeId, RegionId, Term, Voter};
 use sensorctl_values::spelling::check_label;
 use sensorctl_values::time::{Now, Wall};
 
@@ -104,6 +104,11 @@ impl Node {
     /// The state of another node; `None` if it is not known.
     pub fn liveness_of(&self, node: &NodeId) -> Option<Liveness> {
         self.replication.liveness_of(node)
+    }
+
+    /// The node at the other end of a link, once it has named itself.
+    pub fn peer_on(&self, link: LinkId) -> Option<&NodeId> {
+        self.sessions.name_on(link)
     }
 
     /// Whether new entries travel on the region's shared tree (P16).

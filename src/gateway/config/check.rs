@@ -132,6 +132,7 @@ pub(super) fn node(
         sources: resolved.sources,
         units,
         doubts,
+        skipped: Vec::new(),
         explicit: ExplicitSettings::default(),
         origin: None,
         raw,

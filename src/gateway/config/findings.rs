@@ -8,6 +8,8 @@ use crate::config::locator::Locator;
 /// What the checks of a file have found. A path has table names, keys and list indexes: `["send", "0", "webhook"]`.
 pub(super) struct Findings<'a> {
     at: Locator<'a>,
+    /// The files that count as appended to it.
+    appended: Vec<(Locator<'a>, ListStarts)>,
     errors: Vec<String>,
     /// Settings that are valid but probably unintended.
     warnings: Vec<String>,
@@ -15,6 +17,9 @@ pub(super) struct Findings<'a> {
     pub source_names: Vec<String>,
     pub missing_secret: MissingSecret,
 }
+
+/// The lists of an appended file, each with the index that its first element gets.
+type ListStarts = [(&'static str, usize); 3];
 
 /// What it means if a source or an output lacks the file with its secret.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,6 +32,7 @@ pub(super) enum MissingSecret {
 impl<'a> Findings<'a> {
     pub(super) fn new(at: Locator<'a>) -> Self {
         Self {
+            appended: Vec::new(),
             errors: Vec::new(),
             warnings: at.hidden(),
             source_names: Vec::new(),
@@ -39,10 +45,27 @@ impl<'a> Findings<'a> {
         Self { missing_secret, ..self }
     }
 
+    /// Adds a file whose lists follow those of the earlier files.
+    pub(super) fn append(&mut self, at: Locator<'a>, starts: ListStarts) {
+        self.warnings.extend(at.hidden());
+        self.appended.push((at, starts));
+    }
+
+    /// `file:line` of a setting, in the file that has it.
+    fn place(&self, path: &[&str]) -> String {
+        let in_appended = self.appended.iter().rev().find_map(|(at, starts)| {
+            let [list, index, keys @ ..] = path else { return None };
+            let (_, start) = starts.iter().find(|(name, _)| name == list)?;
+            let index = index.parse::<usize>().ok()?.checked_sub(*start)?.to_string();
+            Some(at.place(&[&[*list, index.as_str()][..], keys].concat()))
+        });
+        in_appended.unwrap_or_else(|| self.at.place(path))
+    }
+
     /// Adds an error. `why` follows the name of the setting.
     pub(super) fn add(&mut self, path: &[&str], why: impl Display) {
         if self.errors.len() <= FINDINGS_MAX {
-            self.errors.push(format!("{}: {} {why}", self.at.place(path), self.name(path)));
+            self.errors.push(format!("{}: {} {why}", self.place(path), self.name(path)));
         }
     }
 
@@ -53,7 +76,7 @@ impl<'a> Findings<'a> {
 
     /// Adds a warning that names its setting itself.
     pub(super) fn warn_at(&mut self, path: &[&str], text: impl Display) {
-        self.warnings.push(format!("{}: {text}", self.at.place(path)));
+        self.warnings.push(format!("{}: {text}", self.place(path)));
     }
 
     /// Takes the warnings found so far.

@@ -121,7 +121,16 @@ mod tests {
         let (node, region) = (NodeId::new("gw-4").unwrap(), RegionId::new("eu").unwrap());
         let peers = vec!["127.0.0.1:7401".to_owned()];
         let voters = BTreeMap::from([(region.clone(), vec![NodeId::new("gw-1").unwrap()])]);
-        Welcome { cluster_id: None, cluster: "greenhouse".to_owned(), node, region, peers, voters, roster: Vec::new() }
+        Welcome {
+            cluster_id: None,
+            sources: None,
+            cluster: "greenhouse".to_owned(),
+            node,
+            region,
+            peers,
+            voters,
+            roster: Vec::new(),
+        }
     }
 
     #[test]

@@ -34,6 +34,7 @@ pub mod units;
 // A gateway's file as a whole.
 pub mod raw;
 mod parse;
+pub mod drop_ins;
 mod overrides;
 pub mod joined;
 mod origin;
@@ -65,17 +66,26 @@ pub enum ConfigKind {
     Node,
     /// A local cluster's configuration.
     Cluster,
+    /// Sources, receivers and outputs for the folder beside a node's configuration.
+    DropIn,
 }
 
 /// Validates a file, and returns its kind and warnings.
 pub fn check(path: &Path) -> Result<(ConfigKind, Vec<String>), ConfigError> {
-    if parse::SettingsFile::read(path)?.is_cluster() {
-        Ok((ConfigKind::Cluster, ClusterConfig::load_with_warnings(path, findings::MissingSecret::Error)?.1))
-    } else {
-        Ok((
-            ConfigKind::Node,
-            NodeConfig::load_with(path, &Overrides::default(), findings::MissingSecret::Error)?.doubts,
-        ))
+    let file = parse::SettingsFile::read(path)?;
+    if file.is_cluster() {
+        return Ok((ConfigKind::Cluster, ClusterConfig::load_with_warnings(path, findings::MissingSecret::Error)?.1));
+    }
+
+    let check_node = |path: &Path| Ok(NodeConfig::load_strictly(path, &Overrides::default())?.doubts);
+    if let Some(gateway_file) = drop_ins::gateway_file_of(path) {
+        return Ok((ConfigKind::DropIn, check_node(&gateway_file)?));
+    }
+    match check_node(path) {
+        Err(_) if drop_ins::has_only_lists(&file.text) && !drop_ins::folder(path).exists() => {
+            Ok((ConfigKind::DropIn, load::check_drop_in(&file)?))
+        }
+        checked => Ok((ConfigKind::Node, checked?)),
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use glob::Pattern;
 
 use crate::config::access::AccessConfig;
+use crate::config::error::ConfigError;
 use crate::config::fusion::FusionConfig;
 use crate::config::joined::ExplicitSettings;
 use crate::config::mqtt::MqttConfig;
@@ -61,6 +62,8 @@ pub struct NodeConfig {
     pub units: UnitRules,
     /// Warnings, each with its location.
     pub doubts: Vec<String>,
+    /// The drop-in files that are left out, each with its mistakes.
+    pub skipped: Vec<(PathBuf, ConfigError)>,
     pub(super) explicit: ExplicitSettings,
     /// The file that it was read from.
     pub(crate) origin: Option<Origin>,

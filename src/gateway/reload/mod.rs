@@ -3,7 +3,9 @@
 //! Invariant: a file with a mistake changes nothing.
 
 mod changes;
+mod lacking;
 mod receivers;
+mod skipped;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,6 +31,7 @@ use sensorctl_api::model::SourceStatus;
 use sensorctl_core::interface::event::Command;
 use sensorctl_runtime::runner::NodeHandle;
 
+use lacking::LackingSources;
 pub(crate) use receivers::Receivers;
 
 /// What the tasks need of their gateway.
@@ -45,6 +48,7 @@ pub(crate) struct Wiring {
 
 /// The tasks that the configuration asks for.
 pub(crate) struct Tasks {
+    pub lacking: LackingSources,
     wiring: Wiring,
     running: Mutex<Running>,
     /// Held during a reload. True once the gateway has stopped.
@@ -75,6 +79,8 @@ pub(crate) enum ReloadError {
 
 impl Tasks {
     pub(crate) fn start(wiring: Wiring, config: NodeConfig) -> Arc<Self> {
+        skipped::report(&config, &wiring.problems);
+        let lacking = LackingSources::open(config.data_dir.clone(), wiring.problems.clone(), &config.sources);
         let running = Running {
             sources: config.sources.iter().map(|source| wiring.start_source(source)).collect(),
             outputs: Some(wiring.start_outputs(&config)),
@@ -82,7 +88,7 @@ impl Tasks {
             needs_restart: Vec::new(),
             config,
         };
-        Arc::new(Self { wiring, running: Mutex::new(running), is_stopped: false.into() })
+        Arc::new(Self { lacking, wiring, running: Mutex::new(running), is_stopped: false.into() })
     }
 
     /// Stops all tasks for good.
@@ -170,6 +176,7 @@ impl Tasks {
         let have_sources_changed = self.running().sources.iter().map(|(config, _)| config).ne(&new.sources);
         self.replace_sources(&new.sources).await;
         self.wiring.sharing.set_own(&new.sends).await;
+        self.lacking.on_settings(&new.sources);
         if raw.send != old.send {
             self.replace_receivers().await;
         }
@@ -184,6 +191,7 @@ impl Tasks {
         let needs_restart = changes::between(&raw, &new.raw);
         info!(applied = applied.join(", "), needs_restart = needs_restart.join(", "), "reloaded");
         let mut running = self.running();
+        skipped::end(&mut running.config, &self.wiring.problems);
         running.config.raw = raw;
         running.config.origin = new.origin;
         running.needs_restart.clone_from(&needs_restart);

@@ -147,6 +147,8 @@ impl Health {
         for (name, problem) in self.outputs.reported(now.mono) {
             problems.push(Problem::new("task", &name, problem.text).with_code(problem.code.as_str(), &problem.subject));
         }
+        // Only the first few are published, and a new disk may lack many sources.
+        problems.sort_by_key(|problem| problem.details.code == Code::SourceLacking.as_str());
         problems
     }
 

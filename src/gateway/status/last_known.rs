@@ -6,7 +6,7 @@ use crate::status::ringing::FiringRule;
 use sensorctl_api::alarms::{AlarmList, ReportedAlarms};
 use sensorctl_api::rfc3339;
 use sensorctl_core::data::alarm::state::State;
-use sensorctl_core::interface::view::View;
+use sensorctl_core::interface::view::{MemberView, View};
 use sensorctl_core::node::Node;
 use sensorctl_values::id::RegionId;
 use sensorctl_values::time::{Now, Wall};
@@ -15,12 +15,17 @@ use sensorctl_values::time::{Now, Wall};
 pub(crate) fn heard(node: &Node, view: &View, now: Now) -> BTreeMap<RegionId, Wall> {
     let mut heard = BTreeMap::new();
     for member in &view.members {
-        let written = node.replica().newest_of(&member.node).map(|stamp| stamp.wall().min(now.wall));
-        let Some(time) = written.max(member.last_heard.map(|silence| now.wall - silence)) else { continue };
+        let Some(time) = heard_of(node, member, now) else { continue };
         let newest = heard.entry(member.region.clone()).or_insert(time);
         *newest = time.max(*newest);
     }
     heard
+}
+
+/// The same for one gateway.
+pub(crate) fn heard_of(node: &Node, member: &MemberView, now: Now) -> Option<Wall> {
+    let written = node.replica().newest_of(&member.node).map(|stamp| stamp.wall().min(now.wall));
+    written.max(member.last_heard.map(|silence| now.wall - silence))
 }
 
 /// Dates the listed alarms of a silent region, and adds the numbers of those that it has reported besides.

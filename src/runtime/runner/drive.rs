@@ -195,6 +195,13 @@ impl Driver {
             Input::Stored(Err(error)) => return self.end = Some(Err(error.into())),
             Input::Ask { command, answer } => Event::Asked { request: executor.on_ask(answer), command },
             Input::Inspect(inspect) => return inspect(&self.node, self.node.believed(self.clock.now())),
+            Input::Links(answer) => {
+                let named = executor
+                    .links
+                    .values()
+                    .filter_map(|link| Some((self.node.peer_on(link.id)?.clone(), link.clone())));
+                return drop(answer.send(named.collect()));
+            }
             Input::Monitor(answer) => return drop(answer.send(executor.monitors.subscribe())),
             Input::Subscribe(subscriber) => return executor.subscribers.push(subscriber),
             Input::Notice(notice) => return executor.log(&notice),

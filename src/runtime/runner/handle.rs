@@ -16,6 +16,7 @@ use crate::runner::queries::{self, Queries, QueryError};
 use crate::runner::{AskError, Changes, Dials, Driver, Input, LiveRules, NoticeSubscriber, Watchers, submit};
 use crate::storage::Storage;
 use crate::telemetry::Metrics;
+use crate::transport::LinkHandle;
 use sensorctl_core::data::roster::Role;
 use sensorctl_core::data::state::entry::Key;
 use sensorctl_core::data::system::OutputProgress;
@@ -98,6 +99,13 @@ impl NodeHandle {
         self.inspect(Node::view).await
     }
 
+    /// The open links, each with its peer.
+    pub async fn links(&self) -> Result<Vec<(NodeId, LinkHandle)>, AskError> {
+        let (answer, answered) = oneshot::channel();
+        self.inputs.send(Input::Links(answer)).await.map_err(|_| AskError::Stopped)?;
+        answered.await.map_err(|_| AskError::Stopped)
+    }
+
     /// The outcomes of the last dials.
     pub fn dials(&self) -> &Dials {
         &self.dials
@@ -117,6 +125,11 @@ impl NodeHandle {
     /// Publishes the codes of this gateway's warnings.
     pub async fn report_warnings(&self, codes: Vec<String>) {
         let _ = self.inputs.send(Input::Event(Event::Warnings { codes })).await;
+    }
+
+    /// Publishes the names of the sources that this gateway has or lacks.
+    pub async fn report_sources(&self, names: Vec<String>) -> Result<(), AskError> {
+        self.inputs.send(Input::Event(Event::Sources { names })).await.map_err(|_| AskError::Stopped)
     }
 
     /// Publishes this gateway's progress on an output.

@@ -16,6 +16,7 @@ mod perform;
 mod queries;
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -34,7 +35,7 @@ use crate::history::History;
 use crate::storage::{Opened, WriteError};
 use crate::telemetry::Metrics;
 use crate::transport::{LinkHandle, Listener, MemoryNet, Sink};
-use crate::{task, transport};
+use crate::{source_names, task, transport};
 use sensorctl_core::data::alarm::notification::Notification;
 use sensorctl_core::data::roster::{Newcomer, NotAdmitted, Welcome};
 use sensorctl_core::data::system::Addr;
@@ -127,6 +128,7 @@ enum Input {
     Stored(Result<(PersistSeq, Duration), WriteError>),
     Ask { command: Command, answer: oneshot::Sender<Reply> },
     Inspect(Inspector),
+    Links(oneshot::Sender<Vec<(NodeId, LinkHandle)>>),
     Monitor(oneshot::Sender<monitor::Records>),
     Notice(Notice),
     Subscribe(NoticeSubscriber),
@@ -152,6 +154,7 @@ struct Shared {
     frame_bytes_max: usize,
     name: NodeId,
     cluster_name: String,
+    data_dir: Option<PathBuf>,
     memory: Option<MemoryNet>,
     keyring: Option<Arc<Keyring>>,
     notifier: Option<Box<dyn Notify>>,
@@ -219,7 +222,13 @@ impl Sink for Shared {
         let (answer, answered) = oneshot::channel();
         let _ = self.inputs.send(Input::Ask { command: Command::Admit { newcomer, me }, answer }).await;
         match answered.await {
-            Ok(Reply::Admitted(welcome)) => Ok(*welcome),
+            Ok(Reply::Admitted(mut welcome)) => {
+                // After a restart, the node has no entries of a gateway that has been dead since.
+                if let (None, Some(dir)) = (&welcome.sources, &self.data_dir) {
+                    welcome.sources = source_names::of_others(dir).remove(&welcome.node);
+                }
+                Ok(*welcome)
+            }
             Ok(Reply::Refused { why: RefusedCommand::NotAdmitted(why) }) => Err(why),
             // In an open cluster there are no tokens.
             Ok(_) => Err(NotAdmitted::Unknown),
@@ -264,6 +273,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         frame_bytes_max: params.frame_bytes_max,
         name: params.node.clone(),
         cluster_name: params.cluster.clone(),
+        data_dir: storage.dir().map(Path::to_owned),
         memory: listener.memory.as_ref().map(|listener| listener.net().clone()),
         keyring,
         notifier,

@@ -49,7 +49,7 @@ pub(super) struct Executor {
     framed: Option<SensorUpdate>,
     /// Changes not yet delivered to watchers.
     changed: Vec<Change>,
-    links: Links,
+    pub(super) links: Links,
     /// Events to feed back immediately: drained links, and work done inline.
     at_once: Vec<Event>,
     /// Pending reply channels, in request order.

@@ -6,18 +6,20 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use rustls::Connection;
 use tokio::io::{AsyncRead, AsyncWriteExt, DuplexStream, WriteHalf};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::task;
 use crate::transport::frames::Frames;
 use crate::transport::socket::{SocketWriter, WriteProgress, halves};
+use crate::transport::tcp_info::TcpInfo;
 use crate::transport::{
     DialError, FRAME_TIMEOUT, HANGUP_TIMEOUT, HELLO_BYTES_MAX, HELLO_TIMEOUT, QUEUE_BYTES_MAX, Sink, WRITE_TIMEOUT,
     frame, partition, tls,
@@ -54,6 +56,7 @@ struct Outgoing {
     work: Notify,
     /// Interrupts a writer that waits for a peer which does not read.
     closing: Notify,
+    opened: Instant,
 }
 
 struct Waiting {
@@ -83,6 +86,16 @@ impl LinkHandle {
         drop(waiting);
         self.out.work.notify_one();
         false
+    }
+
+    /// The time since the link was opened.
+    pub fn age(&self) -> Duration {
+        self.out.opened.elapsed()
+    }
+
+    /// `None` for closed and in-process links, and on other systems than Linux.
+    pub fn tcp_info(&self) -> Option<TcpInfo> {
+        self.out.waiting().direct.as_ref()?.tcp_info()
     }
 
     /// Closes the link after flushing its queue.
@@ -145,7 +158,7 @@ where
         Writing::Memory(_) => None,
     };
     let waiting = Mutex::new(Waiting { direct, bytes: Vec::new(), taken: 0, notify: false, hang_up: false });
-    let out = Arc::new(Outgoing { waiting, work: Notify::new(), closing: Notify::new() });
+    let out = Arc::new(Outgoing { waiting, work: Notify::new(), closing: Notify::new(), opened: Instant::now() });
     let handle = LinkHandle { id, out: out.clone() };
     sink.up(handle.clone(), dialed.clone(), key).await;
 

@@ -17,6 +17,7 @@ mod handshake_slots;
 pub mod partition;
 mod reach;
 mod socket;
+mod tcp_info;
 mod tls;
 
 use std::io;
@@ -37,6 +38,7 @@ pub use join::{JoinError, identify, join};
 pub use link::LinkHandle;
 pub use listen::{ListenError, Listener, listen, serve};
 pub use memory::{MemoryListener, MemoryNet};
+pub use tcp_info::TcpInfo;
 
 /// Longest first frame: a HELLO fits many times over.
 pub(crate) const HELLO_BYTES_MAX: usize = 64 * 1024;

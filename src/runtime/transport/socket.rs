@@ -3,6 +3,7 @@
 //! Both halves share one TLS session, under a lock that is never held across an await.
 
 use std::io::{self, BufRead, IoSlice, Read, Write};
+use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -12,6 +13,8 @@ use rustls::Connection;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+
+use crate::transport::tcp_info::{self, TcpInfo};
 
 /// A TLS session after its handshake.
 type Session = Arc<Mutex<Connection>>;
@@ -83,6 +86,10 @@ impl SocketWriter {
             }
         }
         Ok(())
+    }
+
+    pub(super) fn tcp_info(&self) -> Option<TcpInfo> {
+        tcp_info::of(self.socket.as_ref().as_fd())
     }
 
     /// Sends the TLS `close_notify`.

@@ -93,6 +93,7 @@ impl Sink for RecordingSink {
         let roster = vec![member(newcomer.key, node.as_str())];
         Ok(Welcome {
             cluster_id: None,
+            sources: None,
             cluster: "lab".into(),
             node,
             region,

@@ -104,7 +104,8 @@ impl Receiver {
     /// Whether a gateway's file has this receiver. Fails if it has another one of the same name. It may have a schedule if
     /// this `is_only_file`: a second file would get the receiver without that.
     fn is_in(&self, file: &Path, is_only_file: bool) -> Result<bool, CliError> {
-        let (text, _) = gateway_file::read(file)?;
+        let file_with_entry = gateway_file::file_of_receiver(file, self.name());
+        let (text, _) = gateway_file::read(&file_with_entry)?;
         let all: Table = text.parse().unwrap_or_default();
         let mut receivers = all.get("send").and_then(toml::Value::as_array).into_iter().flatten();
         let named = receivers.find(|receiver| receiver.get("name") == self.settings.get("name"));
@@ -121,7 +122,11 @@ impl Receiver {
         if ours == theirs {
             return Ok(true);
         }
-        let why = format!("{} has a receiver called {:?} already, with other settings", file.display(), self.name());
+        let why = format!(
+            "{} has a receiver called {:?} already, with other settings",
+            file_with_entry.display(),
+            self.name()
+        );
         Err(CliError::failed(why).hint("choose another --name"))
     }
 }
@@ -175,7 +180,7 @@ pub(super) async fn run(cx: &Context, args: &AddReceiverArgs) -> Result<(), CliE
         secrets.0.clear();
         print_note(&format!("{} sends alarms to {name:?}, which is in {}", gateway.name, gateway.file.display()));
     }
-    for file in &present {
+    for file in present.iter().map(|file| gateway_file::file_of_receiver(file, name)) {
         print_note(&format!("{} has the receiver {name:?} already", file.display()));
     }
 

@@ -5,6 +5,7 @@
 
 mod lineage;
 mod previous;
+mod record;
 mod region;
 mod unsealed;
 #[cfg(test)]
@@ -57,7 +58,7 @@ pub struct BackupArgs {
     /// Leave out the history, the record of alarms and the roster
     #[arg(long)]
     no_history: bool,
-    /// Also back up the history of all other regions
+    /// Also back up the history and the record of alarms of all other regions
     #[arg(long, conflicts_with = "no_history")]
     all: bool,
 }
@@ -290,7 +291,7 @@ impl<W: Write> Writer<W> {
         }
 
         let mut lists: Vec<_> = answers.into_iter().map(|answer| (answer.gateway, answer.body.events)).collect();
-        lists.push(("the previous backup".to_owned(), self.previous.events(region)));
+        lists.push(("the previous backup".to_owned(), self.previous.record(region).events));
         Ok(alarm_record::of(lists))
     }
 
@@ -335,7 +336,10 @@ impl<W: Write> Writer<W> {
         // What the previous backup has of the region is carried over even if nothing can be fetched.
         let mut until = None;
         if absence.is_none() || self.previous.regions().contains(id) {
-            self.file.region(id.clone())?;
+            let mut record = self.previous.record(id);
+            let lacks_events = absence.is_none() && !record::update(client, status, id, &mut record).await;
+            self.file.region(id.clone(), record)?;
+
             let mut writer = RegionWriter::new(self, id)?;
             if absence.is_none() {
                 match writer.fetch(&client.of_region(status, id.as_str())).await {
@@ -346,6 +350,9 @@ impl<W: Write> Writer<W> {
                 }
             }
             until = writer.finish()?;
+            if lacks_events && absence.is_none() {
+                self.missing.push(format!("the record of alarms of region {id}"));
+            }
         }
 
         let why = match absence {

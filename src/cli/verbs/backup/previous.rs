@@ -9,11 +9,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::lineage;
-use crate::backup_file::{BackupError, BackupTime, read, read_at, read_with_offsets};
+use crate::backup_file::{AlarmRecord, BackupError, BackupTime, read, read_at, read_with_offsets};
 use crate::client::Client;
 use crate::error::CliError;
 use crate::print::output::print_note;
-use sensorctl_api::events::Event;
 use sensorctl_api::fleet::RosterBackup;
 use sensorctl_core::data::ledger::document::Document;
 use sensorctl_core::interface::keeping::{Block, Keep};
@@ -89,7 +88,7 @@ struct Backup {
     checkpoint: Document,
     /// True if the file has the hub's private key.
     has_key: bool,
-    events: Vec<Event>,
+    records: BTreeMap<RegionId, AlarmRecord>,
     regions: BTreeMap<RegionId, RegionSection>,
 }
 
@@ -174,10 +173,8 @@ impl PreviousBackups {
     }
 
     /// The record of a region's alarms in the replaced file.
-    pub(super) fn events(&self, region: &RegionId) -> Vec<Event> {
-        let group = GroupId::Region(region.clone());
-        let replaced = self.replaced().filter(|backup| backup.checkpoint.header().group == group);
-        replaced.map(|backup| backup.events.clone()).unwrap_or_default()
+    pub(super) fn record(&self, region: &RegionId) -> AlarmRecord {
+        self.replaced().and_then(|backup| backup.records.get(region)).cloned().unwrap_or_default()
     }
 
     pub(super) fn regions(&self) -> BTreeSet<RegionId> {
@@ -306,7 +303,9 @@ impl Backup {
 
         let identity = ClusterIdentity::new(&checkpoint, contents.roster.as_ref(), stores);
         let has_key = contents.roster.is_some_and(|roster| roster.key.is_some());
-        Ok(Self { file, is_replaced: true, identity, checkpoint, has_key, events: contents.events, regions })
+        let mut records = contents.records;
+        records.insert(home.clone(), AlarmRecord { events: contents.events, ..AlarmRecord::default() });
+        Ok(Self { file, is_replaced: true, identity, checkpoint, has_key, records, regions })
     }
 
     fn locate_block(&self, region: &RegionId, chain: &ChainId, number: u64) -> Option<BlockLocation> {

@@ -254,7 +254,7 @@ fn recover(config: &NodeConfig, args: &RecoverArgs, contents: Option<&Contents>)
     }
     let part = Part { file: Path::new(from), region: None };
     let restored = if contents.is_some() { part.restore(config, NO_STORE)? } else { Restored::default() };
-    let events = contents.map_or(Ok(0), |contents| restore::alarm_record(dir, contents))?;
+    let events = contents.map_or(Ok(0), |contents| restore::alarm_record(dir, contents.events_of(None)))?;
     let address = restored_address::prepare(config, dir, contents.and_then(|contents| contents.roster.as_ref()))?;
 
     // An exported checkpoint has no rules with it. The store may have them.

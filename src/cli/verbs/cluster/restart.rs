@@ -79,6 +79,7 @@ async fn check_restart(cluster: &LocalCluster, node: &LocalNode, set: &[String])
     process::refuse_started_by_hand([node], "nothing was restarted")?;
     let new = NodeConfig::load(&node.config_file(), &overrides(set)?).map_err(refused)?;
     let Some(current) = running_settings(cluster, node).await else { return Ok(()) };
+    new.require_all_files().map_err(refused)?;
     preflight::check_space(new.data_dir.as_deref()).map_err(|full| CliError::failed(full.to_string()))?;
 
     let setting = |key: &str| current.get("node")?.get(key)?.as_str();

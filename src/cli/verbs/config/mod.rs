@@ -29,7 +29,7 @@ pub struct ConfigArgs {
 
 #[derive(Subcommand)]
 enum ConfigVerb {
-    /// Check the configuration file of a gateway or a cluster, or a file of rules
+    /// Check the configuration file of a gateway or a cluster, a drop-in file, or a file of rules
     Check {
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
@@ -69,7 +69,7 @@ struct Report {
 struct Checked {
     file: String,
     ok: bool,
-    /// `node`, `cluster` or `rules`; null if the file is wrong.
+    /// `node`, `drop-in`, `cluster` or `rules`; null if the file is wrong.
     kind: Option<&'static str>,
     /// Warnings about settings that are probably not meant.
     doubts: Vec<String>,
@@ -91,6 +91,7 @@ pub(crate) fn run(cx: &Context, args: ConfigArgs) -> Result<(), CliError> {
             let text = match file {
                 None => RawNode::default().to_toml(),
                 Some(path) => NodeConfig::load(&path, &overrides(&set)?)
+                    .and_then(|config| config.require_all_files().map(|()| config))
                     .map_err(|error| CliError::new(Kind::Config, error.to_string()))?
                     .to_toml_without_secrets(),
             };
@@ -126,6 +127,8 @@ fn check(cx: &Context, files: &[PathBuf]) -> Result<(), CliError> {
         print_note(&match (*kind, doubts.is_empty()) {
             ("rules", true) => format!("{file}: valid rules"),
             ("rules", false) => format!("{file}: valid rules, but see the warnings above"),
+            ("drop-in", true) => format!("{file}: a valid drop-in file"),
+            ("drop-in", false) => format!("{file}: a valid drop-in file, but see the warnings above"),
             (_, true) => format!("{file}: a valid {kind}"),
             (_, false) => format!("{file}: this {kind} can start, but see the warnings above"),
         });
@@ -137,6 +140,7 @@ fn checked(path: &Path) -> Checked {
     let file = path.display().to_string();
     let outcome = match config::check(path) {
         Ok((ConfigKind::Node, warnings)) => Ok(("node", warnings)),
+        Ok((ConfigKind::DropIn, warnings)) => Ok(("drop-in", warnings)),
         Ok((ConfigKind::Cluster, warnings)) => Ok(("cluster", warnings)),
         Err(_) if config::rules::is_rules_file(path) => config::rules::load(path).map(|rules| ("rules", rules.doubts)),
         Err(error) => Err(error),

@@ -19,6 +19,7 @@ use sensorctl_api::events::{Event, EventList};
 use sensorctl_api::kinds::EventKind;
 use sensorctl_api::text::first_few;
 use sensorctl_api::{Time, endpoints};
+use sensorctl_values::id::RegionId;
 
 use printed::Printed;
 
@@ -36,9 +37,21 @@ const FOUNDERS_LISTED: usize = 5;
 
 #[derive(Args)]
 pub struct EventsArgs {
-    /// Show events since this time: 1h, 7d, yesterday, noon, 14:30, or a date [default: 7d]
+    /// Show events since this time: 1h, 7d, yesterday, noon, 14:30, or a date [default: 7d before the end]
     #[arg(long, value_name = "TIME", value_parser = time::moment)]
     since: Option<Timestamp>,
+    /// Show events before this time [default: now]
+    #[arg(long, value_name = "TIME", value_parser = time::moment, conflicts_with = "watch")]
+    until: Option<Timestamp>,
+    /// Show only events about this region, and ask it even across a metered uplink
+    #[arg(long, value_name = "NAME")]
+    region: Option<RegionId>,
+    /// Show only events about this room
+    #[arg(long, value_name = "NAME")]
+    room: Option<String>,
+    /// Show only events about sensors with this channel
+    #[arg(long, value_name = "CHANNEL")]
+    channel: Option<String>,
     /// Keep printing new events
     #[arg(short, long, visible_alias = "follow")]
     watch: bool,
@@ -46,10 +59,18 @@ pub struct EventsArgs {
 
 pub(crate) async fn run(cx: &Context, args: EventsArgs) -> Result<(), CliError> {
     let client = cx.client()?.quickest_first().await;
-    let since = args.since.unwrap_or_else(|| Timestamp::now() - DEFAULT_PERIOD);
-    let list = ask(&client, since).await?;
+    let default_start = args.until.unwrap_or_else(Timestamp::now).checked_sub(DEFAULT_PERIOD);
+    let since = args.since.or(default_start.ok()).unwrap_or_default().max(Timestamp::UNIX_EPOCH);
+    if args.until.is_some_and(|until| until <= since) {
+        return Err(CliError::usage("--until is not after --since").hint("swap them, or leave one out"));
+    }
+
+    let list = ask(&client, &args, since).await?;
+    if let Some(region) = args.region.as_ref().filter(|_| list.events.is_empty()) {
+        require_known(&client, region).await?;
+    }
     if args.watch {
-        return watch(cx.format, &client, list, since).await;
+        return watch(cx.format, &client, &args, list, since).await;
     }
 
     output::print_all_fields(cx.format, &list, (fields::EVENT, &list.events), |wide| {
@@ -61,8 +82,25 @@ pub(crate) async fn run(cx: &Context, args: EventsArgs) -> Result<(), CliError> 
     if is_incomplete { Err(CliError::silent(Kind::Unreachable)) } else { Ok(()) }
 }
 
+/// Tells a mistyped region from one without events.
+async fn require_known(client: &Client, region: &RegionId) -> Result<(), CliError> {
+    let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
+    let mut names = status.regions.iter().map(|known| &known.id).chain(status.nodes.iter().map(|node| &node.region));
+    if names.any(|name| name == region.as_str()) {
+        return Ok(());
+    }
+    Err(CliError::usage(format!("cluster {} has no region {region}", status.cluster.name))
+        .hint("`sensorctl regions` lists them"))
+}
+
 /// Prints the events of `list`, and then each new one.
-async fn watch(format: Format, client: &Client, mut list: EventList, mut from: Timestamp) -> Result<(), CliError> {
+async fn watch(
+    format: Format,
+    client: &Client,
+    args: &EventsArgs,
+    mut list: EventList,
+    mut from: Timestamp,
+) -> Result<(), CliError> {
     let mut out = std::io::stdout();
     if format == Format::Csv {
         writeln!(out, "{}", FIELDS.join(","))?;
@@ -94,13 +132,20 @@ async fn watch(format: Format, client: &Client, mut list: EventList, mut from: T
 
         // The witnesses are asked first, so that an end which the merged list keeps is printed from there.
         own_lists = printed.ask_witnesses(client, &list, from).await;
-        list = ask(client, from).await?;
+        list = ask(client, args, from).await?;
     }
 }
 
-/// The cluster's events from this time on, oldest first.
-async fn ask(client: &Client, from: Timestamp) -> Result<EventList, CliError> {
-    let call = endpoints::EVENTS.with("from", from).with("limit", LIMIT).with("cluster", true);
+/// The cluster's selected events from this time on, oldest first.
+async fn ask(client: &Client, args: &EventsArgs, from: Timestamp) -> Result<EventList, CliError> {
+    let call = endpoints::EVENTS
+        .with("from", from)
+        .with("limit", LIMIT)
+        .with("cluster", true)
+        .with_some("to", args.until)
+        .with_some("region", args.region.as_ref())
+        .with_some("room", args.room.as_ref())
+        .with_some("channel", args.channel.as_ref());
     let mut list = client.get(&call, TIMEOUT).await?;
 
     list.truncated |= list.events.len() >= LIMIT;

@@ -11,12 +11,12 @@ use tracing::{info, warn};
 use crate::error::{CliError, Kind};
 use crate::local::keys;
 use crate::print::time;
+use crate::verbs::membership::record_losses;
 use sensorctl_api::text::chain;
 use sensorctl_core::data::roster::{NotAdmitted, Welcome};
 use sensorctl_gateway::config::{NodeConfig, joined};
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::backoff::Backoff;
-use sensorctl_runtime::history::lost;
 use sensorctl_runtime::storage::Storage;
 use sensorctl_runtime::transport;
 use sensorctl_runtime::transport::JoinError;
@@ -51,7 +51,7 @@ pub async fn join(config: &NodeConfig) -> Result<bool, CliError> {
     }
 
     // Writing the roster completes the join: all other files exist by then.
-    lost::on_joined(dir, &welcome)
+    record_losses(dir, &welcome)
         .and_then(|()| joined::write_with(dir, &welcome, token.uplink, token.direct_links))
         .map_err(|error| CliError::because(format!("cannot write {}", dir.display()), &error))?;
     keys::write(dir, &welcome.roster.into_iter().collect())?;

@@ -78,6 +78,7 @@ pub(crate) async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
     let identity = Identity::open(&data).map_err(|error| CliError::failed(error.to_string()))?;
     let welcome = Welcome {
         cluster_id: None,
+        sources: None,
         cluster: args.cluster.clone(),
         node: args.name.clone(),
         region: args.region.clone(),

@@ -18,7 +18,9 @@ use crate::verbs::majority;
 use crate::verbs::membership::api_address::ApiAddress;
 use crate::verbs::membership::existing::{self, Existing, Wanted};
 use crate::verbs::membership::host::Host;
-use crate::verbs::membership::{Gateway, arrival, free_ports_for, new_disk_note, print_location, rejoin, staging_dir};
+use crate::verbs::membership::{
+    Gateway, arrival, free_ports_for, new_disk_note, print_location, record_losses, rejoin, staging_dir,
+};
 use sensorctl_api::endpoints;
 use sensorctl_api::kinds::ErrorKind;
 use sensorctl_core::data::roster::{NotAdmitted, Roster, Welcome};
@@ -296,7 +298,7 @@ async fn install(cx: &Context, gateway: Gateway, args: &JoinArgs) -> Result<Loca
              `sensorctl remove {new}` undoes that"
         ));
     }
-    lost::on_joined(&gateway.data, welcome)?;
+    record_losses(&gateway.data, welcome)?;
     let new_disk = new_disk_note(welcome);
     let node = gateway.install(cx)?;
     print_notes(new_disk);

@@ -33,6 +33,8 @@ use sensorctl_core::interface::params::UplinkKind;
 use sensorctl_gateway::config::Span;
 use sensorctl_gateway::config::cluster::{BASE_PORT, ClusterConfig, ClusterNode};
 use sensorctl_gateway::config::sources::{SourceConfig, SystemSource};
+use sensorctl_runtime::history::lost;
+use sensorctl_runtime::source_names;
 use sensorctl_values::id::{NodeId, RegionId};
 
 /// Number of ports above the first to try.
@@ -131,6 +133,7 @@ pub(super) fn install_from(
     let welcome = Welcome {
         cluster,
         cluster_id: None,
+        sources: None,
         node,
         region,
         peers: Vec::new(),
@@ -157,6 +160,12 @@ fn print_location(node: &LocalNode) {
     } else {
         "nothing starts this gateway after a reboot; run `sensorctl cluster start --detach` then"
     });
+}
+
+/// Records what a gateway that joins with an empty disk has lost: its history, and its sources.
+pub(crate) fn record_losses(dir: &Path, welcome: &Welcome) -> std::io::Result<()> {
+    lost::on_joined(dir, welcome)?;
+    source_names::on_joined(dir, welcome)
 }
 
 /// A note if the gateway of this welcome has a new disk: its former one has had another key.

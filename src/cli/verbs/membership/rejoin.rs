@@ -14,9 +14,9 @@ use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::local::{edit, files, keys, process};
 use crate::print::output::print_note;
-use crate::verbs::membership::Gateway;
 use crate::verbs::membership::api_address::ApiAddress;
 use crate::verbs::membership::host::Host;
+use crate::verbs::membership::{Gateway, record_losses};
 use sensorctl_core::data::alarm::carried;
 use sensorctl_core::data::hlc::Hlc;
 use sensorctl_core::data::roster::{NotAdmitted, Restore, Roster, Welcome};
@@ -27,7 +27,6 @@ use sensorctl_gateway::config::{NodeConfig, Overrides};
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::file::replace;
-use sensorctl_runtime::history::lost;
 use sensorctl_runtime::storage::Storage;
 use sensorctl_runtime::transport::{self, JoinError};
 use sensorctl_values::id::{Channel, GroupId, NodeId, PersistSeq};
@@ -98,7 +97,7 @@ pub(super) async fn apply(
     let data = node.dir.join("data");
     replace(&node.config_file(), settings.as_bytes())?;
     if !Identity::exists(&data) {
-        lost::on_joined(&gateway.data, welcome)?;
+        record_losses(&gateway.data, welcome)?;
     }
     for entry in fs::read_dir(&gateway.data)? {
         let entry = entry?;

@@ -14,7 +14,7 @@ use crate::error::CliError;
 use crate::local::keys::founding_roster;
 use crate::print::output::print_notes;
 use crate::verbs::membership::join::refused;
-use crate::verbs::membership::{new_disk_note, rejoin};
+use crate::verbs::membership::{new_disk_note, record_losses, rejoin};
 use crate::verbs::setup::account::Account;
 use crate::verbs::setup::machine::{DATA_DIR, Machine};
 use sensorctl_api::text::chain;
@@ -23,7 +23,6 @@ use sensorctl_core::interface::params::{Params, UplinkKind};
 use sensorctl_gateway::config::joined;
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::file::{create_private_dir, sync_dir, try_lock_exclusive};
-use sensorctl_runtime::history::lost;
 use sensorctl_runtime::transport;
 use sensorctl_runtime::transport::JoinError;
 use sensorctl_values::id::{NodeId, RegionId};
@@ -82,6 +81,7 @@ impl DataDir {
             let identity = open_identity(&self.path)?;
             let welcome = Welcome {
                 cluster_id: None,
+                sources: None,
                 cluster: CLUSTER.to_owned(),
                 node: node.clone(),
                 region: region.clone(),
@@ -107,7 +107,7 @@ impl DataDir {
         let (welcome, _, from) = joined.map_err(|error| admission_error(&error))?;
         print_notes(new_disk_note(&welcome));
 
-        self.write(|| lost::on_joined(&staging_dir, &welcome).map_err(|error| failed(&staging_dir, &error)))?;
+        self.write(|| record_losses(&staging_dir, &welcome).map_err(|error| failed(&staging_dir, &error)))?;
         self.write(|| {
             persist_membership(&staging_dir, welcome, token.uplink, token.direct_links)
                 .map_err(|error| failed(&staging_dir, &error))
@@ -197,6 +197,7 @@ impl DataDir {
         let welcome = Welcome {
             cluster: params.cluster.clone(),
             cluster_id: None,
+            sources: None,
             node: params.node.clone(),
             region: params.region.clone(),
             peers: params.bootstrap.iter().map(ToString::to_string).collect(),

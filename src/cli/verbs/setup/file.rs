@@ -1,6 +1,7 @@
 //! `/etc/sensorctl/gateway.toml`: written once, then maintained by the user. Later runs of `setup` change only its
 //! addresses, unless they adopt another gateway.
 
+use std::ffi::OsStr;
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::net::SocketAddr;
@@ -19,7 +20,7 @@ use crate::verbs::membership::host::Host;
 use crate::verbs::node;
 use crate::verbs::setup::account::Account;
 use crate::verbs::setup::machine::{DATA_DIR, Machine};
-use sensorctl_gateway::config::{NodeConfig, Overrides};
+use sensorctl_gateway::config::{NodeConfig, Overrides, drop_ins};
 use sensorctl_runtime::file::{Options, replace_with};
 
 const FOLDER: &str = "etc/sensorctl";
@@ -52,17 +53,17 @@ impl ConfigFile {
         }
 
         let (peers, api) = if machine.is_image { (7401, 7501) } else { free_local_ports()? };
-        file.create(&folder, &first(peers, api)).map_err(|error| file.failed("written", &error))?;
+        file.create(&file.path, &first(peers, api)).map_err(|error| file.failed("written", &error))?;
         Ok((file, true))
     }
 
-    fn create(&self, folder: &Path, text: &str) -> io::Result<()> {
-        if !folder.is_dir() {
+    fn create(&self, path: &Path, text: &str) -> io::Result<()> {
+        if let Some(folder) = path.parent().filter(|folder| !folder.is_dir()) {
             fs::create_dir_all(folder)?;
             // The gateway needs access regardless of the caller's umask.
             fs::set_permissions(folder, fs::Permissions::from_mode(0o755))?;
         }
-        self.write(&self.path, text.as_bytes(), MODE)
+        self.write(path, text.as_bytes(), MODE)
     }
 
     /// Writes a file that only root may change, and the gateway may read.
@@ -86,6 +87,11 @@ impl ConfigFile {
     /// Replaces the settings by those of an adopted gateway.
     pub(super) fn take_over(&self, text: &str) -> Result<(), CliError> {
         self.write(&self.path, text.as_bytes(), MODE).map_err(|error| self.failed("written", &error))
+    }
+
+    pub(super) fn write_drop_in(&self, name: &OsStr, text: &str) -> Result<(), CliError> {
+        let path = drop_ins::folder(&self.path).join(name);
+        self.create(&path, text).map_err(|error| CliError::because(format!("cannot write {}", path.display()), &error))
     }
 
     /// Copies a secret, a certificate or a script to the relative path `name` beside the file.

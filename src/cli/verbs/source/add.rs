@@ -184,9 +184,11 @@ struct Edit {
 }
 
 impl Edit {
-    /// Changes nothing if a source of the file has all these settings.
+    /// Changes nothing if a source of the file or of a drop-in file has all these settings.
     fn new(path: PathBuf, mut table: Table, elsewhere: &[ReadingRow]) -> Result<Self, CliError> {
-        let (before, raw) = gateway_file::read(&path)?;
+        let (before, mut raw) = gateway_file::read(&path)?;
+        let own_count = raw.sources.len();
+        raw.sources.extend(gateway_file::read_drop_ins(&path).into_iter().flat_map(|(_, drop_in)| drop_in.sources));
         let wanted =
             table.clone().try_into::<SourceConfig>().map_err(|error| CliError::usage(error.message().to_owned()))?;
         let existing =
@@ -201,7 +203,7 @@ impl Edit {
         }
         let (mut all, _) =
             load::parse_sources(&after, &path).map_err(|error| config_error(error).hint("the file was not changed"))?;
-        let source = all.swap_remove(existing.unwrap_or(raw.sources.len()));
+        let source = all.swap_remove(existing.unwrap_or(own_count));
 
         // A second source may read the same device if the user has named it, but two cannot listen on one port.
         let is_second_allowed = existing.is_some() || (is_named && port_of(&source).is_none());
@@ -210,7 +212,7 @@ impl Edit {
             return Err(error.hint(format!(
                 "to use that source, give --name {} in place of the address and settings; or change it in {}",
                 other.name(),
-                path.display()
+                gateway_file::file_of_source(&path, other.name()).display()
             )));
         }
         Ok(Self { path, raw, before, after, source })
@@ -227,7 +229,9 @@ impl Edit {
         }
         replace(&self.path, &self.after, &self.before)?;
         match client {
-            Some(client) => client.command(&endpoints::RELOAD, API_TIMEOUT).await.map(drop),
+            Some(client) => {
+                client.command(&endpoints::RELOAD.with("reverted", self.source.name()), API_TIMEOUT).await.map(drop)
+            }
             None => Ok(()),
         }
     }
@@ -235,7 +239,8 @@ impl Edit {
     /// Writes the file, and reloads it. Returns a sentence that says so.
     async fn apply(&self, client: Option<&Client>) -> Result<String, CliError> {
         let name = self.source.name();
-        let file = self.path.display();
+        let file = gateway_file::file_of_source(&self.path, name);
+        let file = file.display();
         replace(&self.path, &self.before, &self.after)?;
 
         let Some(client) = client else {

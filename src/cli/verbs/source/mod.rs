@@ -42,7 +42,7 @@ enum SourceVerb {
     Try(TryArgs),
     /// Test a source, add it to the configuration of this machine's gateway, and start it
     Add(Box<add::AddArgs>),
-    /// Remove a source from the configuration of this machine's gateway, and stop it
+    /// Remove a source from the configuration of this machine's gateway, and stop it; or give up one that a new disk lacks
     Rm(remove::RemoveArgs),
 }
 

@@ -1,6 +1,7 @@
 //! `sensorctl status`: each node's own status, and a line on the cluster's health.
 
 mod fleet;
+mod gateway;
 mod show;
 pub(crate) mod slow_disks;
 
@@ -9,14 +10,15 @@ use std::io::{IsTerminal, Write as _};
 use std::time::Duration;
 
 use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
 
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::local::partition;
-use crate::poll;
 use crate::print::output::print_note;
 use crate::values::seconds;
+use crate::{complete, poll};
 use sensorctl_api::endpoints;
 use sensorctl_api::kinds::{ClusterMode, GatewayRole};
 use sensorctl_api::model::{NodeStatus, Status};
@@ -33,6 +35,9 @@ const OWN_PART_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 pub struct StatusArgs {
+    /// Describe this gateway, or the gateways of this region: problems, sources, outputs, links, disk and events
+    #[arg(conflicts_with = "watch", add = ArgValueCompleter::new(complete::gateways))]
+    name: Option<String>,
     /// Refresh continuously
     #[arg(short, long)]
     watch: bool,
@@ -54,6 +59,9 @@ pub(crate) async fn refuse_lost_store(client: &Client) -> Result<(), CliError> {
 
 pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
     let client = cx.client()?;
+    if let Some(name) = &args.name {
+        return gateway::run(cx.format, &client, name).await;
+    }
     if !args.watch {
         let status = ask_in_full(&client).await?;
         print(cx.format, &status)?;

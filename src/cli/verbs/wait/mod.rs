@@ -251,6 +251,7 @@ mod tests {
             ringing: Default::default(),
             silenced: Default::default(),
             rejected: Vec::new(),
+            heard_ms: Default::default(),
             notes: Vec::new(),
             problems: Vec::new(),
             warnings: Vec::new(),

@@ -186,6 +186,9 @@ pub struct Welcome {
     pub voters: BTreeMap<RegionId, Vec<NodeId>>,
     /// The whole roster.
     pub roster: Vec<Change>,
+    /// The names of the sources that a gateway of the newcomer's name has last published, if they are known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sources: Option<BTreeSet<String>>,
 }
 
 impl Line {

@@ -319,6 +319,12 @@ pub(crate) struct LagReport {
     pub lag: Option<HistoryLag>,
 }
 
+/// `@sources`: the names of the writer's sources, and of those that it still lacks after a new disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SourceNames {
+    pub names: BTreeSet<String>,
+}
+
 /// `@turn`: the restart lease, by which a region's gateways restart one at a time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Turn {
@@ -380,6 +386,8 @@ pub(crate) const INCIDENTS: &str = "@incidents";
 pub(crate) const STOPS: &str = "@stops";
 /// The history channel that records each correction. No replica entry uses it.
 pub const CORRECTION: &str = "@correction";
+/// Channel of [`SourceNames`].
+pub(crate) const SOURCES: &str = "@sources";
 /// Channel of [`Turn`].
 pub(crate) const TURN: &str = "@turn";
 /// Channel of [`Upgrade`].

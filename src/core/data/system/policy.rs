@@ -5,8 +5,8 @@ use crate::data::signature::SIGNED;
 use crate::data::state::entry::Scope;
 use crate::data::system::{
     ALARMS, BORDER, CHECKPOINT, COPIES, DELEGATIONS, FORGET, FORGET_CHANNEL, HEALTH, HISTORY, INCIDENTS, LEADER,
-    MISSED, NODE, OUTPUT, RECEIPTS, SHARES, STOPS, SUMMARY, SUSPECT, TEST_ENTRY, TOP, TURN, UPGRADE, UPLINK, VOTERS,
-    WAITING,
+    MISSED, NODE, OUTPUT, RECEIPTS, SHARES, SOURCES, STOPS, SUMMARY, SUSPECT, TEST_ENTRY, TOP, TURN, UPGRADE, UPLINK,
+    VOTERS, WAITING,
 };
 use sensorctl_values::id::Channel;
 
@@ -52,6 +52,7 @@ fn of_system_channel(name: &str) -> Policy {
         UPLINK | BORDER => GLOBAL,
         // Both ends of an uplink must filter alike, and 0.3.0 keeps unknown channels from sites.
         SHARES | COPIES => GLOBAL,
+        SOURCES => Policy { may_wait: true, ..GLOBAL },
         MISSED | INCIDENTS | STOPS => Policy { scope: Some(Scope::Region), is_stored: true, ..PLAIN },
         OUTPUT => Policy { is_stored: true, may_wait: true, ..PLAIN },
         HISTORY | WAITING | TURN => Policy { may_wait: true, ..PLAIN },

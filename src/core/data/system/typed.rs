@@ -8,7 +8,7 @@ use crate::data::alarm::notification::{Delegations, ReceiverStates};
 use crate::data::alarm::receipt::Receipts;
 use crate::data::ledger::rules_report::{self, RulesReport};
 use crate::data::system::{
-    self, BorderClaim, Chains, CheckpointRef, Health, LagReport, LeaderClaim, Turn, UplinkReport,
+    self, BorderClaim, Chains, CheckpointRef, Health, LagReport, LeaderClaim, SourceNames, Turn, UplinkReport,
 };
 
 /// A value that gateways publish on one fixed system channel. `Replica::system` reads it.
@@ -37,6 +37,7 @@ system_channels! {
     // A part of the report, which is cheaper to decode.
     ReceiverStates => rules_report::CHANNEL,
     RulesReport => rules_report::CHANNEL,
+    SourceNames => system::SOURCES,
     Turn => system::TURN,
     UplinkReport => system::UPLINK,
 }

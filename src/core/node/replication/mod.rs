@@ -8,6 +8,7 @@ mod clock;
 mod hub_clock;
 mod orphans;
 mod own;
+mod sources;
 mod fusing;
 mod health;
 mod metered;

@@ -112,3 +112,27 @@ fn a_restart_clears_warnings() {
     world.run_until(SECONDS(5), |w| !ails(w, "gw-3", "gw-1").is_empty());
     assert_eq!(warnings_at_gw_3(&world), [""; 0]);
 }
+
+#[test]
+fn the_names_of_sources_are_sent_only_when_they_change() {
+    let mut world = World::new(&THREE);
+    world.run_until(SECONDS(20), |w| w.committed("gw-3").is_some());
+    let publish = |world: &mut World, names: &[&str]| {
+        let names = names.iter().map(|name| (*name).to_owned()).collect();
+        world.queue.push_back(("gw-1".into(), Event::Sources { names }));
+        world.drain();
+        world.nodes["gw-1"].replica().get(&Key::new(name("gw-1"), system::channel(system::SOURCES))).map(|it| it.stamp)
+    };
+    let known = |world: &World| world.nodes["gw-3"].replica().sources_of(&name("gw-1")).map(|names| names.len());
+
+    assert_eq!(publish(&mut world, &[]), None);
+    let stamp = publish(&mut world, &["kühl", "lobby"]);
+    world.run_until(SECONDS(5), |w| known(w) == Some(2));
+    assert_eq!(publish(&mut world, &["lobby", "kühl"]), stamp);
+    publish(&mut world, &[]);
+    world.run_until(SECONDS(5), |w| known(w) == Some(0));
+
+    // A metered site gets no names of other regions, and sends its own with a batch.
+    let policy = system::policy(&system::channel(system::SOURCES));
+    assert!(policy.may_wait && !policy.reaches_sites);
+}

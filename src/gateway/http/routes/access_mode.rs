@@ -6,6 +6,7 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use serde_json::Value;
 
+use crate::config::drop_ins;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::JsonBody;
@@ -26,7 +27,9 @@ pub(super) async fn show(State(api): State<Api>) -> Result<Json<AccessState>, Fa
     let roster = api.keyring.roster();
     let Closed { links, api: is_api_closed } = roster.closed();
 
-    let files = api.node.storage().dir().into_iter().chain(api.file_with_secrets.as_deref());
+    let drop_ins = api.tasks().and_then(|tasks| tasks.origin()).map(|origin| drop_ins::read(&origin.path));
+    let drop_ins = drop_ins.iter().flatten().filter(|file| file.has_secrets()).map(|file| file.path.as_path());
+    let files = api.node.storage().dir().into_iter().chain(api.file_with_secrets.as_deref()).chain(drop_ins);
     let public = files.filter(|path| file::is_public(path)).filter_map(|path| path.canonicalize().ok());
     let remaining = view.members.iter().filter(|member| member.liveness != Liveness::Left);
     let gateways = remaining.map(|member| KeyRow {

@@ -29,6 +29,10 @@ use sensorctl_values::time::Wall;
 
 /// Time for all gateways together. One that hangs counts as alive for some seconds.
 const TIMEOUT: Duration = Duration::from_millis(1800);
+/// Time for the gateways of a region that the client has selected, whose uplink may be slow.
+const SELECTED_TIMEOUT: Duration = Duration::from_secs(8);
+/// All events that a gateway keeps.
+pub(super) const LIMIT_MAX: usize = 5000;
 /// Concurrent requests. A link queues twice as many.
 const AT_ONCE: usize = 256;
 /// Gateways that report for their region.
@@ -40,16 +44,45 @@ const LISTED_MAX: usize = 8;
 pub(super) struct Filter {
     pub from: Option<Wall>,
     pub to: Option<Wall>,
+    pub region: Option<SelectedRegion>,
     pub room: Option<String>,
     pub channel: Option<String>,
     pub has_access: bool,
     pub limit: usize,
 }
 
+/// The region whose events a client wants.
+pub(super) struct SelectedRegion {
+    id: RegionId,
+    /// For the events that name only a gateway.
+    gateways: BTreeSet<String>,
+}
+
+impl SelectedRegion {
+    pub(super) async fn find(api: &Api, name: &str) -> Result<Self, Failure> {
+        let id = RegionId::new(name).map_err(Failure::bad_request)?;
+        let view = api.node.inspect(members::view).await?;
+        let members = view.members.iter().filter(|member| member.region == id);
+        Ok(Self { gateways: members.map(|member| member.node.to_string()).collect(), id })
+    }
+
+    fn has(&self, event: &Event) -> bool {
+        match &event.region {
+            Some(region) => region == self.id.as_str(),
+            None => event.gateway.as_ref().is_some_and(|gateway| self.gateways.contains(gateway)),
+        }
+    }
+}
+
 impl Filter {
+    fn selected_region(&self) -> Option<&RegionId> {
+        self.region.as_ref().map(|region| &region.id)
+    }
+
     pub(super) fn selects(&self, event: &Event) -> bool {
         let at = event.time.wall();
-        (self.room.is_none() || self.room == event.room)
+        self.region.as_ref().is_none_or(|region| region.has(event))
+            && (self.room.is_none() || self.room == event.room)
             && (self.channel.is_none() || self.channel == event.channel)
             && (self.has_access || !event.is_about_access())
             && self.from.is_none_or(|from| at.is_some_and(|at| at >= from))
@@ -150,10 +183,13 @@ pub(super) async fn add_others(api: &Api, own: EventList, filter: &Filter) -> Re
     let (view, absent, sites) = known.await?;
     let roster = api.keyring.roster();
     let outposts: Vec<NodeId> = roster.outposts().cloned().collect();
-    let mut plan = Plan::new(&view, &params.node, &params.region, &outposts);
+    let selected = filter.selected_region();
+    let mut plan = Plan::new(&view, &params.node, &params.region, &outposts, selected);
     plan.unknown.extend(absent.into_keys());
     // A metered site would not be asked, whether or not one of its gateways is known.
-    let metered = plan.unknown.extract_if(.., |region| roster.setting(Setting::Metered(region)) == Some(true));
+    let metered = plan
+        .unknown
+        .extract_if(.., |region| Some(&*region) != selected && roster.setting(Setting::Metered(region)) == Some(true));
     plan.metered.extend(metered.map(|region| region.to_string()));
 
     let sites = &sites;
@@ -161,13 +197,22 @@ pub(super) async fn add_others(api: &Api, own: EventList, filter: &Filter) -> Re
         let list = ask(api, &source, filter, sites).await?;
         Some((source, list))
     });
-    let answers = requests.buffer_unordered(AT_ONCE).take_until(tokio::time::sleep(TIMEOUT));
+    let timeout = if selected.is_some() { SELECTED_TIMEOUT } else { TIMEOUT };
+    let answers = requests.buffer_unordered(AT_ONCE).take_until(tokio::time::sleep(timeout));
     let answers: Vec<(Source, EventList)> = answers.collect::<Vec<_>>().await.into_iter().flatten().collect();
-    let is_any_truncated = own.truncated || answers.iter().any(|(_, list)| list.truncated);
+    let is_truncated = |region: &RegionId, list: &EventList| {
+        list.truncated && (selected.is_none_or(|selected| selected == region) || list.events.len() >= filter.limit)
+    };
+    let is_any_truncated =
+        is_truncated(&params.region, &own) || answers.iter().any(|(source, list)| is_truncated(&source.region, list));
     let mut lists: Vec<(Source, Vec<Event>)> =
         answers.into_iter().map(|(source, list)| (source, list.events)).collect();
 
     let answered: BTreeSet<&NodeId> = lists.iter().map(|(source, _)| &source.gateway).collect();
+    let have_all_answered = answered.len() == plan.sources.len() && plan.unknown.is_empty();
+    if let Some(region) = selected {
+        plan.keep_only(region);
+    }
     let (silent, notes) = plan.gaps(&params.region, |source| answered.contains(&source.gateway));
     let mut silent_regions = plan.silent_regions(&params.region, |source| answered.contains(&source.gateway));
     silent_regions.retain(|region| !roster.is_region_closed(region));
@@ -175,7 +220,7 @@ pub(super) async fn add_others(api: &Api, own: EventList, filter: &Filter) -> Re
 
     // All gateways list the same outages if each takes them from the same witnesses. While some are missing, this one
     // adds all that it has seen.
-    let is_whole = silent.is_empty() && !plan.is_home_metered;
+    let is_whole = have_all_answered && !plan.is_home_metered;
     let part = if plan.is_witness || !is_whole { Part::Witness } else { Part::Gateway };
     let me = Source { gateway: params.node.clone(), region: params.region.clone(), part };
     lists.push((me, own.events));
@@ -211,7 +256,7 @@ pub(super) async fn add_others(api: &Api, own: EventList, filter: &Filter) -> Re
 }
 
 impl Plan {
-    fn new(view: &View, me: &NodeId, home: &RegionId, outposts: &[NodeId]) -> Self {
+    fn new(view: &View, me: &NodeId, home: &RegionId, outposts: &[NodeId], selected: Option<&RegionId>) -> Self {
         let is_home_metered = view.regions.iter().any(|region| region.id == *home && region.pays_for_traffic());
         let mut plan = Self { is_home_metered, ..Self::default() };
 
@@ -219,7 +264,7 @@ impl Plan {
             let is_home = region.id == *home;
             let mut members: Vec<&MemberView> =
                 view.members.iter().filter(|member| member.region == region.id).collect();
-            if !is_home && (is_home_metered || region.pays_for_traffic()) {
+            if !is_home && Some(&region.id) != selected && (is_home_metered || region.pays_for_traffic()) {
                 // Only the entries of its gateways tell a metered site from a filtered one.
                 if is_home_metered || members.iter().any(|member| member.entries > 0) {
                     plan.metered.push(region.id.to_string());
@@ -250,8 +295,16 @@ impl Plan {
         }
 
         // Witnesses go first, in case the time runs out.
-        plan.sources.sort_by_key(|source| source.part == Part::Gateway);
+        plan.sources.sort_by_key(|source| (Some(&source.region) != selected, source.part == Part::Gateway));
         plan
+    }
+
+    /// Forgets the other regions, so that their lists do not count as missing.
+    fn keep_only(&mut self, region: &RegionId) {
+        self.sources.retain(|source| source.region == *region);
+        self.unknown.retain(|unknown| unknown == region);
+        self.partly_known.retain(|name| name == region.as_str());
+        self.metered.clear();
     }
 
     /// The names of what has not answered, and notes on all that is missing.
@@ -297,16 +350,20 @@ async fn ask(api: &Api, source: &Source, filter: &Filter, sites: &Sites) -> Opti
     // The peers of the own region have seen what this gateway would have, had it been running.
     let is_whole_list = source.part == Part::Witness && source.region == api.node.params().region;
 
+    // A gateway of 0.3.0 refuses `region`, so that is selected here, and the limit must not apply before.
+    let limit = if filter.region.is_some() { LIMIT_MAX } else { filter.limit };
+    let timeout = if filter.selected_region() == Some(&source.region) { SELECTED_TIMEOUT } else { TIMEOUT };
+
     let call = endpoints::EVENTS
         .with_some("from", filter.from.map(rfc3339))
         .with_some("to", filter.to.map(rfc3339))
-        .with("limit", filter.limit)
+        .with("limit", limit)
         .with_some("room", filter.room.as_ref())
         .with_some("channel", filter.channel.as_ref())
         .with_some("access", (!filter.has_access).then_some(false))
         .with_some("part", (!is_whole_list).then(|| source.part.as_str()));
 
-    let bytes = remote::bytes(api, &source.gateway, &call, TIMEOUT).await.ok()?;
+    let bytes = remote::bytes(api, &source.gateway, &call, timeout).await.ok()?;
     let mut list = offload(async move { serde_json::from_slice::<EventList>(&bytes) }).await.ok()?;
     list.events.retain(|event| filter.selects(event) && (is_whole_list || source.has(event, sites)));
     Some(list)
@@ -335,7 +392,7 @@ mod tests {
     }
 
     fn plan_at(view: &View, gateway: &str, region: &str) -> Plan {
-        Plan::new(view, &gateway.parse().unwrap(), &region.parse().unwrap(), &["yard-1".parse().unwrap()])
+        Plan::new(view, &gateway.parse().unwrap(), &region.parse().unwrap(), &["yard-1".parse().unwrap()], None)
     }
 
     #[tokio::test]
@@ -347,6 +404,18 @@ mod tests {
         assert_eq!((asked(&at_hub), at_hub.metered.join(" ")), ("shop-1".into(), "paid".into()));
         let at_site = plan_at(&view, "paid-1", "paid");
         assert_eq!((asked(&at_site), at_site.metered.join(" ")), ("paid-2".into(), "main shop".into()));
+    }
+
+    #[tokio::test]
+    async fn a_selected_region_is_asked_even_if_it_is_metered_and_only_its_silence_counts() {
+        let view = view_with(&[("paid", 1), ("shop", 1)]).await;
+        let [home, paid]: [RegionId; 2] = ["main", "paid"].map(|name| name.parse().unwrap());
+        let mut plan = Plan::new(&view, &"gw-1".parse().unwrap(), &home, &[], Some(&paid));
+        assert_eq!(Vec::from_iter(plan.sources.iter().map(|it| it.gateway.as_str())), ["paid-1", "shop-1"]);
+
+        plan.keep_only(&paid);
+        assert!(plan.silent_regions(&home, |source| source.region == paid).is_empty());
+        assert_eq!(plan.silent_regions(&home, |source| source.region != paid), [paid].into());
     }
 
     #[tokio::test]

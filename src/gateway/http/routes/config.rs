@@ -1,10 +1,14 @@
 //! `GET /v1/config` and `POST /v1/reload`: the settings of the gateway that is asked.
 
 use axum::Json;
-use axum::extract::State;
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::state::Api;
 use crate::preflight::check_space;
 use crate::reload::ReloadError;
@@ -20,10 +24,36 @@ pub(super) async fn show(State(api): State<Api>) -> Result<Json<RunningConfig>, 
     Ok(Json(RunningConfig { toml: tasks.settings(), file, data_dir }))
 }
 
-pub(super) async fn reload(State(api): State<Api>) -> Result<Json<Reloaded>, Failure> {
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ReloadQuery {
+    /// A source that was only added for a trial. If the gateway has lacked it before, it does so again.
+    reverted: Option<String>,
+}
+
+pub(super) async fn reload(
+    State(api): State<Api>,
+    Query(query): Query<ReloadQuery>,
+) -> Result<Json<Reloaded>, Failure> {
+    let tasks = api.tasks().ok_or(ReloadError::NoFile)?;
     // Spawn a task, since a client disconnect cancels this handler.
-    let reload = task::spawn(api.tasks().ok_or(ReloadError::NoFile)?.reload());
-    Ok(Json(reload.await.map_err(|_| ReloadError::Stopped)??))
+    let reloaded = task::spawn(tasks.clone().reload()).await.map_err(|_| ReloadError::Stopped)??;
+    if let Some(name) = query.reverted {
+        tasks.lacking.on_reverted(&name).map_err(not_stored)?;
+    }
+    Ok(Json(reloaded))
+}
+
+pub(super) async fn give_up_source(State(api): State<Api>, Path(name): Path<String>) -> Result<Json<Value>, Failure> {
+    let node = &api.node.params().node;
+    if api.tasks().ok_or(ReloadError::NoFile)?.lacking.give_up(&name).map_err(not_stored)? {
+        Ok(Json(json!({ "node": node, "source": name })))
+    } else {
+        Err(Failure::not_found(format!("{node} lacks no source {name}")))
+    }
+}
+
+fn not_stored(error: std::io::Error) -> Failure {
+    Failure::refused(format!("the list of lacking sources cannot be written: {error}")).hint("check the gateway's disk")
 }
 
 /// Refuses if the gateway would not start again with its file and its disk.

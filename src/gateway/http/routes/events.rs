@@ -7,14 +7,14 @@ use serde::Deserialize;
 
 use crate::http::error::Failure;
 use crate::http::extract::Query;
-use crate::http::routes::cluster_events::{self, Filter, Part, Recorder, Sites};
+use crate::http::routes::cluster_events::{self, Filter, Part, Recorder, SelectedRegion, Sites};
 use crate::http::routes::history::time;
 use crate::http::state::Api;
 use sensorctl_api::events::EventList;
 
 /// Default and maximum number of events per response.
 const LIMIT: usize = 100;
-pub(super) const LIMIT_MAX: usize = 5000;
+pub(super) const LIMIT_MAX: usize = cluster_events::LIMIT_MAX;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -27,6 +27,9 @@ pub(super) struct EventsQuery {
     to: Option<String>,
     /// The most events to return: 100 by default, and at most 5,000.
     limit: Option<usize>,
+    /// Only events about this region or its gateways. With `cluster=true` it is asked even across a metered uplink, and
+    /// only its own missing lists are named.
+    region: Option<String>,
     /// Only events about this group.
     room: Option<String>,
     /// Only events about sensors with this channel.
@@ -48,7 +51,12 @@ pub(super) async fn events(
     let now = api.node.clock().now().wall;
     api.audit.catch_up(&api.keyring.roster(), now);
 
+    let region = match query.region {
+        Some(name) => Some(SelectedRegion::find(&api, &name).await?),
+        None => None,
+    };
     let filter = Filter {
+        region,
         from: time("from", query.from, now)?,
         to: time("to", query.to, now)?,
         room: query.room,

@@ -28,6 +28,7 @@ mod history;
 mod import;
 pub(super) mod influx;
 mod leader;
+mod links;
 mod login;
 mod metrics;
 mod monitor;
@@ -74,6 +75,7 @@ pub(super) fn all() -> Routes {
         .route(endpoints::STOPS, overview::stops::list)
         .route(endpoints::EVENTS, events::events)
         .route(endpoints::NODE, status::node)
+        .route(endpoints::LINKS, links::list)
         .route(endpoints::TOKENS, tokens::list)
         .route(endpoints::SENSORS, status::sensors)
         .route(endpoints::DEVICE_CONFLICTS, devices::conflicts)
@@ -170,6 +172,7 @@ pub(super) fn all() -> Routes {
         .route(endpoints::SET_REGION, regions::set)
         .route(endpoints::RECOVER_REGION, regions::recover)
         .route(endpoints::ROSTER_BACKUP, roster::backup)
+        .route(endpoints::GIVE_UP_SOURCE, config::give_up_source)
         .route(endpoints::CONFIG, config::show)
         .route(endpoints::RELOAD, config::reload)
 }

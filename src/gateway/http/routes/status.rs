@@ -19,7 +19,7 @@ use crate::http::routes::{calibrations, disk};
 use crate::http::state::Api;
 use crate::sharing;
 use crate::status::ringing::Firing;
-use crate::status::{history_lag, members, reasons, warnings};
+use crate::status::{history_lag, last_known, members, reasons, warnings};
 use sensorctl_api::kinds::{ClusterMode, ErrorKind};
 use sensorctl_api::model::{
     CheckpointAge, ClusterRef, ComparisonRow, FaultRow, NodeStatus, OwnStatus, RegionStatus, Sources, Status,
@@ -51,6 +51,9 @@ pub(super) struct StatusQuery {
     /// Also list the rejected sensors.
     #[serde(default)]
     rejected: bool,
+    /// Also say when each gateway was last heard of.
+    #[serde(default)]
+    heard: bool,
 }
 
 pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQuery>) -> Result<Json<Status>, Failure> {
@@ -58,6 +61,16 @@ pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQue
     add_checkpoints(&api, &view, &mut status.regions).await;
     if query.rejected {
         status.rejected = rejected(&api).await?;
+    }
+    if query.heard {
+        let heard = move |node: &Node, now: Now| {
+            let ages = view.members.iter().filter_map(|member| {
+                let time = last_known::heard_of(node, member, now)?;
+                Some((member.node.to_string(), now.wall.millis_after(time).max(0) as u64))
+            });
+            ages.collect()
+        };
+        status.heard_ms = api.node.inspect(heard).await?;
     }
     Ok(Json(status))
 }
@@ -117,6 +130,7 @@ pub(super) async fn local_status(api: &Api) -> Result<LocalStatus, Failure> {
         ringing: firing.by_rule(|rule| rule.ringing),
         silenced: firing.by_rule(|rule| rule.silenced),
         rejected: Vec::new(),
+        heard_ms: BTreeMap::new(),
         cluster: ClusterRef {
             name: api.node.params().cluster.clone(),
             id: view.cluster.map(|cluster| cluster.to_string()),

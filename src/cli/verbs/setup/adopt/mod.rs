@@ -20,7 +20,7 @@ use crate::verbs::setup::data::DataDir;
 use crate::verbs::setup::file::ConfigFile;
 use crate::verbs::setup::machine::Machine;
 use crate::verbs::setup::service::Service;
-use sensorctl_gateway::config::{NodeConfig, Overrides};
+use sensorctl_gateway::config::{NodeConfig, Overrides, drop_ins};
 use sensorctl_runtime::access::Identity;
 
 use former::Former;
@@ -47,12 +47,16 @@ impl Adoption {
         let Some(former) = Former::find(home, name)? else { return Ok(None) };
         let path = former.config_file();
         let config = NodeConfig::load(&path, &Overrides::default())
+            .and_then(|config| config.require_all_files().map(|()| config))
             .map_err(|error| CliError::new(Kind::Config, error.to_string()).hint(UNCHANGED))?;
         let data_dir = config.data_dir.clone().filter(|dir| Identity::exists(dir)).ok_or_else(|| {
             CliError::failed(format!("{} has no data directory with its key", former.node.id))
                 .hint("correct node.data_dir; or join anew with `sudo sensorctl setup --join TOKEN`")
         })?;
-        let settings = Settings::convert(&fs::read_to_string(&path)?, &former.node.dir, Account::find(machine)?)
+        let (folder, account) = (&former.node.dir, Account::find(machine)?);
+        let drop_ins = drop_ins::read(&former.node.config_file());
+        let settings = Settings::convert(&fs::read_to_string(&path)?, folder, account)
+            .and_then(|own| drop_ins.iter().try_fold(own, |all, file| all.with_drop_in(file, folder, account)))
             .ok_or_else(|| CliError::failed(format!("{} cannot be converted; {UNCHANGED}", path.display())))?;
         process::refuse_started_by_hand([&former.node], UNCHANGED)?;
 
@@ -81,6 +85,7 @@ impl Adoption {
         if !(former.is_retired() && data.has_copy_of(data_dir)) {
             if !former.is_retired() {
                 require_unused(file, data)?;
+                require_free_names(file, settings)?;
             }
             process::stop(&[&former.node]).await;
             self.copy(file, data).map_err(|error| {
@@ -90,6 +95,9 @@ impl Adoption {
                 error.hint(if former.is_retired() { again } else { again + &back })
             })?;
             file.mark_as_member()?;
+            for (name, text) in &settings.drop_ins {
+                file.write_drop_in(name, text)?;
+            }
             file.take_over(&settings.text)?;
             data.admit_copy(&config.params)?;
         }
@@ -147,4 +155,16 @@ fn require_unused(file: &ConfigFile, data: &DataDir) -> Result<(), CliError> {
         "to give that one up: `sudo systemctl stop sensorctl`, move {folder} and {} away, and run this again",
         data.path().display()
     )))
+}
+
+/// Fails if a drop-in file of the service would be replaced by one with other settings.
+fn require_free_names(file: &ConfigFile, settings: &Settings) -> Result<(), CliError> {
+    for (name, text) in &settings.drop_ins {
+        let path = drop_ins::folder(file.path()).join(name);
+        if fs::read_to_string(&path).is_ok_and(|present| present != *text) {
+            let why = format!("{} exists, and differs from the gateway's file of that name", path.display());
+            return Err(CliError::failed(why).hint(format!("{UNCHANGED}; delete one of the two, and run this again")));
+        }
+    }
+    Ok(())
 }

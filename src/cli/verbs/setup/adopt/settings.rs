@@ -1,5 +1,6 @@
 //! Rewrites the configuration of a gateway from `init` or `join` for the service.
 
+use std::ffi::OsString;
 use std::path::{Component, Path, PathBuf};
 
 use toml_edit::{DocumentMut, Item, Value};
@@ -8,6 +9,7 @@ use crate::verbs::setup::account::Account;
 use crate::verbs::setup::machine::DATA_DIR;
 use crate::verbs::setup::sandbox;
 use sensorctl_gateway::config::RawNode;
+use sensorctl_gateway::config::drop_ins::DropIn;
 
 /// The settings of `[node]` that the service has in `joined.toml`, like all of `[cluster]`.
 const JOINED: [&str; 4] = ["id", "region", "uplink", "direct_links"];
@@ -15,10 +17,13 @@ const JOINED: [&str; 4] = ["id", "region", "uplink", "direct_links"];
 const LIVE: [&str; 3] = ["path", "serial", "root"];
 
 /// The service's configuration.
+#[derive(Default)]
 pub(super) struct Settings {
     pub text: String,
     /// The files beside the former configuration that it names, relative to their folder.
     pub files: Vec<PathBuf>,
+    /// The name and the text of each drop-in file.
+    pub drop_ins: Vec<(OsString, String)>,
     /// What would not work in the service.
     pub obstacles: Vec<String>,
 }
@@ -26,9 +31,29 @@ pub(super) struct Settings {
 impl Settings {
     /// Converts the `text` of a file in `folder`. `None` if it is no valid configuration.
     pub(super) fn convert(text: &str, folder: &Path, account: Account) -> Option<Self> {
+        let mut settings = Self::default();
+        let mut document = settings.convert_paths(text, folder, account)?;
+
+        document.remove("cluster");
+        let node = document.get_mut("node")?.as_table_like_mut()?;
+        for key in JOINED {
+            node.remove(key);
+        }
+        set(node.entry("data_dir").or_insert(Item::None), DATA_DIR);
+        Some(Self { text: document.to_string(), ..settings })
+    }
+
+    /// Converts a drop-in file of the file in `folder`.
+    pub(super) fn with_drop_in(mut self, file: &DropIn, folder: &Path, account: Account) -> Option<Self> {
+        let document = self.convert_paths(file.text.as_ref().ok()?, folder, account)?;
+        self.drop_ins.push((file.path.file_name()?.to_owned(), document.to_string()));
+        Some(self)
+    }
+
+    /// A file with the paths that the service needs. Notes its files and obstacles.
+    fn convert_paths(&mut self, text: &str, folder: &Path, account: Account) -> Option<DocumentMut> {
         let mut document: DocumentMut = text.parse().ok()?;
-        let mut files = Vec::new();
-        let mut obstacles = Vec::new();
+        let Self { files, obstacles, .. } = self;
 
         for setting in RawNode::parse(text).ok()?.paths().iter().filter(|setting| !setting.text().is_empty()) {
             let (location, text) = (setting.location(), setting.text());
@@ -47,14 +72,7 @@ impl Settings {
             }
         }
         obstacles.extend(other_obstacles(&text.parse::<toml::Table>().ok()?, account));
-
-        document.remove("cluster");
-        let node = document.get_mut("node")?.as_table_like_mut()?;
-        for key in JOINED {
-            node.remove(key);
-        }
-        set(node.entry("data_dir").or_insert(Item::None), DATA_DIR);
-        Some(Self { text: document.to_string(), files, obstacles })
+        Some(document)
     }
 }
 
@@ -101,6 +119,7 @@ fn other_obstacles(file: &toml::Table, account: Account) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use sensorctl_gateway::config::drop_ins;
 
     #[test]
     fn files_beside_the_configuration_move_with_it_unless_another_program_writes_them() {
@@ -116,7 +135,7 @@ mod tests {
             folder.path().display()
         );
 
-        let Settings { text, files, obstacles } = Settings::convert(&text, folder.path(), Account::CALLER).unwrap();
+        let Settings { text, files, obstacles, .. } = Settings::convert(&text, folder.path(), Account::CALLER).unwrap();
 
         let expected = "[node]\napi = '127.0.0.1:7501'\ndata_dir = '/var/lib/sensorctl'\n[mqtt]\npassword_file = './schlüssel'\n\
              [[sources]]\nkind = 'exec'\ncommand = ['./read.sh', '-q']\n[[sources]]\nkind = 'file'\npath = 'log.csv'\n";
@@ -124,5 +143,23 @@ mod tests {
         assert!(text.contains("# mine"), "{text}");
         assert_eq!(files, ["schlüssel", "read.sh"].map(PathBuf::from));
         assert!(matches!(&obstacles[..], [only] if only.contains("log.csv")), "{obstacles:?}");
+    }
+
+    #[test]
+    fn a_drop_in_file_moves_with_the_files_that_it_names() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("node.toml");
+        std::fs::create_dir(drop_ins::folder(&path)).unwrap();
+        let source = |program: &str| format!("[[sources]]\nkind = 'exec'\ncommand = [\"{program}\"]\n");
+        let script = folder.path().join("read.sh");
+        std::fs::write(drop_ins::folder(&path).join("kühl.toml"), source(script.to_str().unwrap())).unwrap();
+        for file in [&path, &script] {
+            std::fs::write(file, "[node]").unwrap();
+        }
+
+        let own = Settings::convert("[node]", folder.path(), Account::CALLER).unwrap();
+        let all = own.with_drop_in(&drop_ins::read(&path)[0], folder.path(), Account::CALLER).unwrap();
+        assert_eq!(all.drop_ins, [("kühl.toml".into(), source("./read.sh"))]);
+        assert_eq!(all.files, [PathBuf::from("read.sh")]);
     }
 }
