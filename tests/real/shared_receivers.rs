@@ -319,6 +319,19 @@ fn a_copy_follows_its_owner_and_a_lost_or_removed_holder_is_replaced() {
     fs::remove_dir_all(holder.dir().join("data/receivers")).unwrap();
     until("a lost copy comes again", || holder.copies().contains(SECRET));
 
+    // A start that skips the receiver's drop-in file leaves the copy, and the mark.
+    let drop_in = owner.dir().join("node.toml.d/duty.toml");
+    fs::create_dir(drop_in.parent().unwrap()).unwrap();
+    fs::write(&drop_in, &shared).unwrap();
+    owner.set_receivers("");
+    fs::write(&drop_in, format!("{shared}\nmistake")).unwrap();
+    owner.restart();
+    holder.awaits_senders(&["gw-2"]);
+    fs::write(&drop_in, format!("{shared}\nhours = '10:00-11:00'")).unwrap();
+    owner.machine.ok(&["reload"]);
+    until("the corrected file arrives", || holder.copies().contains("10:00-11:00"));
+    fs::remove_file(&drop_in).unwrap();
+
     for local in ["command = ['true']", "webhook = 'http://127.0.0.1:1'"] {
         owner.set_receivers(&receiver(local));
         until("the copy is deleted", || holder.copies().is_empty());

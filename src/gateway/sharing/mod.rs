@@ -15,6 +15,7 @@ pub(crate) mod report;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -39,6 +40,8 @@ pub(crate) struct Sharing {
     dir: Option<PathBuf>,
     /// Each reload sends them again.
     own: watch::Sender<Vec<SendConfig>>,
+    /// True from a start that has skipped a drop-in file until the next reload. A receiver may be missing for that reason.
+    lacks_file: AtomicBool,
     copies: Mutex<BTreeMap<String, SendConfig>>,
     copies_changed: Notify,
 }
@@ -52,7 +55,8 @@ impl Sharing {
             folder::settings(dir, &found.unwrap_or_default())
         });
         let own = watch::Sender::new(config.sends.clone());
-        Self { dir, own, copies: Mutex::new(copies.unwrap_or_default()), copies_changed: Notify::new() }
+        let lacks_file = AtomicBool::new(!config.skipped.is_empty());
+        Self { dir, own, lacks_file, copies: Mutex::new(copies.unwrap_or_default()), copies_changed: Notify::new() }
     }
 
     /// All receivers. One of the file goes before a copy of the same name.
@@ -66,7 +70,8 @@ impl Sharing {
 
     /// Takes the receivers of a file that was read again.
     pub(crate) async fn set_own(&self, sends: &[SendConfig]) {
-        if self.own.send_replace(sends.to_vec()) != sends {
+        let have_changed = self.own.send_replace(sends.to_vec()) != sends;
+        if self.lacks_file.swap(false, Ordering::SeqCst) || have_changed {
             self.drop_outdated_marks().await;
         }
     }
@@ -83,9 +88,13 @@ impl Sharing {
         tokio::join!(owner::run(self, dir, node), holder::run(self, dir, node));
     }
 
+    fn knows_all_receivers(&self) -> bool {
+        !self.lacks_file.load(Ordering::SeqCst)
+    }
+
     /// So a receiver that somebody writes into the file later, under the name of a removed one, is not shared.
     async fn drop_outdated_marks(&self) {
-        let Some(dir) = self.dir.clone() else { return };
+        let Some(dir) = self.dir.clone().filter(|_| self.knows_all_receivers()) else { return };
         let own = self.own.subscribe();
         let dropping = task::spawn_blocking(move || marks::retain(&dir, || own.borrow().clone()));
         if let Ok(Err(error)) = dropping.await {

@@ -50,11 +50,13 @@ pub(super) async fn run(sharing: &Sharing, dir: &Path, node: &NodeHandle) {
     let mut own = sharing.own.subscribe();
     let mut progress = BTreeMap::new();
     loop {
+        let knows_all = sharing.knows_all_receivers();
         let (sends, path) = (own.borrow_and_update().clone(), dir.to_owned());
         let is_idle = sends.is_empty();
 
-        // Marks that cannot be read withdraw no copy.
-        if let Ok(Ok(marked)) = task::spawn_blocking(move || read_marked(&path, &sends)).await
+        // A file that was skipped withdraws no copy, nor do marks that cannot be read.
+        if knows_all
+            && let Ok(Ok(marked)) = task::spawn_blocking(move || read_marked(&path, &sends)).await
             && let Err(AskError::Stopped) = share(dir, node, marked, &mut progress).await
         {
             return;
