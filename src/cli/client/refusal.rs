@@ -91,7 +91,7 @@ fn not_from_api(server: &str, status: StatusCode, body: &str) -> CliError {
 
 /// Whether the gateway has refused a request of this program for a field that only newer versions know.
 fn lacks_field(message: &str) -> bool {
-    message.contains("the JSON body") && message.contains("unknown field")
+    (message.contains("the JSON body") || message.contains("query string")) && message.contains("unknown field")
 }
 
 #[cfg(test)]
@@ -122,6 +122,7 @@ mod tests {
         };
         let older = "Failed to deserialize the JSON body into the target type: filtered: unknown field `filtered`";
         assert!(hint(older).unwrap().contains("older version"));
+        assert!(hint("Failed to deserialize query string: region: unknown field `region`").is_some());
         assert_eq!(hint("line 2: unknown field `topik`"), None);
     }
 }

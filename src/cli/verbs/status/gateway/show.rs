@@ -55,8 +55,7 @@ fn heading(gateway: &Description) -> String {
     let Description { id, region, version, state, answered_by, .. } = gateway;
     let version = if version.is_empty() { "unknown" } else { version };
     let uptime = gateway.uptime_ms.map(|ms| format!(", up for {}", duration_ms(ms))).unwrap_or_default();
-    let rest = printable(&format!("region {region}, version {version}, {state}{uptime}"));
-    let heading = format!("\x1b[1m{}\x1b[0m  {rest}", printable(id));
+    let heading = printable(&format!("{id}: region {region}, version {version}, {state}{uptime}"));
 
     let Some(error) = &gateway.error else { return heading };
     let age = gateway.age_ms.map_or("of unknown age".to_owned(), |ms| format!("as of {} ago", duration_ms(ms)));
