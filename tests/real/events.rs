@@ -321,7 +321,7 @@ fn a_restarted_gateway_calls_the_others_connecting_before_it_blames_them() {
         assert!(status["healthy"] == false && (!is_connecting || codes == ["connecting"]), "{status}");
 
         // The page is never without both: the problem `connecting`, and something that needs somebody.
-        let (_, body) = ask(&c.apis[0], "GET", "/v1/overview?alarms=cached", &[("Host", &c.apis[0])], "").ok()?;
+        let (_, body) = ask(&c.apis[0], "GET", "/v1/overview?alarms=cached", &[("Host", &c.apis[0])], "")?;
         let overview: Value = serde_json::from_str(&body).unwrap();
         let is_connecting = overview["problems"].as_array()?.iter().any(|problem| problem["code"] == "connecting");
         let needs = overview["needs"].as_array().map_or(0, Vec::len);
