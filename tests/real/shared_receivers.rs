@@ -325,7 +325,9 @@ fn a_copy_follows_its_owner_and_a_lost_or_removed_holder_is_replaced() {
     fs::write(&drop_in, &shared).unwrap();
     owner.set_receivers("");
     fs::write(&drop_in, format!("{shared}\nmistake")).unwrap();
-    owner.restart();
+    // `cluster restart` refuses a mistake, and the start ends with the problem of the skipped file.
+    owner.kill();
+    owner.machine.run(&["cluster", "start", "--detach"]);
     holder.awaits_senders(&["gw-2"]);
     fs::write(&drop_in, format!("{shared}\nhours = '10:00-11:00'")).unwrap();
     owner.machine.ok(&["reload"]);
@@ -406,14 +408,15 @@ fn an_outpost_and_a_machine_with_two_gateways_share_nothing() {
     let (hook, first) = (Hook::start(), Gateway::first("gw-1"));
     let outpost = first.admit("a-pole", &["--outpost"]);
     let token = first.machine.ok(&["token", "gateway"]);
-    first.machine.ok(&["join", token.trim().rsplit(' ').next().unwrap(), "--name", "gw-2", "--port", &port()]);
+    let (twins, token) = (first.admit("gw-2", &[]), token.trim().rsplit(' ').next().unwrap());
+    twins.machine.ok(&["join", token, "--name", "gw-3", "--address", "127.0.0.1", "--port", &port()]);
 
-    let notes = first.add(&hook, &[]);
-    assert!(notes.contains("gw-1 sends") && notes.contains("gw-2 sends") && !notes.contains("copy"), "{notes}");
+    let notes = twins.add(&hook, &[]);
+    assert!(notes.contains("gw-2 sends") && notes.contains("gw-3 sends") && !notes.contains("copy"), "{notes}");
     let notes = outpost.notes(&["alarms", "add-receiver", "webhook", &hook.url]);
     assert!(notes.contains("run the same command on") && !notes.contains("copy"), "{notes}");
 
-    for dir in [first.dir(), first.dir().with_file_name("gw-2"), outpost.dir()] {
+    for dir in [twins.dir(), twins.dir().with_file_name("gw-3"), outpost.dir()] {
         let mut files = fs::read_dir(dir.join("data")).unwrap().map(|entry| entry.unwrap().path());
         assert!(files.all(|file| file.extension().is_none_or(|it| it != "shared")), "{}", dir.display());
     }
