@@ -9,6 +9,7 @@ pub(crate) mod order;
 pub mod output;
 pub(crate) mod progress;
 pub(crate) mod skipped;
+pub(crate) mod sources;
 pub mod time;
 pub mod wrap;
 

@@ -11,7 +11,8 @@ use crate::client::gateways::{Answer, Survey};
 use crate::context::Context;
 use crate::error::CliError;
 use crate::print::order::natural;
-use crate::print::output::{Column, duration_ms, number, or_dash, printable, text, wide};
+use crate::print::output::printable;
+use crate::print::sources::{Row, columns};
 use crate::print::{fields, output, skipped, time};
 use crate::verbs::calibrate;
 use sensorctl_api::endpoints;
@@ -105,23 +106,6 @@ fn print_notes(report: &Sources) {
     for record in &report.calibrations {
         println!("{}", printable(&calibrate::describe(record)));
     }
-}
-
-/// A gateway's name and one of its sources.
-type Row<'a> = (&'a str, &'a SourceStatus);
-
-pub(super) fn columns<'a>() -> [Column<Row<'a>>; 9] {
-    [
-        text("node", |(node, _)| (*node).to_owned()),
-        text("source", |(_, source)| source.name.clone()),
-        text("kind", |(_, source)| source.kind.to_string()),
-        text("state", |(_, source)| if source.ok { "ok" } else { "failing" }.to_owned()),
-        number("readings", |(_, source)| source.readings.to_string()),
-        number("failures", |(_, source)| source.failures.to_string()),
-        number("last", |(_, source)| or_dash(source.last_reading_ms.map(duration_ms))),
-        wide(text("channels", |(_, source)| source.channels.join(" "))),
-        text("error", |(_, source)| source.error.clone().unwrap_or_default()),
-    ]
 }
 
 #[cfg(test)]

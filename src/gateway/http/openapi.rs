@@ -163,6 +163,7 @@ fn path_parameter(path: &str, name: &str) -> Option<&'static str> {
         ("alarms", "id") => "The `id` of an alarm, as `GET /v1/alarms` lists it.",
         ("silences", "id") => "The `id` of a silence.",
         ("removals", "id") => "An id that the caller chooses for its removal.",
+        ("lacking-sources", "name") => "The name of a source.",
         ("outputs", "name") => "The name of an output.",
         ("receivers", "name") => "The name of a receiver.",
         ("tokens", "name") => "The name of a token.",

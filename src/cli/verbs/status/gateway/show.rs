@@ -3,8 +3,8 @@
 use super::{Description, Report};
 use crate::print::hints::in_context;
 use crate::print::output::{Column, duration_ms, duration_us, number, or_dash, printable, size, text, until_full};
-use crate::print::{output, time, wrap};
-use crate::verbs::{outputs, sensors};
+use crate::print::{output, sources, time, wrap};
+use crate::verbs::outputs;
 use sensorctl_api::events::Event;
 use sensorctl_api::model::{DiskUse, LinkRow};
 use sensorctl_api::problem::Problem;
@@ -41,7 +41,7 @@ fn description(gateway: &Description, wide: bool) -> String {
         Some(heading(gateway)),
         sentences("problems", &gateway.problems).or(no_problems),
         sentences("warnings", &gateway.warnings),
-        sources.map(|rows| table("sources", &sensors::columns()[1..], &rows, wide)),
+        sources.map(|rows| table("sources", &sources::columns()[1..], &rows, wide)),
         gateway.outputs.as_ref().map(|rows| table("outputs", outputs::COLUMNS, rows, wide)),
         gateway.links.as_ref().map(|rows| links(rows, wide)),
         gateway.disk.as_ref().map(disk),
