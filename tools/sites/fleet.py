@@ -235,7 +235,7 @@ def check_from_desk(hub: Machine, site: Machine) -> None:
     hub.sensorctl("forget", f"{site.name}:lobby/temp")
 
     events = json.loads(hub.sensorctl("-o", "json", "events", "--region", site.region))
-    assert site.name in [event.get("recorded_by") for event in events["events"]], events
+    assert events["events"] and not events.get("silent") and not events.get("metered"), events
     assert all(event.get("region", site.region) == site.region for event in events["events"]), events
 
 
