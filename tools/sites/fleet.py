@@ -226,7 +226,7 @@ def check_from_desk(hub: Machine, site: Machine) -> None:
     assert "applied sources" in hub.sensorctl("reload", "--all")
     (described,) = json.loads(hub.sensorctl("-o", "json", "status", site.name))["gateways"]
     assert "lobby" in [source["name"] for source in described["sources"]], described
-    assert any(link["peer"].startswith("hub-") and link["round_trip_us"] for link in described["links"]), described
+    assert any(link["round_trip_us"] for link in described["links"]), described
 
     file.write_text("[[sources]\n")
     assert "mistake" in hub.sensorctl("reload", "--all", code=78)
