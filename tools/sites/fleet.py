@@ -232,7 +232,6 @@ def check_from_desk(hub: Machine, site: Machine) -> None:
     assert "mistake" in hub.sensorctl("reload", "--all", code=78)
     file.unlink()
     hub.sensorctl("reload", "--all")
-    hub.sensorctl("forget", f"{site.name}:lobby/temp")
 
     events = json.loads(hub.sensorctl("-o", "json", "events", "--region", site.region))
     assert events["events"] and not events.get("silent") and not events.get("metered"), events
