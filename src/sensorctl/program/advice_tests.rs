@@ -8,7 +8,8 @@ use clap::Parser;
 use crate::program::Cli;
 
 /// Commands that messages only mention by name. They are not meant to be typed as shown.
-const MENTIONS: &[&str] = &["calibrate", "checkpoint verify --node", "join", "rules apply", "token"];
+const MENTIONS: &[&str] =
+    &["alarms add-receiver", "calibrate", "checkpoint verify --node", "join", "rules apply", "token"];
 
 #[test]
 fn every_advised_command_has_known_verbs_and_options_and_all_its_arguments() {
