@@ -8,7 +8,6 @@ use tokio::time::{Interval, MissedTickBehavior};
 use tracing::debug;
 
 use crate::reload::Tasks;
-use sensorctl_core::interface::view::Liveness;
 use sensorctl_core::node::Node;
 use sensorctl_runtime::runner::NodeHandle;
 use sensorctl_runtime::source_names::{self, ByGateway};
@@ -43,14 +42,12 @@ pub(crate) async fn store_those_of_others(node: NodeHandle, dir: PathBuf) {
     }
 }
 
-/// The names of the other gateways on the roster: the published ones, or else the `stored` ones.
+/// The names of the other gateways on the roster: the published ones, or else the `stored` ones. After a start, a
+/// dead gateway may look alive for a moment, so its liveness does not count.
 fn of_members(node: &Node, mut stored: ByGateway) -> ByGateway {
     let others = node.roster().members().into_keys().filter(|member| **member != node.params().node);
-    let named = others.filter_map(|member| {
-        // One that runs and publishes nothing has no sources.
-        let last = stored.remove(member).filter(|_| node.liveness_of(member) != Some(Liveness::Alive));
-        Some((member.clone(), node.replica().sources_of(member).or(last)?))
-    });
+    let named = others
+        .filter_map(|member| Some((member.clone(), node.replica().sources_of(member).or(stored.remove(member))?)));
     named.collect()
 }
 

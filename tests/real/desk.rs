@@ -174,8 +174,14 @@ fn a_new_disk_knows_its_sources_also_after_restarts_and_a_second_new_disk() {
     until("the hub knows of the removal", || !hub.has_stored("door"));
     assert!(hub.problems("source_lacking").is_empty());
 
+    // The other shop hands the dead one's description back to the restarted hub, but not its sources.
+    let other = hub.admit("kiosk-1", &["--region", "kiosk", "--filtered"]);
+    until("the shops know each other", || other.machine.json(&["status"])["nodes"].to_string().contains("shop-1"));
     shop.kill();
     hub.restart();
+    other.drop_in("a.toml", &source("till"));
+    other.machine.ok(&["reload"]);
+    until("the restarted hub has stored names", || hub.has_stored("till"));
     let shop = hub.admit("shop-1", &["--name", "shop-1"]);
     until("both sources are lacking", || hub.problems("source_lacking") == ["kühl", "lobby"]);
     shop.restart();
