@@ -323,11 +323,13 @@ fn a_copy_follows_its_owner_and_a_lost_or_removed_holder_is_replaced() {
     let drop_in = owner.dir().join("node.toml.d/duty.toml");
     fs::create_dir(drop_in.parent().unwrap()).unwrap();
     fs::write(&drop_in, &shared).unwrap();
-    owner.set_receivers("");
+    owner.edit(|text| text.replace(&format!("{shared}\nhours = '08:00-09:00'"), ""));
     fs::write(&drop_in, format!("{shared}\nmistake")).unwrap();
     // `cluster restart` refuses a mistake, and the start ends with the problem of the skipped file.
     owner.kill();
     owner.machine.run(&["cluster", "start", "--detach"]);
+    fs::write(owner.dir().join("send-webhook-1.secret"), hook.url.replace(SECRET, "third")).unwrap();
+    until("the other receiver still follows", || holder.copies().contains("/third"));
     holder.awaits_senders(&["gw-2"]);
     fs::write(&drop_in, format!("{shared}\nhours = '10:00-11:00'")).unwrap();
     owner.machine.ok(&["reload"]);
@@ -350,6 +352,13 @@ fn a_copy_follows_its_owner_and_a_lost_or_removed_holder_is_replaced() {
     let notes = owner.notes(&["remove", "gw-2"]);
     assert!(notes.contains("\"Büro\" (a copy from gw-1)"), "{notes}");
     owner.awaits_senders(&["gw-1", "gw-3"]);
+
+    // A receiver for one gateway does not inherit the mark of a former one whose removal is not reloaded.
+    let file = owner.dir().join("node.toml");
+    fs::write(&file, fs::read_to_string(&file).unwrap().split("[[send]]").next().unwrap()).unwrap();
+    owner.add(&hook, &["--node", "gw-1"]);
+    until("the former copy goes, and no new one comes", || third.copies().is_empty());
+    assert!(owner.add(&hook, &[]).contains("gw-3 has a copy"));
 
     // A receiver that is written by hand does not inherit the mark of a removed one.
     third.kill();

@@ -5,6 +5,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
+use serde::{Deserialize, Serialize};
+
 use crate::config::SendConfig;
 use sensorctl_runtime::file;
 use sensorctl_values::id::{Hash, Voter};
@@ -26,13 +28,37 @@ pub fn mark(dir: &Path, receiver: &str) -> io::Result<bool> {
     file::sync_dir(dir).map(|()| true)
 }
 
+/// Deletes a receiver's mark, if it has one.
+///
+/// # Errors
+/// That of the operating system.
+pub fn unmark(dir: &Path, receiver: &str) -> io::Result<()> {
+    match fs::remove_file(path(dir, receiver)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| file::sync_dir(dir)),
+    }
+}
+
+/// The contents of a mark. Its file is empty until there is a holder.
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct Mark {
+    pub receiver: String,
     pub holder: Option<Voter>,
 }
 
 pub(super) fn read(dir: &Path, receiver: &str) -> io::Result<Option<Mark>> {
-    match fs::read(path(dir, receiver)) {
-        Ok(json) => Ok(Some(Mark { holder: serde_json::from_slice(&json).unwrap_or_default() })),
+    read_file(&path(dir, receiver))
+}
+
+/// The marks that name a holder.
+pub(super) fn with_holders(dir: &Path) -> io::Result<Vec<Mark>> {
+    let marks = list(dir)?.iter().map(|path| read_file(path)).collect::<io::Result<Vec<_>>>()?;
+    Ok(marks.into_iter().flatten().filter(|mark| mark.holder.is_some()).collect())
+}
+
+fn read_file(path: &Path) -> io::Result<Option<Mark>> {
+    match fs::read(path) {
+        Ok(json) => Ok(Some(serde_json::from_slice(&json).unwrap_or_default())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }
@@ -41,21 +67,26 @@ pub(super) fn read(dir: &Path, receiver: &str) -> io::Result<Option<Mark>> {
 /// Writes into an existing mark, so that one which was deleted meanwhile stays deleted.
 pub(super) fn set_holder(dir: &Path, receiver: &str, holder: Option<&Voter>) -> io::Result<()> {
     let mut mark = OpenOptions::new().write(true).truncate(true).open(path(dir, receiver))?;
-    io::Write::write_all(&mut mark, &serde_json::to_vec(&holder)?)?;
+    let contents = Mark { receiver: receiver.to_owned(), holder: holder.cloned() };
+    io::Write::write_all(&mut mark, &serde_json::to_vec(&contents)?)?;
     mark.sync_all()
 }
 
 /// Deletes the marks of all receivers but these. They are asked for after the marks are listed, since a receiver is marked
 /// after its reload.
 pub(super) fn retain(dir: &Path, receivers: impl FnOnce() -> Vec<SendConfig>) -> io::Result<()> {
+    let marks = list(dir)?;
+    let kept: Vec<PathBuf> = receivers().iter().map(|send| path(dir, &send.name)).collect();
+    marks.iter().filter(|mark| !kept.contains(mark)).try_for_each(fs::remove_file)
+}
+
+fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut marks: Vec<PathBuf> = fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
     marks.retain(|mark| {
         let has_prefix = mark.file_name().is_some_and(|name| name.to_string_lossy().starts_with(PREFIX));
         has_prefix && mark.extension().is_some_and(|extension| extension == EXTENSION)
     });
-
-    let kept: Vec<PathBuf> = receivers().iter().map(|send| path(dir, &send.name)).collect();
-    marks.iter().filter(|mark| !kept.contains(mark)).try_for_each(fs::remove_file)
+    Ok(marks)
 }
 
 fn path(dir: &Path, receiver: &str) -> PathBuf {
@@ -87,5 +118,12 @@ mod tests {
         assert!(set_holder(dir, "../夜班", Some(&holder)).is_err());
         assert_eq!(read(dir, "値班").unwrap().unwrap().holder, Some(holder));
         assert!(read(dir, "../夜班").unwrap().is_none() && dir.join("other.shared").exists());
+
+        assert!(mark(dir, "new").unwrap());
+        assert_eq!(Vec::from_iter(with_holders(dir).unwrap().into_iter().map(|mark| mark.receiver)), ["値班"]);
+        for _ in 0..2 {
+            unmark(dir, "値班").unwrap();
+        }
+        assert!(read(dir, "値班").unwrap().is_none() && read(dir, "new").unwrap().is_some());
     }
 }

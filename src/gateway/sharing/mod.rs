@@ -27,7 +27,7 @@ use sensorctl_runtime::runner::NodeHandle;
 use sensorctl_runtime::task;
 
 pub use copy::is_local_address;
-pub use marks::mark;
+pub use marks::{mark, unmark};
 
 /// How often owners and holders compare their files with what the cluster says.
 const CHECK_EVERY: Duration = Duration::from_secs(2);

@@ -54,9 +54,8 @@ pub(super) async fn run(sharing: &Sharing, dir: &Path, node: &NodeHandle) {
         let (sends, path) = (own.borrow_and_update().clone(), dir.to_owned());
         let is_idle = sends.is_empty();
 
-        // A file that was skipped withdraws no copy, nor do marks that cannot be read.
-        if knows_all
-            && let Ok(Ok(marked)) = task::spawn_blocking(move || read_marked(&path, &sends)).await
+        // Marks that cannot be read withdraw no copy.
+        if let Ok(Ok(marked)) = task::spawn_blocking(move || read_marked(&path, &sends, knows_all)).await
             && let Err(AskError::Stopped) = share(dir, node, marked, &mut progress).await
         {
             return;
@@ -65,12 +64,23 @@ pub(super) async fn run(sharing: &Sharing, dir: &Path, node: &NodeHandle) {
     }
 }
 
-fn read_marked(dir: &Path, sends: &[SendConfig]) -> io::Result<Vec<Marked>> {
+fn read_marked(dir: &Path, sends: &[SendConfig], knows_all: bool) -> io::Result<Vec<Marked>> {
     let mut marked = Vec::new();
     for send in sends {
         if let Some(mark) = marks::read(dir, &send.name)? {
             marked.push(Marked { name: send.name.clone(), holder: mark.holder, settings: Packed::of(send) });
         }
+    }
+
+    // A receiver in a file that was skipped keeps its copy.
+    if !knows_all {
+        let unloaded =
+            marks::with_holders(dir)?.into_iter().filter(|mark| sends.iter().all(|send| send.name != mark.receiver));
+        marked.extend(unloaded.map(|mark| Marked {
+            name: mark.receiver,
+            holder: mark.holder,
+            settings: Err(PackError::Unreadable),
+        }));
     }
     Ok(marked)
 }

@@ -208,6 +208,7 @@ async fn add_and_test<'a>(
     let mut printed = Vec::new();
 
     for gateway in gateways {
+        sharing::unshare(gateway, receiver.name()).await?;
         edits.push(Edit::write(gateway, receiver)?);
         let Reloaded { warnings, .. } = reload_gateway(&gateway.client).await.map_err(not_added)?;
         print_notes(warnings.iter().filter(|warning| !printed.contains(*warning)));

@@ -189,12 +189,19 @@ fn single_senders(view: &View, configs: &[(NodeId, AlarmConfig)], is_closed: boo
 
     let single =
         first_few(senders.iter().map(|(receiver, nodes)| format!("only {} sends to {receiver:?}", nodes[0])), 5);
+    let region_of = |node: &NodeId| view.members.iter().find(|member| member.node == *node).map(|it| &it.region);
+    let has_peer = |node: &NodeId| {
+        let region = region_of(node);
+        view.members.iter().any(|it| it.node != *node && Some(&it.region) == region)
+    };
+    let could_share = is_closed && senders.values().any(|nodes| has_peer(nodes[0]));
+
     (view.members.len() > 1 && !senders.is_empty()).then(|| {
         let share = ", or repeat `sensorctl alarms add-receiver` on the first, which shares it within its region";
         let text = format!(
             "one failure would keep alarms from being sent: {single}; add the receiver under the same name on a second \
              gateway{}",
-            if is_closed { share } else { "" }
+            if could_share { share } else { "" }
         );
         Problem::new(Code::SingleSender, "", text)
     })

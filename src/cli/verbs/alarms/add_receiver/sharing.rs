@@ -7,6 +7,7 @@ use crate::client::Client;
 use crate::error::CliError;
 use crate::poll::until;
 use crate::print::output::print_note;
+use crate::verbs::alarms::add_receiver::senders::LocalGateway;
 use crate::verbs::alarms::receivers::TEST_TIMEOUT;
 use crate::verbs::gateway_file::{API_TIMEOUT, file_error};
 use sensorctl_api::endpoints;
@@ -58,6 +59,19 @@ pub(super) async fn share(client: &Client, name: &str) -> Result<bool, CliError>
         }
     }
     Ok(true)
+}
+
+/// Deletes the mark that a former receiver of this name has left, if its removal was not reloaded.
+pub(super) async fn unshare(LocalGateway { name: me, client, .. }: &LocalGateway, name: &str) -> Result<(), CliError> {
+    let known = client.get_if_known(&endpoints::RECEIVERS, API_TIMEOUT).await?;
+    let mut rows = known.into_iter().flat_map(|known| known.receivers);
+    if !rows.any(|row| row.name == name && row.gateway == *me && row.copy_of.is_none()) {
+        return Ok(());
+    }
+
+    let Some(dir) = client.get(&endpoints::CONFIG, API_TIMEOUT).await?.data_dir else { return Ok(()) };
+    let dir = Path::new(&dir);
+    sharing::unmark(dir, name).map_err(|error| file_error(dir, "written", &error))
 }
 
 async fn test(client: &Client, holder: &str, name: &str) -> Result<(), String> {
