@@ -119,6 +119,7 @@ def main(bed: Fleet) -> None:
     passed("an alarm takes its reading along at once, and another site shows it with its next batch")
 
     fleet.check_from_desk(hub[2], shop[2])
+    hub[2].says("events --region kiosk", "freezer warm", seconds=20)
     backup = bed.folder / "backup"
     hub[0].sensorctl("backup", str(backup), "--all")
     assert any('"name":"kiosk","events":' in line and "freezer warm" in line for line in backup.read_text().splitlines())
