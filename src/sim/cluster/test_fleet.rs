@@ -42,6 +42,7 @@ pub(super) struct Fleet {
     /// The gateways that any other has suspected, and those that any has taken for dead.
     pub suspected: BTreeSet<usize>,
     pub taken_for_dead: BTreeSet<usize>,
+    pub failed_dials: usize,
     written: usize,
 }
 
@@ -68,6 +69,7 @@ impl Fleet {
             notified_by: Vec::new(),
             suspected: BTreeSet::new(),
             taken_for_dead: BTreeSet::new(),
+            failed_dials: 0,
             written: 0,
         };
         fleet.site.pass(70 * SECOND);
@@ -112,7 +114,10 @@ impl Fleet {
             }
             // With Linux's defaults, a connection outlasts a stall of minutes.
             SimEvent::TcpTimeout { .. } => {}
-            event => self.site.0.handle_event(event),
+            event => {
+                self.failed_dials += usize::from(matches!(event, SimEvent::DialFailed { .. }));
+                self.site.0.handle_event(event);
+            }
         }
         assert_eq!(self.site.0.violation, None);
     }

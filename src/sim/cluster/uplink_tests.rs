@@ -245,6 +245,24 @@ fn a_site_leaves_a_gateway_without_history_once_one_with_history_is_back() {
 
 #[test]
 #[ignore = "long"]
+fn a_site_rarely_dials_a_gateway_with_history_that_it_cannot_reach_and_still_fails_over_at_once() {
+    let regions = &[(3, Unmetered), (1, Filtered)];
+    let shape = Shape { regions, voters: 3, has_history: true, without_history: Some(1), ..Shape::default() };
+    let mut fleet = Fleet::new(shape);
+    fleet.stall(3, [0, 2], 600 * SECOND);
+    fleet.time_to(3, &[1], 60 * SECOND).expect("the reading reaches the gateway without history");
+    fleet.pass(300 * SECOND);
+
+    fleet.failed_dials = 0;
+    fleet.pass(300 * SECOND);
+    assert!(fleet.failed_dials <= 3, "{} dials", fleet.failed_dials);
+
+    fleet.hang(1);
+    assert!(fleet.time_to(3, &[0, 2], 4 * SECOND).is_some());
+}
+
+#[test]
+#[ignore = "long"]
 fn the_alarm_of_a_metered_site_does_not_wait_for_a_hung_sender_wherever_the_uplink_ends() {
     for (hub, peer) in [(2, 0), (2, 1), (3, 0), (3, 2)] {
         let mut fleet = hub_and_site(hub, 1, Metered, 1);

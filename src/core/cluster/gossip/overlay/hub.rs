@@ -1,6 +1,8 @@
 //! A metered region's single uplink. Its gateways make no other cross-region dials, and other regions never dial them
 //! (M3, M9).
 
+use std::time::Duration;
+
 use crate::cluster::gossip::overlay::Overlay;
 use crate::cluster::gossip::overlay::dials::Retry;
 use crate::data::system::Addr;
@@ -8,6 +10,9 @@ use crate::interface::cx::Cx;
 use crate::interface::view::Liveness;
 use sensorctl_values::id::{LinkId, NodeId, RegionId};
 use sensorctl_values::time::Mono;
+
+/// The longest wait between two dials that only seek a gateway with a history. The site may be unable to reach that one.
+const HOST_REDIAL_MAX: Duration = Duration::from_secs(600);
 
 /// A gateway at which the uplink may end.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +53,8 @@ pub(super) struct Hubs {
     /// True if another gateway of the region has the link, or is to make it.
     is_uplink_elsewhere: bool,
     retry: Retry,
+    /// For the dials that leave a working uplink, so that their long waits delay no failover.
+    host_retry: Retry,
 }
 
 impl Hubs {
@@ -192,8 +199,11 @@ impl Overlay {
         let Some(hubs) = &mut self.hubs else { return };
         // Only a link that has lasted resets the backoff. Otherwise a hub that accepts and closes at once would be
         // redialed in a tight loop, at the site's cost.
-        if is_lasting && !is_leaving {
+        if is_lasting && (!is_leaving || only_seeks_host) {
             hubs.retry = Retry::default();
+        }
+        if is_lasting && !is_leaving {
+            hubs.host_retry = Retry::default();
             hubs.tried.clear();
         }
         if !lacks_uplink && !is_leaving {
@@ -201,11 +211,13 @@ impl Overlay {
         }
 
         // The hub that was lost is dialed first, and has a moment to answer.
-        let is_due = hubs.retry.due <= now && (is_leaving || hubs.retry.due != Mono::ZERO);
-        if hubs.retry.due <= now {
-            hubs.retry.back_off(now, cx.rng, least, most);
+        let (retry, most) =
+            if only_seeks_host { (&mut hubs.host_retry, HOST_REDIAL_MAX) } else { (&mut hubs.retry, most) };
+        let is_due = retry.due <= now && (is_leaving || retry.due != Mono::ZERO);
+        if retry.due <= now {
+            retry.back_off(now, cx.rng, least, most);
         }
-        let due = hubs.retry.due;
+        let due = retry.due;
 
         // The draw is made even if no dial is due.
         let is_candidate = |hub: &HubGateway| !self.links.has(&hub.node) && (!only_seeks_host || hub.is_living_host());
