@@ -153,6 +153,25 @@ fn a_backlog_on_a_slow_uplink_moves_nothing() {
 
 #[test]
 #[ignore = "long"]
+fn a_pause_during_a_backlog_moves_nothing_but_a_hung_gateway_is_left() {
+    for is_hung in [false, true] {
+        let mut fleet = hub_and_site(3, 1, Filtered, 1);
+        let (peer, link) = fleet.uplink(3).unwrap();
+
+        if is_hung {
+            fleet.hang(peer)
+        } else {
+            fleet.stall(3, [peer], 5 * SECOND)
+        }
+        fleet.site.0.put_values(3, (0..4000).map(|n| format!("shelf-{n}/temp")), Ack::Memory);
+        fleet.pass(11 * SECOND);
+
+        assert_eq!(fleet.uplink(3).unwrap() == (peer, link), !is_hung);
+    }
+}
+
+#[test]
+#[ignore = "long"]
 fn polls_cost_a_filtered_site_at_most_15_mb_a_day_and_nothing_with_a_hub_of_one() {
     let cost = |hub, writes_per_s| {
         let mut fleet = hub_and_site(hub, 1, Filtered, 1);

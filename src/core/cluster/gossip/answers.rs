@@ -22,6 +22,13 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// answer, until it has this age.
 const SETTLED_AFTER: Duration = Duration::from_secs(60);
 const DOUBLINGS_MAX: u32 = 4;
+/// Batches of this size may fill a slow link, on which retransmissions then keep the peer from answering for seconds.
+const LONG_BATCH_BYTES: usize = 2048;
+/// The bytes of batches that a link of 32 kbit/s carries in a second, after Base64, TLS and TCP.
+const SLOW_BYTES_PER_S: u32 = 2500;
+/// How much longer an answer may take while such a link would still carry long batches, and for how long that can hold.
+const BACKLOG_PATIENCE: Duration = Duration::from_secs(8);
+const BACKLOG_MAX: Duration = Duration::from_secs(120);
 
 /// The site's end: when it polls, and when an answer is overdue.
 #[derive(Debug)]
@@ -34,12 +41,22 @@ pub(super) struct AnswerTimer {
     /// Since when entries have waited that no poll has followed.
     unpolled_since: Option<Mono>,
     overdue_at: Mono,
+    /// When a slow link would have carried the long batches.
+    drained_at: Mono,
 }
 
 impl AnswerTimer {
     pub(super) fn new(now: Mono, is_prompt: bool) -> Self {
         let patience = if is_prompt { PROMPT_PATIENCE } else { METERED_PATIENCE };
-        Self { patience, opened: now, doublings: 0, polled: None, unpolled_since: None, overdue_at: Mono::NEVER }
+        Self {
+            patience,
+            opened: now,
+            doublings: 0,
+            polled: None,
+            unpolled_since: None,
+            overdue_at: Mono::NEVER,
+            drained_at: Mono::ZERO,
+        }
     }
 
     /// This uplink replaces one that gave no answer.
@@ -72,6 +89,14 @@ impl AnswerTimer {
         self.polled = Some(now);
     }
 
+    /// The site sends a batch of so many bytes.
+    pub(super) fn on_sent(&mut self, now: Mono, bytes: usize) {
+        if bytes >= LONG_BATCH_BYTES {
+            let transfer = Duration::from_secs(bytes as u64) / SLOW_BYTES_PER_S;
+            self.drained_at = (self.drained_at.max(now) + transfer).min(now + BACKLOG_MAX);
+        }
+    }
+
     /// Anything from the peer is an answer. It may have left before the latest entries arrived, so those still get a poll.
     pub(super) fn on_heard(&mut self, now: Mono) {
         self.overdue_at = Mono::NEVER;
@@ -84,12 +109,12 @@ impl AnswerTimer {
     }
 
     pub(super) fn overdue_at(&self) -> Mono {
-        self.overdue_at
+        (self.drained_at + self.patience).clamp(self.overdue_at, self.overdue_at + BACKLOG_PATIENCE)
     }
 
     /// Returns true once, when an answer has become overdue.
     pub(super) fn take_overdue(&mut self, now: Mono) -> bool {
-        let is_overdue = self.overdue_at <= now;
+        let is_overdue = self.overdue_at() <= now;
         if is_overdue {
             self.overdue_at = Mono::NEVER;
         }
@@ -168,6 +193,27 @@ mod tests {
         assert_eq!((timer.overdue_at(), timer.poll_due()), (Mono::NEVER, at(2000)));
         assert!(timer.on_prompt_batch(at(2000), false));
         assert_eq!((timer.overdue_at(), timer.poll_due()), (at(3000), Mono::NEVER));
+    }
+
+    #[test]
+    fn long_batches_get_their_time_on_a_slow_link_up_to_eight_seconds() {
+        for (bytes, polled_ms, overdue_ms) in [
+            (2000, 0, 2000),
+            (5000, 0, 4000),
+            (100_000, 0, 10_000),
+            (100_000, 20_000, 30_000),
+            (100_000, 40_000, 42_000),
+        ] {
+            let mut timer = AnswerTimer::new(at(0), true);
+            timer.on_sent(at(0), bytes);
+            assert_eq!(timer.overdue_at(), Mono::NEVER);
+
+            timer.on_poll(at(polled_ms));
+            assert!(
+                !timer.take_overdue(at(overdue_ms - 1)) && timer.take_overdue(at(overdue_ms)),
+                "{bytes}, {polled_ms}"
+            );
+        }
     }
 
     #[test]

@@ -419,7 +419,10 @@ impl Uplinks {
                 uplink.paused_until = now + PROMPT_PAUSE;
             }
             uplink.arrivals.on_answered();
-            cx.send_then_notify(*link, UplinkMessage::UplinkBatch(UplinkBatch::of(&messages, polls)));
+
+            let batch = UplinkBatch::of(&messages, polls);
+            uplink.timer.on_sent(now, batch.data.len());
+            cx.send_then_notify(*link, UplinkMessage::UplinkBatch(batch));
         }
     }
 }
