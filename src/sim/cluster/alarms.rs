@@ -70,7 +70,8 @@ impl Cluster {
         let sensor = format!("{}:{WATCHED}", member.id);
         // The rule applies from when this process first lists it. A leader that steps down may not list it for a while.
         let was_watched = self.oracles.alarms.truth.last_process(&sensor) == Some(member.incarnation);
-        let is_watched = member.node.as_ref().is_some_and(|node| was_watched || !node.alarm_rules().is_empty());
+        let mut rules = member.node.iter().flat_map(|node| node.alarm_rules());
+        let is_watched = member.node.is_some() && (was_watched || rules.any(|alarm| alarm.rule().sensor.is_some()));
         let time = member.clock.now(now).wall;
         let measurement =
             Measurement { time, value, is_beyond_limit: is_warm, process: is_watched.then_some(member.incarnation) };
