@@ -45,6 +45,7 @@ def main(bed: Fleet) -> None:
         machine.says("get kiosk-1:door/temp --since 10m", "12.5", seconds=10)
     kiosk.kill()
     shop[1].says("status", "kiosk-1 is dead", code=3, seconds=30)
+    assert not any(gateway.get("readings_stopped") for gateway in shop[1].get("/v1/overview")["gateways"])
     hub.says("status kiosk", "no answer", code=4, seconds=10)
     hub.says("reload --all", "no answer", code=4, seconds=10)
     hub.says("get kiosk-1:door/temp --since 10m", "12.5", code=4, seconds=10)

@@ -34,8 +34,8 @@ pub(crate) struct Freshness {
     losses: Losses,
     /// The regions in which the readings of all gateways have stopped.
     lost_regions: BTreeSet<RegionId>,
-    /// The gateways and the regions that are dead or out of reach, for however long.
-    unreachable: BTreeSet<NodeId>,
+    /// The gateways that are dead or out of reach, each since when, and such regions.
+    unreachable: BTreeMap<NodeId, Wall>,
     unreachable_regions: BTreeSet<RegionId>,
     /// The channels of those gateways whose sensors another gateway reads.
     read_elsewhere: BTreeSet<Key>,
@@ -118,7 +118,7 @@ impl Freshness {
             rules,
             losses,
             lost_regions,
-            unreachable: unreachable.map(|member| member.node.clone()).collect(),
+            unreachable: unreachable.map(|member| (member.node.clone(), view.presence_of(member).since)).collect(),
             unreachable_regions: unreachable_regions.map(|(region, _)| (*region).clone()).collect(),
             read_elsewhere: BTreeSet::new(),
             received_until: BTreeMap::new(),
@@ -131,8 +131,8 @@ impl Freshness {
         let replaced = self.in_scene(region, readings, replaced_sensors);
         self.replaced.extend(replaced);
 
-        if readings.iter().any(|(key, _)| self.unreachable.contains(&key.origin)) {
-            let losses = self.unreachable.iter().map(|node| (node.clone(), Loss::lost(Wall::default()))).collect();
+        if readings.iter().any(|(key, _)| self.unreachable.contains_key(&key.origin)) {
+            let losses = self.unreachable.keys().map(|node| (node.clone(), Loss::lost(Wall::default()))).collect();
             let keys = self.in_scene(region, readings, |scene| replaced_sensors(&Scene { losses: &losses, ..*scene }));
             self.read_elsewhere.extend(keys);
         }
@@ -152,14 +152,14 @@ impl Freshness {
         self.unreachable_regions.iter().any(|unreachable| unreachable.as_str() == region)
     }
 
-    /// Whether a gateway is dead or out of reach.
-    pub(crate) fn is_gateway_unreachable(&self, node: &str) -> bool {
-        self.unreachable.iter().any(|unreachable| unreachable.as_str() == node)
+    /// Since when a gateway is dead or out of reach, if it is.
+    pub(crate) fn unreachable_since(&self, node: &str) -> Option<Wall> {
+        self.unreachable.iter().find(|(unreachable, _)| unreachable.as_str() == node).map(|(_, since)| *since)
     }
 
     /// Whether a sensor's gateway is dead or out of reach, and no other one reads it.
     pub(crate) fn is_unreachable(&self, node: &NodeId, channel: &Channel) -> bool {
-        self.unreachable.contains(node) && !self.read_elsewhere.contains(&Key::new(node.clone(), channel.clone()))
+        self.unreachable.contains_key(node) && !self.read_elsewhere.contains(&Key::new(node.clone(), channel.clone()))
     }
 
     /// Marks the readings that are unreachable, and have not stopped.
@@ -214,7 +214,7 @@ impl Freshness {
             rules: Arc::new(Rules::new(Default::default()).unwrap()),
             losses: Losses::default(),
             lost_regions: BTreeSet::new(),
-            unreachable: BTreeSet::new(),
+            unreachable: BTreeMap::new(),
             unreachable_regions: BTreeSet::new(),
             read_elsewhere: BTreeSet::new(),
             received_until: received_until.iter().cloned().collect(),

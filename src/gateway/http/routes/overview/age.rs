@@ -78,7 +78,7 @@ impl Age {
                 None if freshness.is_unreachable(&part.sensor.node, &part.sensor.channel) => {
                     age.unreachable.push(part.clone());
                 }
-                None => age.has_unreachable_gateway |= freshness.is_gateway_unreachable(part.sensor.node.as_str()),
+                None => age.has_unreachable_gateway |= freshness.unreachable_since(part.sensor.node.as_str()).is_some(),
             }
         }
         age
@@ -125,11 +125,11 @@ impl Age {
 /// cache, or of so many sensors that it has no contributions.
 pub(super) fn mark_by_region(row: &mut RoomRow, freshness: &Freshness, at: Wall) {
     let (Some(region), Some(age_ms), None) = (&row.region, row.newest_age_ms, &row.old) else { return };
-    let time = rfc3339(at - Duration::from_millis(age_ms));
+    let newest = at - Duration::from_millis(age_ms);
 
     if freshness.is_region_lost(region) {
         let RoomRow { value, sigma, interval, used, .. } = *row;
-        row.old = Some(OldValue { time, value, sigma, interval, status: row.status.clone(), used });
+        row.old = Some(OldValue { time: rfc3339(newest), value, sigma, interval, status: row.status.clone(), used });
         row.lost = row.n;
         row.unreachable = None;
         return;
@@ -141,13 +141,14 @@ pub(super) fn mark_by_region(row: &mut RoomRow, freshness: &Freshness, at: Wall)
         node: node.clone(),
         channel: channel.clone(),
         value,
-        time: time.clone(),
+        time: rfc3339(freshness.unreachable_since(node).map_or(newest, |since| since.min(newest))),
     };
 
     if freshness.is_region_unreachable(region) && row.unreachable.as_ref().is_none_or(|it| it.n < row.n) {
         row.unreachable = Some(UnreachableSensors { n: row.n, sensors: listed.map(to_row).collect() });
     } else if row.unreachable.is_none() {
-        let sensors = Vec::from_iter(listed.filter(|(node, ..)| freshness.is_gateway_unreachable(node)).map(to_row));
+        let sensors =
+            Vec::from_iter(listed.filter(|(node, ..)| freshness.unreachable_since(node).is_some()).map(to_row));
         row.unreachable = (!sensors.is_empty()).then_some(UnreachableSensors { n: sensors.len() as u64, sensors });
     }
 }
@@ -339,7 +340,8 @@ mod tests {
         ] {
             let mut row = room(&[("a", -20.0, 10), ("b", -20.0, 1)], &plain());
             mark_by_region(&mut row, &freshness_with(states.map(|state| (state, 5))).await, NOW);
-            assert_eq!(Vec::from_iter(unreachable(&row).into_iter().map(|(node, _)| node)), expected);
+            let death = rfc3339(ago(5));
+            assert_eq!(unreachable(&row), Vec::from_iter(expected.iter().map(|node| (*node, &*death))));
             assert_eq!(row.unreachable.map(|it| it.n), expected.first().map(|_| 1));
         }
     }

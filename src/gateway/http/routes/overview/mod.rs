@@ -392,13 +392,16 @@ fn gateway_row(
     let is_own = member.node == api.node.params().node && !is_past;
     let last_seen = member.last_heard.map(|last_seen| last_seen.as_millis() as u64);
     let presence = view.presence_of(member);
+    // A site counts all readings of other regions as stopped, since it gets none.
+    let gets_readings = !view.metered || member.region == api.node.params().region;
+    let is_on_record = gets_readings && !presence.is_running() && losses.lasts(&member.node);
     GatewayRow {
         id: member.node.to_string(),
         region: member.region.to_string(),
         liveness: if is_own { Liveness::Alive } else { member.liveness }.into(),
         unreachable: !is_own && member.liveness == Liveness::Dead && member.is_unreachable(),
         connecting: member.is_connecting,
-        readings_stopped: presence.loss(at).is_some() || (!presence.is_running() && losses.lasts(&member.node)),
+        readings_stopped: presence.loss(at).is_some() || is_on_record,
         last_heard_ms: if is_own { Some(0) } else { last_seen },
         version: member.version.clone(),
         sensors: sensors.get(&member.node).copied().unwrap_or_default(),
