@@ -51,7 +51,7 @@ fn readings_cross_again_soon_after_a_border_gateway_is_killed_or_hangs() {
 #[test]
 #[ignore = "long"]
 fn readings_cross_again_soon_after_the_border_gateway_of_a_larger_region_fails() {
-    for (nodes, regions, seed) in [(36, 3, 1), (36, 3, 2), (30, 10, 3), (60, 30, 4)] {
+    for (nodes, regions, seed) in [(36, 3, 1), (36, 3, 2), (36, 3, 31), (30, 10, 3), (60, 30, 4)] {
         assert_readings_cross_after_a_border_fails(nodes, regions, seed);
     }
 }

@@ -38,11 +38,18 @@ impl Push {
     /// Gives up the parent of an origin, and the prunes in both directions on all permanent links but `except`.
     pub(crate) fn relearn(&mut self, origin: &NodeId, except: &[LinkId]) {
         let number = self.number(origin);
+        let had_parent = self.origins[number as usize].parent.is_some();
         self.origins[number as usize].forget_parent();
         self.with_push_links(|link, push_link| {
             if !push_link.temporary && !except.contains(&link) {
+                let may_be_child = had_parent && !push_link.foreign && !push_link.pruned.has(number);
                 push_link.pruned.clear(number);
                 push_link.revoke_prune(number);
+
+                // A neighbour that has learned of the change first may have taken us for its parent since (P8).
+                if may_be_child {
+                    push_link.grafts.insert(number);
+                }
             }
         });
     }
