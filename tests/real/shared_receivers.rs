@@ -360,6 +360,17 @@ fn a_copy_follows_its_owner_and_a_lost_or_removed_holder_is_replaced() {
     until("the former copy goes, and no new one comes", || third.copies().is_empty());
     assert!(owner.add(&hook, &[]).contains("gw-3 has a copy"));
 
+    // Nor that of one whose drop-in file was skipped, and then deleted.
+    fs::write(&drop_in, &shared).unwrap();
+    owner.set_receivers("");
+    fs::write(&drop_in, "mistake").unwrap();
+    owner.kill();
+    owner.machine.run(&["cluster", "start", "--detach"]);
+    fs::remove_file(&drop_in).unwrap();
+    owner.add(&hook, &["--node", "gw-1"]);
+    until("the skipped receiver's copy goes, and no new one comes", || third.copies().is_empty());
+    assert!(owner.add(&hook, &[]).contains("gw-3 has a copy"));
+
     // A receiver that is written by hand does not inherit the mark of a removed one.
     third.kill();
     owner.set_receivers("");

@@ -1,5 +1,6 @@
 //! Marks a receiver as shared, so that its gateway sends a copy to another one, and says which that is.
 
+use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
@@ -61,17 +62,20 @@ pub(super) async fn share(client: &Client, name: &str) -> Result<bool, CliError>
     Ok(true)
 }
 
-/// Deletes the mark that a former receiver of this name has left, if its removal was not reloaded.
+/// Deletes the mark that a former receiver of this name has left: its removal was not reloaded, or its drop-in file was
+/// skipped.
 pub(super) async fn unshare(LocalGateway { name: me, client, .. }: &LocalGateway, name: &str) -> Result<(), CliError> {
     let known = client.get_if_known(&endpoints::RECEIVERS, API_TIMEOUT).await?;
     let mut rows = known.into_iter().flat_map(|known| known.receivers);
-    if !rows.any(|row| row.name == name && row.gateway == *me && row.copy_of.is_none()) {
-        return Ok(());
-    }
+    let is_loaded = rows.any(|row| row.name == name && row.gateway == *me && row.copy_of.is_none());
 
     let Some(dir) = client.get(&endpoints::CONFIG, API_TIMEOUT).await?.data_dir else { return Ok(()) };
     let dir = Path::new(&dir);
-    sharing::unmark(dir, name).map_err(|error| file_error(dir, "written", &error))
+    match sharing::unmark(dir, name) {
+        // Who may edit the gateway's file need not have access to its data.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied && !is_loaded => Ok(()),
+        unmarked => unmarked.map_err(|error| file_error(dir, "written", &error)),
+    }
 }
 
 async fn test(client: &Client, holder: &str, name: &str) -> Result<(), String> {
