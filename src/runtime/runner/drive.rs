@@ -185,6 +185,7 @@ impl Driver {
 
     fn take(&mut self, input: Input) {
         let executor = &mut self.executor;
+
         let event = match input {
             Input::Event(event) => executor.on_event(event),
             Input::LinkUp { handle, dialed, key } => executor.on_link_up(handle, dialed, key),
@@ -212,6 +213,7 @@ impl Driver {
             }
             Input::Stop => return self.end = Some(Ok(StopReason::Left)),
         };
+
         self.handle(event);
     }
 

@@ -73,6 +73,7 @@ impl Queries {
                 return None;
             }
         };
+
         let (incoming, lack) = match query.ask {
             Ask::Hold(_) => (&state.copies, "has no data directory"),
             Ask::Start { .. } | Ask::Part(_) => (&state.incoming, "runs no API"),
@@ -81,6 +82,7 @@ impl Queries {
             Some(incoming) => incoming.try_send(query),
             None => Err(TrySendError::Closed(query)),
         };
+
         let (query, why) = match sent.err()? {
             TrySendError::Full(query) => (query, format!("too many requests wait at {me}")),
             TrySendError::Closed(query) => (query, format!("{me} {lack}")),
