@@ -20,6 +20,9 @@ const LINK_AGE_MIN: Duration = Duration::from_secs(60);
 /// After a node's start, origins begin one after the other, within this many further seconds. The links of a new cluster
 /// are all of one age, and retesting them for all origins at once would overload gateways that are busy already.
 const SPREAD_S: u32 = 60;
+/// That time is so many times longer in a region that has needed its shared tree. Such a region may have little
+/// processor time to spare, and within one minute the retests add a fifth to its messages.
+const BUSY_SPREAD_FACTOR: u32 = 4;
 
 /// When the links of one origin may be retested.
 #[derive(Clone, Copy, Debug, Default)]
@@ -70,7 +73,7 @@ impl Push {
     /// A new link is retested after a minute. All links are when the path from the origin changes: the parent is new,
     /// or delivers a reading marked `repaired`. Each retest costs a copy, so an origin is retested at most every fourth
     /// reading, counting only readings at least 5 s apart, and never under overload. After a start, retests begin
-    /// origin by origin in the second minute.
+    /// origin by origin in the second minute, or until the fifth in a region that has been overloaded.
     ///
     /// Returns true, once, after we have lost the parent. The reading then gets the mark `repaired`, which tells the
     /// nodes behind us that their path has changed.
@@ -110,6 +113,7 @@ impl Push {
     /// When the retests of an origin begin. The time counts from the oldest link, so it delays only a new node.
     fn first_retest(&self, number: u32) -> Mono {
         let first_up = self.push_links.values().map(|push_link| push_link.up).min();
-        first_up.map_or(Mono::NEVER, |up| up + LINK_AGE_MIN + Duration::from_secs((number % SPREAD_S).into()))
+        let factor = if self.shared.was_used { BUSY_SPREAD_FACTOR } else { 1 };
+        first_up.map_or(Mono::NEVER, |up| up + LINK_AGE_MIN + Duration::from_secs((number % SPREAD_S).into()) * factor)
     }
 }

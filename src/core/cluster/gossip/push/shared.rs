@@ -43,6 +43,8 @@ pub(super) struct SharedTree {
     /// Stamp and writer of the newest `@shared-tree` entry.
     announced: Option<(Hlc, NodeId)>,
     used_until: Mono,
+    /// True if the tree has been in use since this node's start.
+    pub was_used: bool,
     /// When entries were last sent away from the root, or are to be next.
     send_at: Mono,
     /// Until when pauses are long.
@@ -156,6 +158,7 @@ impl Push {
         self.shared.is_root = *root == self.params.node;
         self.shared.announced = Some(announced);
         self.shared.used_until = if used { now + USED_FOR } else { Mono::ZERO };
+        self.shared.was_used |= used;
         self.follow_shared_tree(now);
     }
 

@@ -31,19 +31,20 @@ fn a_new_link_is_tested_once_and_replaces_the_parent_only_if_it_is_faster() {
 
 /// A node that is `age_s` old gets a second link, while 120 origins write once a second. Returns for each following
 /// second for how many origins that link was grafted.
-fn retests_per_second(age_s: u64) -> Vec<usize> {
+fn retests_per_second(age_s: u64, was_overloaded: bool) -> Vec<usize> {
     let origins: Vec<NodeId> = (0..120).map(|n| name(&format!("o{n}"))).collect();
     let mut world = World::new(&["a"]);
     for origin in &origins {
         world.news(1, origin.as_str());
     }
+    world.push.on_shared_tree(world.now, &origins[0], Hlc::ZERO, was_overloaded);
 
     world.now = world.now + Duration::from_secs(age_s);
     world.push.on_link_up(world.now, LinkId(2), &name("b"), false);
     world.push.on_prune(LinkId(2), &Prune { origins: origins.clone(), all_but: None });
     world.flush();
 
-    let mut counts = vec![0; 130];
+    let mut counts = vec![0; 310];
     for count in &mut counts {
         for origin in &origins {
             world.push.retest_links(world.now, origin);
@@ -60,8 +61,14 @@ fn retests_per_second(age_s: u64) -> Vec<usize> {
 
 #[test]
 fn the_first_retests_are_spread_over_a_minute_and_later_ones_are_not_delayed() {
-    assert_eq!(retests_per_second(0)[60..120], [2; 60]);
-    assert_eq!(retests_per_second(600)[60], 120);
+    assert_eq!(retests_per_second(0, false)[60..120], [2; 60]);
+    assert_eq!(retests_per_second(600, false)[60], 120);
+}
+
+#[test]
+fn a_region_that_has_been_overloaded_spreads_its_first_retests_over_four_minutes() {
+    assert_eq!(retests_per_second(0, true)[60..300], [2, 0, 0, 0].repeat(60));
+    assert_eq!(retests_per_second(600, true)[60], 120);
 }
 
 #[test]
