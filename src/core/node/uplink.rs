@@ -201,7 +201,7 @@ impl Node {
                 self.replication.on_batched(cx, link, update);
             }
         }
-        self.replication.gossip_mut().on_batch_end(cx.now.mono, link, batch.poll);
+        self.replication.gossip_mut().on_batch_end(cx.now.mono, link, batch);
         self.stop_waiting_for_senders();
     }
 }

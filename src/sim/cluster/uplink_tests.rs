@@ -170,6 +170,51 @@ fn a_pause_during_a_backlog_moves_nothing_but_a_hung_gateway_is_left() {
     }
 }
 
+/// Lets a site's gateway write so many sensors each second, for so many seconds.
+fn write_steadily(fleet: &mut Fleet, member: usize, sensors: usize, seconds: usize) {
+    for _ in 0..seconds {
+        fleet.site.0.put_values(member, (0..sensors).map(|n| format!("shelf-{n}/temp")), Ack::Memory);
+        fleet.pass(SECOND);
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_busy_site_leaves_a_hung_gateway_as_soon_as_a_quiet_one() {
+    // A steady load, and a burst that has long arrived.
+    for (before, meanwhile) in [(1000, 1000), (0, 1)] {
+        let mut fleet = hub_and_site(3, 1, Filtered, 1);
+        let (peer, _) = fleet.uplink(3).unwrap();
+        write_steadily(&mut fleet, 3, 4000, 1);
+        write_steadily(&mut fleet, 3, before, 6);
+
+        fleet.hang(peer);
+        write_steadily(&mut fleet, 3, meanwhile, 3);
+        fleet.pass(SECOND / 2);
+
+        assert_ne!(fleet.uplink(3).unwrap().0, peer, "{meanwhile} readings each second");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_busy_site_keeps_its_uplink_during_a_pause_if_its_link_is_full_or_a_backlog_begins() {
+    for (kbit_per_s, at_once) in [(Some(32), 1000), (None, 8000)] {
+        let mut fleet = hub_and_site(3, 1, Filtered, 1);
+        let (peer, link) = fleet.uplink(3).unwrap();
+        if let Some(limit) = kbit_per_s {
+            fleet.site.0.net.limit_bandwidth(3, limit);
+        }
+        write_steadily(&mut fleet, 3, 1000, 6);
+
+        fleet.stall(3, [peer], 5 * SECOND);
+        write_steadily(&mut fleet, 3, at_once, 1);
+        fleet.pass(10 * SECOND);
+
+        assert_eq!(fleet.uplink(3), Some((peer, link)), "{kbit_per_s:?}");
+    }
+}
+
 #[test]
 #[ignore = "long"]
 fn polls_cost_a_filtered_site_at_most_15_mb_a_day_and_nothing_with_a_hub_of_one() {

@@ -29,6 +29,24 @@ const SLOW_BYTES_PER_S: u32 = 2500;
 /// How much longer an answer may take while such a link would still carry long batches, and for how long that can hold.
 const BACKLOG_PATIENCE: Duration = Duration::from_secs(8);
 const BACKLOG_MAX: Duration = Duration::from_secs(120);
+/// An echo within this time shows that the link carries the site's long batches without a backlog.
+const QUICK_ECHO: Duration = Duration::from_millis(500);
+/// After such an echo, so many times the bytes that it followed may be sent between two polls, and count as no backlog.
+const HEADROOM: usize = 2;
+
+/// The time that a link of 32 kbit/s takes for these bytes of batches.
+fn slow_transfer(bytes: usize) -> Duration {
+    Duration::from_secs(bytes as u64) / SLOW_BYTES_PER_S
+}
+
+/// The latest poll that asked for an echo.
+#[derive(Debug, Default)]
+struct EchoRequest {
+    number: u32,
+    sent_at: Mono,
+    /// The bytes of long batches between the poll before and this one.
+    bytes: usize,
+}
 
 /// The site's end: when it polls, and when an answer is overdue.
 #[derive(Debug)]
@@ -43,6 +61,10 @@ pub(super) struct AnswerTimer {
     overdue_at: Mono,
     /// When a slow link would have carried the long batches.
     drained_at: Mono,
+    /// The bytes of long batches since the last poll, and how many of those the link is known to carry at once.
+    long_bytes: usize,
+    quick_bytes: usize,
+    echo: EchoRequest,
 }
 
 impl AnswerTimer {
@@ -56,6 +78,9 @@ impl AnswerTimer {
             unpolled_since: None,
             overdue_at: Mono::NEVER,
             drained_at: Mono::ZERO,
+            long_bytes: 0,
+            quick_bytes: 0,
+            echo: EchoRequest::default(),
         }
     }
 
@@ -89,11 +114,33 @@ impl AnswerTimer {
         self.polled = Some(now);
     }
 
-    /// The site sends a batch of so many bytes.
-    pub(super) fn on_sent(&mut self, now: Mono, bytes: usize) {
+    /// The site sends a batch of so many bytes. Returns the number that the peer is to echo, if this batch `polls` and
+    /// long ones were sent since the last poll.
+    pub(super) fn on_sent(&mut self, now: Mono, bytes: usize, polls: bool) -> Option<u32> {
         if bytes >= LONG_BATCH_BYTES {
-            let transfer = Duration::from_secs(bytes as u64) / SLOW_BYTES_PER_S;
-            self.drained_at = (self.drained_at.max(now) + transfer).min(now + BACKLOG_MAX);
+            self.long_bytes = self.long_bytes.saturating_add(bytes);
+            if self.long_bytes > self.quick_bytes {
+                self.drained_at = (self.drained_at.max(now) + slow_transfer(bytes)).min(now + BACKLOG_MAX);
+            }
+        }
+
+        (polls && self.long_bytes > 0).then(|| {
+            let number = self.echo.number.wrapping_add(1);
+            self.echo = EchoRequest { number, sent_at: now, bytes: std::mem::take(&mut self.long_bytes) };
+            number
+        })
+    }
+
+    /// A batch of the peer has come. An echo proves that all batches up to that poll have arrived.
+    pub(super) fn on_echo(&mut self, now: Mono, echo: Option<u32>) {
+        let Some(number) = echo else { return };
+        let is_latest = number == self.echo.number;
+        let is_quick = is_latest && now <= self.echo.sent_at + QUICK_ECHO;
+
+        self.quick_bytes = if is_quick { self.echo.bytes.saturating_mul(HEADROOM) } else { 0 };
+        if is_latest {
+            self.drained_at =
+                self.drained_at.min(now + slow_transfer(self.long_bytes.saturating_sub(self.quick_bytes)));
         }
     }
 
@@ -128,11 +175,14 @@ pub(super) struct Arrivals {
     /// True once the site has polled. One that never does expects no answers.
     is_polled: bool,
     unanswered_since: Option<Mono>,
+    /// The number that the next answer returns.
+    echo: Option<u32>,
 }
 
 impl Arrivals {
     /// A batch has come. Returns true if it is to be answered.
-    pub(super) fn on_batch(&mut self, now: Mono, poll: bool) -> bool {
+    pub(super) fn on_batch(&mut self, now: Mono, poll: bool, echo: Option<u32>) -> bool {
+        self.echo = echo.or(self.echo);
         self.is_polled |= poll;
         if !self.is_polled {
             self.unanswered_since = None;
@@ -154,8 +204,10 @@ impl Arrivals {
         is_due
     }
 
-    pub(super) fn on_answered(&mut self) {
+    /// A batch is sent to the site. Returns the number that it echoes.
+    pub(super) fn on_answered(&mut self) -> Option<u32> {
         self.unanswered_since = None;
+        self.echo.take()
     }
 }
 
@@ -205,7 +257,7 @@ mod tests {
             (100_000, 40_000, 42_000),
         ] {
             let mut timer = AnswerTimer::new(at(0), true);
-            timer.on_sent(at(0), bytes);
+            timer.on_sent(at(0), bytes, false);
             assert_eq!(timer.overdue_at(), Mono::NEVER);
 
             timer.on_poll(at(polled_ms));
@@ -213,6 +265,25 @@ mod tests {
                 !timer.take_overdue(at(overdue_ms - 1)) && timer.take_overdue(at(overdue_ms)),
                 "{bytes}, {polled_ms}"
             );
+        }
+    }
+
+    #[test]
+    fn only_a_quick_echo_of_the_latest_poll_takes_the_extra_time_from_batches_of_a_like_size() {
+        for (echo, echoed_ms, bytes, overdue_ms) in [
+            (Some(2), 500, 20_000, 4000),
+            (Some(2), 500, 20_001, 12_000),
+            (Some(2), 501, 10_000, 8000),
+            (Some(1), 100, 10_000, 12_000),
+            (None, 100, 10_000, 12_000),
+        ] {
+            let mut timer = AnswerTimer::new(at(0), true);
+            assert_eq!([10_000, 100, 10_000].map(|bytes| timer.on_sent(at(0), bytes, true)), [Some(1), None, Some(2)]);
+            timer.on_echo(at(echoed_ms), echo);
+
+            timer.on_poll(at(2000));
+            timer.on_sent(at(2000), bytes, true);
+            assert_eq!(timer.overdue_at(), at(overdue_ms), "{echo:?}, {echoed_ms}, {bytes}");
         }
     }
 
@@ -233,8 +304,8 @@ mod tests {
     fn a_backlog_is_answered_as_often_as_polls_and_only_if_the_site_polls() {
         for (polls, expected) in [(true, 5), (false, 0)] {
             let mut arrivals = Arrivals::default();
-            assert_eq!(arrivals.on_batch(at(0), polls), polls);
-            let answers = (1..=61).filter(|tenth| arrivals.on_batch(at(100 * tenth), false));
+            assert_eq!(arrivals.on_batch(at(0), polls, None), polls);
+            let answers = (1..=61).filter(|tenth| arrivals.on_batch(at(100 * tenth), false, None));
             assert_eq!(answers.count(), expected);
         }
     }

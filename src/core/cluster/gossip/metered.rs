@@ -7,7 +7,7 @@ use crate::data::state::entry::{Key, Scope};
 use crate::data::system::node_channel;
 use crate::interface::cx::Cx;
 use crate::interface::message::gossip::SensorUpdate;
-use crate::interface::message::uplink::UplinkSync;
+use crate::interface::message::uplink::{UplinkBatch, UplinkSync};
 use crate::interface::message::{Message, UplinkMessage};
 use sensorctl_values::id::{LinkId, NodeId, RegionId};
 use sensorctl_values::time::Mono;
@@ -108,8 +108,8 @@ impl Gossip {
     }
 
     /// A batch was handled. With `poll`, its sender waits for ours.
-    pub(crate) fn on_batch_end(&mut self, now: Mono, link: LinkId, poll: bool) {
-        self.uplinks.on_batch(now, link, poll);
+    pub(crate) fn on_batch_end(&mut self, now: Mono, link: LinkId, batch: &UplinkBatch) {
+        self.uplinks.on_batch(now, link, batch);
     }
 
     /// A frame has come on a link in use, or a part of one. On our uplink, that is an answer (M9).

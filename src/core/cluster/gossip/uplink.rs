@@ -271,12 +271,14 @@ impl Uplinks {
     }
 
     /// A batch has come. With `poll`, ours is due.
-    pub(crate) fn on_batch(&mut self, now: Mono, link: LinkId, poll: bool) {
-        if let Some(uplink) = self.0.get_mut(&link) {
-            uplink.is_filled = true;
-            if !uplink.is_own && uplink.arrivals.on_batch(now, poll) {
-                uplink.due = Mono::ZERO;
-            }
+    pub(crate) fn on_batch(&mut self, now: Mono, link: LinkId, batch: &UplinkBatch) {
+        let Some(uplink) = self.0.get_mut(&link) else { return };
+        uplink.is_filled = true;
+
+        if uplink.is_own {
+            uplink.timer.on_echo(now, batch.echo);
+        } else if uplink.arrivals.on_batch(now, batch.poll, batch.echo) {
+            uplink.due = Mono::ZERO;
         }
     }
 
@@ -418,10 +420,13 @@ impl Uplinks {
             if uplink.is_prompt {
                 uplink.paused_until = now + PROMPT_PAUSE;
             }
-            uplink.arrivals.on_answered();
 
-            let batch = UplinkBatch::of(&messages, polls);
-            uplink.timer.on_sent(now, batch.data.len());
+            let mut batch = UplinkBatch::of(&messages, polls);
+            batch.echo = if uplink.is_own {
+                uplink.timer.on_sent(now, batch.data.len(), polls && uplink.may_move)
+            } else {
+                uplink.arrivals.on_answered()
+            };
             cx.send_then_notify(*link, UplinkMessage::UplinkBatch(batch));
         }
     }

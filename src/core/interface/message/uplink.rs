@@ -48,6 +48,9 @@ pub struct UplinkBatch {
     /// True if the receiver should flush its own batch too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub poll: bool,
+    /// The number of a site's poll that follows long batches. The hub returns it in its answer (M9).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub echo: Option<u32>,
 }
 
 impl UplinkBatch {
@@ -58,7 +61,7 @@ impl UplinkBatch {
             message.encode(&mut text);
             text.push(b'\n');
         }
-        Self { data: if text.is_empty() { text } else { deflate(&text) }, poll }
+        Self { data: if text.is_empty() { text } else { deflate(&text) }, poll, echo: None }
     }
 
     /// Decodes the messages, up to `bytes_max` bytes in total.
@@ -126,6 +129,6 @@ mod tests {
         assert!(batch.messages(10_000).unwrap_err().contains("more than 10000 bytes"));
         assert_eq!(UplinkBatch::of(&[], true).messages(0), Ok(Vec::new()));
         assert!(UplinkBatch::of(&[UplinkMessage::UplinkBatch(batch).into()], false).messages(1 << 20).is_err());
-        assert!(UplinkBatch { data: vec![0xff; 9], poll: false }.messages(1 << 20).is_err());
+        assert!(UplinkBatch { data: vec![0xff; 9], poll: false, echo: None }.messages(1 << 20).is_err());
     }
 }
