@@ -86,11 +86,8 @@ impl Branch {
             }
 
             finding.verdict = Verdict::Unknown;
-            if finding.contradicted_until.is_none()
-                && alarm.observation.is_beyond_limit()
-                && let Some(basis) = &mut alarm.basis
-            {
-                basis.note_within();
+            if finding.contradicted_until.is_none() {
+                alarm.on_partial_group_within();
             }
         }
 
@@ -107,8 +104,8 @@ impl Branch {
     /// After an evaluation was applied: updates what is shown, and which receivers cannot be reached.
     pub(super) fn finish(&mut self, inputs: &Inputs<'_>, now: Wall) {
         self.shown = self.alarms.clone();
-        for alarm in &mut self.shown.alarms {
-            alarm.number.take_if(|number| *number > self.last_agreed);
+        for alarm in self.shown.alarms.iter_mut().filter(|alarm| alarm.is_numbered_above(self.last_agreed)) {
+            alarm.on_reported_unconfirmed();
         }
 
         let mut undelivered = self.alarms.undelivered(now);
@@ -167,7 +164,7 @@ impl Branch {
                 for (to, _) in alarm.deliveries.iter().filter(|(_, delivery)| self.is_unsent(inputs, delivery)) {
                     let mut incident =
                         Incident { lacks_evidence: !has_evidence, ..Incident::unsent(region, to, alarm) };
-                    incident.alarm.ended_at = incident.alarm.ended_at.or(restart_of_subject(inputs, alarm));
+                    incident.alarm.on_subject_restarted(restart_of_subject(inputs, alarm));
                     incidents.push(incident);
                 }
             }

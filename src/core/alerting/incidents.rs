@@ -218,7 +218,7 @@ impl Incidents {
 
             if incident.lacks_evidence && has_evidence(inputs, &incident.alarm) {
                 incident.lacks_evidence = false;
-                incident.alarm.ended_at = incident.alarm.ended_at.or(restart_of_subject(inputs, &incident.alarm));
+                incident.alarm.on_subject_restarted(restart_of_subject(inputs, &incident.alarm));
             }
             if incident.lacks_evidence {
                 // A gateway that has restarted may not have announced its restart yet.
@@ -256,15 +256,10 @@ impl Incidents {
             if let Some((written, firing)) = firing.get(&incident.region) {
                 let is_acknowledged = firing.get(&(incident.alarm.handle() as u32)).copied();
                 let has_ended = is_acknowledged.is_none();
-                let seen = if is_acknowledged == Some(true) {
-                    incident.alarm.seen.or(Some(now.wall))
-                } else {
-                    // A report from before the acknowledgement, such as that of a former leader, does not take it back.
-                    incident.alarm.seen.filter(|seen| written < seen)
-                };
+                let seen = incident.alarm.seen;
+                incident.alarm.on_region_report(is_acknowledged == Some(true), *written, now.wall);
                 self.has_changed |= incident.has_ended != has_ended || incident.alarm.seen != seen;
                 incident.has_ended = has_ended;
-                incident.alarm.seen = seen;
             }
 
             if live.contains(&incident.region) {
@@ -313,7 +308,7 @@ impl Incidents {
             let mut was_back = BTreeMap::new();
             for mut incident in report.incidents {
                 if is_outpost {
-                    incident.alarm.seen = None;
+                    incident.alarm.on_listed_by_outpost();
                 }
                 // A dead sender cannot withdraw its report that a region is lost.
                 if incident.is_region_lost && !inputs.is_alive(writer) {
@@ -360,9 +355,11 @@ impl Incidents {
 
 fn incident_of(home: &RegionId, notification: &Notification) -> Incident {
     let Notification { region, to, id, alarm, .. } = notification;
-    // The number of an unconfirmed alarm means nothing outside its branch.
-    let alarm = Alarm { number: if id.is_empty() { None } else { alarm.number }, ..alarm.clone() };
-    Incident::new(region.as_ref().unwrap_or(home), to, &alarm)
+    let mut incident = Incident::new(region.as_ref().unwrap_or(home), to, alarm);
+    if id.is_empty() {
+        incident.alarm.on_reported_unconfirmed();
+    }
+    incident
 }
 
 fn unanswered(home: &RegionId, notification: &Notification) -> Incident {

@@ -182,7 +182,7 @@ impl Inputs<'_> {
         alarms.silence(&self.rule_set.silences, region, self, now);
         if self.roster.is_region_closed(region) {
             for alarm in alarms.alarms.iter_mut().filter(|alarm| alarm.is_on()) {
-                alarm.silenced = true;
+                alarm.on_region_closed();
             }
         }
 

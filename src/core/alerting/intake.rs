@@ -77,8 +77,8 @@ impl<'a> Intake<'a> {
         for (_, list) in &self.listed {
             for lapsed in &list.upload.lapsed {
                 match alarms.alarms.iter_mut().find(|alarm| has_lapsed(alarm, lapsed)) {
-                    Some(alarm) if lapsed.is_pending => alarm.since = lapsed.until,
-                    Some(alarm) => alarm.interrupted = Some(lapsed.until),
+                    Some(alarm) if lapsed.is_pending => alarm.on_start_known(lapsed.until),
+                    Some(alarm) => alarm.on_interrupted(lapsed.until),
                     None => {}
                 }
             }
@@ -93,7 +93,7 @@ impl<'a> Intake<'a> {
                     let is_of_downtime = list.upload.checked.is_some_and(|checked| episode.since < checked);
                     let is_exact = !episode.is_pending || is_of_downtime;
                     let lag = Duration::from_millis(now.millis_after(episode.until).unsigned_abs());
-                    alarm.since = alarm.since.min(if is_exact { episode.since } else { episode.since + lag });
+                    alarm.on_earlier_violation(if is_exact { episode.since } else { episode.since + lag });
                 }
             }
         }
@@ -174,7 +174,7 @@ impl<'a> Intake<'a> {
             let Some(episode) = ongoing.get(&(&alarm.rule, &alarm.about)) else { continue };
             if alarm.is_pending() {
                 if episode.valid.is_some() {
-                    alarm.since = (episode.since + Duration::from_millis(episode.lag_ms)).min(now);
+                    alarm.on_start_known((episode.since + Duration::from_millis(episode.lag_ms)).min(now));
                 }
             } else if let Some(subject) = subject_of(alarm, evaluation) {
                 // The episode may have come before its readings. The value is not missing then.
@@ -308,7 +308,7 @@ fn follow_readers(alarm: &mut Alarm, names: &[About], episodes: &[&Episode], eva
     let open = episodes.iter().filter(|episode| episode.valid.is_some());
     for episode in open.clone() {
         if episode.previous_good().is_some_and(|(time, _)| alarm.since < time) {
-            alarm.since = arrival(episode).min(now);
+            alarm.on_start_known(arrival(episode).min(now));
         }
     }
     // If the reader that had the start is dead or has restarted, no reader fires in time.
@@ -328,7 +328,7 @@ fn has_evidence_since(finding: Option<&Finding>, time: Wall) -> bool {
 /// Moves the start of a pending alarm back to the start of its episode.
 fn backdate(alarms: &mut Alarms, episode: &Episode) {
     for alarm in alarms.alarms.iter_mut().filter(|alarm| is_pending_for(alarm, episode)) {
-        alarm.since = alarm.since.min(episode.since);
+        alarm.on_earlier_violation(episode.since);
     }
 }
 

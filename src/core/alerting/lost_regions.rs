@@ -13,12 +13,11 @@
 use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use crate::alerting::Inputs;
 use crate::data::alarm::incident::Incident;
 use crate::data::alarm::notification::Notification;
-use crate::data::alarm::state::{Alarms, HANDLE_BIT, repeat};
+use crate::data::alarm::state::{Alarms, HANDLE_BIT};
 use sensorctl_values::id::{NodeId, RegionId};
 use sensorctl_values::time::Wall;
 
@@ -50,14 +49,10 @@ fn collect_alarms(inputs: &Inputs<'_>, listed: &[(&NodeId, Incident)]) -> BTreeM
         let alarms = &mut tables.entry(incident.region.clone()).or_default().alarms;
         let mut theirs = incident.to_alarm(writer);
         match alarms.iter_mut().find(|alarm| incident.is_about(alarm)) {
-            Some(alarm) if alarm.rang == theirs.rang => {
-                theirs.deliveries.append(&mut alarm.deliveries);
-                alarm.deliveries = theirs.deliveries;
-                alarm.seen = alarm.seen.max(theirs.seen);
-            }
+            Some(alarm) if alarm.rang == theirs.rang => alarm.on_listed_again(theirs),
             Some(_) => {}
             None => {
-                theirs.number = theirs.number.or(Some(theirs.handle()));
+                theirs.on_region_lost();
                 alarms.push(theirs);
             }
         }
@@ -74,16 +69,8 @@ fn acknowledge_and_repeat(table: &mut Alarms, region: &RegionId, listed: &[(&Nod
     for alarm in &mut table.alarms {
         let Some(rule) = rules.iter().find(|rule| rule.rule().name == alarm.rule) else { continue };
         let given = acknowledgements.clone().filter(|given| given.is_about(alarm) && given.alarm.rang == alarm.rang);
-        alarm.seen = given.filter_map(|given| given.alarm.seen).chain(alarm.seen).max();
-
-        // A message after the expiry of an acknowledgement shows that the acknowledgement no longer applies.
-        if let (Some(valid_ms), Some(last_message)) = (rule.rule().seen_for_ms, alarm.revision_at) {
-            alarm.seen.take_if(|seen| *seen + Duration::from_millis(valid_ms) <= last_message);
-        }
-        repeat(alarm, rule, now);
-        if alarm.seen.is_some() {
-            alarm.drop_repetitions();
-        }
+        let seen = given.filter_map(|given| given.alarm.seen).max();
+        alarm.on_tick_without_region(rule, seen, now);
     }
 }
 

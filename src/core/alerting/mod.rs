@@ -115,7 +115,7 @@ use crate::data::alarm::config::AlarmConfig;
 use crate::data::alarm::incident::Incident;
 use crate::data::alarm::losses::{ListedStops, StopRecords};
 use crate::data::alarm::notification::{Notification, ReceiverStates};
-use crate::data::alarm::state::{Alarm, Alarms};
+use crate::data::alarm::state::Alarms;
 use crate::data::ledger::rules_report::RuleWarnings;
 use crate::data::replica::Replica;
 use crate::data::state::entry::{Entry, Key, Value};
@@ -335,8 +335,8 @@ impl Alerting {
         let table = if *region == inputs.params.region { own } else { lost.entry(region.clone()).or_default() };
         let Some(alarm) = table.position_of_firing(number).map(|index| &table.alarms[index]) else { return false };
 
-        let incident =
-            Incident::unsent(region, "", &Alarm { seen: Some(now.wall), seen_by: by.clone(), ..alarm.clone() });
+        let mut incident = Incident::unsent(region, "", alarm);
+        incident.alarm.on_acknowledged(by.clone(), now.wall);
         if *region == inputs.params.region
             && let Some(branch) = &mut self.evaluator.branch
         {

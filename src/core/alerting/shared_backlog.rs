@@ -55,7 +55,7 @@ impl SharedBacklog {
         // The other side sends the agreed alarms too, after the resolutions.
         for alarm in alarms.alarms.iter_mut().filter(|alarm| alarm.is_numbered_above(self.last_agreed)) {
             if alarm.is_firing() && due.contains(&(alarm.rule.clone(), alarm.about.clone())) {
-                alarm.notify(now.wall);
+                alarm.on_overtaken_by_end(now.wall);
             }
         }
     }

@@ -70,10 +70,9 @@ impl EpisodeReport<'_> {
                 alarm.since = self.episode.since;
             }
             alarm.observation = self.episode.peak.clone();
-            alarm.seen = None;
             // A minority may have used the next revision for the end, and receivers drop a revision that they have.
             alarm.revision += 1;
-            alarm.notify(now);
+            alarm.notify_unacknowledged(now);
         }
     }
 }

@@ -39,8 +39,7 @@ impl Alarm {
             self.new_fault = Some(since);
         } else {
             self.remember(new);
-            self.seen = None;
-            self.notify(now);
+            self.notify_unacknowledged(now);
         }
     }
 

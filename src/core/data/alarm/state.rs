@@ -16,6 +16,7 @@ mod advance;
 mod basis;
 pub(crate) mod flapping;
 mod transition;
+mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,7 +37,6 @@ use sensorctl_values::time::Wall;
 pub use basis::Basis;
 use flapping::{Flapping, Subject};
 pub use transition::due;
-pub(crate) use transition::repeat;
 pub(super) use transition::{end, fire, next_state, resolve};
 
 /// How long a resolved alarm is kept to notify a receiver that is not configured on any gateway. For configured
@@ -104,7 +104,16 @@ pub(crate) fn is_later<T: Ord>(a: Option<T>, b: Option<T>) -> bool {
     a.is_some_and(|a| b.is_none_or(|b| a > b))
 }
 
-/// One alarm.
+/// One alarm. Only the modules of [`alarm`](super) change it.
+///
+/// Documents hash the fields in their order, so the struct is flat. The fields form four groups:
+///
+/// | group | fields |
+/// |---|---|
+/// | the alarm's life | `rule`, `about`, `severity`, `state`, `number`, `since`, `rang`, `ended_at`, `ended`, `episode` |
+/// | the evidence | `observation`, `last_wrong`, `evidence`, `basis`, `was_beyond_limit`, `lost_value`, `missing`, `interrupted`, `is_unverified`, `new_fault`; a gateway's `problems` and `problem_keys` |
+/// | the acknowledgement | `seen`, `seen_by` |
+/// | the notifications | `revision`, `revision_at`, `deliveries`, `escalates`, `silenced`, `has_reported_gap`, `is_end_held`, `held` |
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Alarm {
     /// The name of the alarm's rule.
@@ -427,7 +436,7 @@ impl Alarm {
     }
 
     /// After an acknowledgement: drops the repetitions that are due to receivers which already have the alarm.
-    pub(crate) fn drop_repetitions(&mut self) {
+    pub(super) fn drop_repetitions(&mut self) {
         let is_on = self.is_on();
         let last_firing = self.revision.saturating_sub(u64::from(!is_on));
 
@@ -446,9 +455,15 @@ impl Alarm {
         }
     }
 
-    pub(crate) fn notify(&mut self, now: Wall) {
+    pub(super) fn notify(&mut self, now: Wall) {
         self.revision += 1;
         self.revision_at = Some(now);
+    }
+
+    /// Withdraws the acknowledgement, and notifies the receivers again.
+    pub(super) fn notify_unacknowledged(&mut self, now: Wall) {
+        self.seen = None;
+        self.notify(now);
     }
 }
 
@@ -477,8 +492,7 @@ impl Alarms {
         let Some(index) = self.position_of_firing(number) else { return false };
         let alarm = &mut self.alarms[index];
         if alarm.seen.is_none() || alarm.missing.is_some() {
-            alarm.seen = Some(now);
-            alarm.seen_by = by;
+            alarm.on_acknowledged(by, now);
             // What is due about an unhealthy gateway may be a further problem.
             if alarm.observation.cause != Some(Cause::Unhealthy) {
                 alarm.drop_repetitions();

@@ -56,7 +56,7 @@ impl Basis {
     }
 
     /// Notes that a mean is within its limit, while its alarm cannot end.
-    pub(crate) fn note_within(&mut self) {
+    pub(super) fn note_within(&mut self) {
         self.was_within |= self.is_of_mean;
         self.further = None;
     }
@@ -441,7 +441,6 @@ fn notify_further_excursion(alarm: &mut Alarm, since: Wall, member: Option<&Memb
         alarm.observation.detail.get_or_insert_with(|| format!("now at {}", written(member.name())).into());
     }
     alarm.since = since;
-    alarm.seen = None;
     alarm.has_reported_gap = false;
-    alarm.notify(now);
+    alarm.notify_unacknowledged(now);
 }

@@ -149,8 +149,7 @@ fn is_too_old(alarm: &Alarm, finding: &Finding) -> bool {
 fn notify_if_confirmed(alarm: &mut Alarm, finding: &Finding, now: Wall) {
     if let Some(since) = alarm.interrupted.take_if(|since| finding.evidence.is_some_and(|time| *since <= time)) {
         alarm.since = since.min(now);
-        alarm.seen = None;
-        alarm.notify(now);
+        alarm.notify_unacknowledged(now);
     }
 
     if alarm.is_unverified && !alarm.is_newer_than(finding) {
@@ -162,7 +161,7 @@ fn notify_if_confirmed(alarm: &mut Alarm, finding: &Finding, now: Wall) {
 }
 
 /// Sends a firing alarm again when its acknowledgement expires, and at the rule's interval while it has none.
-pub(crate) fn repeat(alarm: &mut Alarm, rule: &CheckedRule, now: Wall) {
+pub(super) fn repeat(alarm: &mut Alarm, rule: &CheckedRule, now: Wall) {
     let (since, interval_ms) = match alarm.seen {
         Some(seen) => (Some(seen), rule.rule().seen_for_ms),
         None => (alarm.revision_at, rule.rule().repeat_ms),
@@ -170,8 +169,7 @@ pub(crate) fn repeat(alarm: &mut Alarm, rule: &CheckedRule, now: Wall) {
 
     let Some(interval) = interval_ms.map(Duration::from_millis) else { return };
     if since.is_none_or(|since| since + interval <= now) {
-        alarm.seen = None;
-        alarm.notify(now);
+        alarm.notify_unacknowledged(now);
     }
 }
 
