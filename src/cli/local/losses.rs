@@ -12,7 +12,7 @@ use crate::local::restore::Restored;
 use crate::print::output::print_note;
 use crate::print::time;
 use sensorctl_core::data::ledger::document::Document;
-use sensorctl_core::data::roster::{Closed, Loss, Roster};
+use sensorctl_core::data::roster::{Closed, HistoryLoss, Roster};
 use sensorctl_gateway::config::NodeConfig;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::history::lost;
@@ -56,11 +56,11 @@ impl<'a> Losses<'a> {
     pub(crate) fn add_to(&self, roster: &mut Roster, is_repair: bool) -> bool {
         let me = &self.config.params.node;
         let now = Clock::default().now().wall;
-        let mut changes = roster.removing(self.restored.blocks.iter().copied().map(Loss::id_of_block), me, now);
+        let mut changes = roster.removing(self.restored.blocks.iter().copied().map(HistoryLoss::id_of_block), me, now);
         if !is_repair {
             let lost_blocks = self.backup.lost_blocks.iter().filter(|(region, _)| region.as_ref() == self.region);
             for (_, header) in lost_blocks.filter(|(_, header)| self.restored.blocks.contains(&header.id())) {
-                let mut loss = Loss::of_block(header, self.backed_up);
+                let mut loss = HistoryLoss::of_block(header, self.backed_up);
                 loss.period.start = loss.period.start.max(START_MIN);
                 changes.retain(|(id, _)| *id != loss.id);
                 changes.push(loss.to_change());

@@ -17,7 +17,7 @@ use sensorctl_values::time::Wall;
 
 /// A period in which readings of a gateway may be missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Loss {
+pub struct HistoryLoss {
     /// The subject of its note.
     pub id: Hash,
     /// The gateway whose readings may be missing.
@@ -28,7 +28,7 @@ pub struct Loss {
     pub backed_up: Wall,
 }
 
-impl Loss {
+impl HistoryLoss {
     /// The loss of a block's payload.
     pub fn of_block(header: &Header, backed_up: Wall) -> Self {
         let period = header.from..Wall::from_millis(header.to.as_millis().saturating_add(1));
@@ -42,7 +42,7 @@ impl Loss {
 
     /// The change that adds its note to a roster.
     pub fn to_change(&self) -> Change {
-        (self.id, Line::new(RosterNote::Loss(self.period.clone()).to_grant(), &self.node, self.backed_up))
+        (self.id, Line::new(RosterNote::HistoryLoss(self.period.clone()).to_grant(), &self.node, self.backed_up))
     }
 
     /// The loss of what a gateway has measured after its last reading in a backup.
@@ -58,7 +58,7 @@ impl Loss {
 
     /// The loss that a line records, if it is such a note.
     fn of_line(id: &Hash, line: &Line) -> Option<Self> {
-        let RosterNote::Loss(period) = line.note()? else { return None };
+        let RosterNote::HistoryLoss(period) = line.note()? else { return None };
         Some(Self { id: *id, node: line.by.clone(), period, backed_up: line.at })
     }
 }
@@ -88,14 +88,14 @@ impl AcceptedLoss {
 impl Line {
     /// True if it is the note of a loss, also if that was removed.
     pub(crate) fn is_loss(&self) -> bool {
-        matches!(self.note(), Some(RosterNote::Loss(_) | RosterNote::AcceptedLoss { .. }))
+        matches!(self.note(), Some(RosterNote::HistoryLoss(_) | RosterNote::AcceptedLoss { .. }))
     }
 }
 
 impl Roster {
     /// The losses that still hold.
-    pub fn losses(&self) -> impl Iterator<Item = Loss> {
-        self.lines.iter().filter(|(_, line)| line.holds()).filter_map(|(id, line)| Loss::of_line(id, line))
+    pub fn losses(&self) -> impl Iterator<Item = HistoryLoss> {
+        self.lines.iter().filter(|(_, line)| line.holds()).filter_map(|(id, line)| HistoryLoss::of_line(id, line))
     }
 
     /// Whether a note covers this loss. A removed note counts too, since rosters that version 0.1.7 has stored may have one.
@@ -112,7 +112,7 @@ impl Roster {
     /// The backup was made at `backed_up`, and has the gateway's readings up to `until`. If several backups are restored
     /// after one loss, the newest counts.
     pub fn restoring(&self, node: &NodeId, until: Wall, backed_up: Wall, now: Wall) -> Vec<Change> {
-        let note_until = |end: Wall| Loss::after_backup(node, until..end, backed_up).to_change();
+        let note_until = |end: Wall| HistoryLoss::after_backup(node, until..end, backed_up).to_change();
 
         let Some(recorded) = self.first_loss_ending_after(node, until) else {
             // A gateway that has got a new disk since the backup has lost nothing after that.
@@ -133,7 +133,7 @@ impl Roster {
     }
 
     /// The earliest loss that a restore has recorded for a gateway, of those that end after `time`.
-    fn first_loss_ending_after(&self, node: &NodeId, time: Wall) -> Option<Loss> {
+    fn first_loss_ending_after(&self, node: &NodeId, time: Wall) -> Option<HistoryLoss> {
         let of_restores = self.losses().filter(|loss| loss.node == *node && loss.is_after_backup());
         of_restores.filter(|loss| time < loss.period.end).min_by_key(|loss| loss.period.start)
     }

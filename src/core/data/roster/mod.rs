@@ -22,7 +22,7 @@ use sensorctl_values::time::Wall;
 use sensorctl_values::vec_map::VecSet;
 
 pub use fleet::Setting;
-pub use losses::{AcceptedLoss, Loss};
+pub use losses::{AcceptedLoss, HistoryLoss};
 pub use moves::{FormerRegion, RemovedGateway};
 pub use notes::{Action, RosterNote};
 pub use restores::Restore;

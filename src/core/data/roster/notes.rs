@@ -38,8 +38,8 @@ pub enum RosterNote<'a> {
     Restored { has_new_disk: bool },
     /// A restored cluster continues this one.
     Superseded,
-    /// The period of a [`Loss`](super::Loss).
-    Loss(Range<Wall>),
+    /// The period of a [`HistoryLoss`](super::HistoryLoss).
+    HistoryLoss(Range<Wall>),
     /// An [`AcceptedLoss`](super::AcceptedLoss) begins with this block. It is written as a loss whose period ends at 0,
     /// as version 0.2.0 stores it.
     AcceptedLoss { first: u64 },
@@ -59,7 +59,7 @@ impl<'a> RosterNote<'a> {
                 let (start, end) = period.split_once(' ')?;
                 match (start.parse().ok()?, end.parse().ok()?) {
                     (first, 0) => Self::AcceptedLoss { first },
-                    (start, end) => Self::Loss(Wall::from_millis(start)..Wall::from_millis(end)),
+                    (start, end) => Self::HistoryLoss(Wall::from_millis(start)..Wall::from_millis(end)),
                 }
             }
             _ => {
@@ -79,7 +79,7 @@ impl<'a> RosterNote<'a> {
             Self::Restored { has_new_disk: true } => ON_NEW_DISK,
             Self::Restored { has_new_disk: false } => RECOVERED,
             Self::Superseded => SUPERSEDED,
-            Self::Loss(Range { start, end }) => &format!("{LOSS}{} {}", start.as_millis(), end.as_millis()),
+            Self::HistoryLoss(Range { start, end }) => &format!("{LOSS}{} {}", start.as_millis(), end.as_millis()),
             Self::AcceptedLoss { first } => &format!("{LOSS}{first} 0"),
             Self::Unknown(text) => text,
         };
@@ -201,7 +201,7 @@ mod tests {
             ("cluster from backup", RosterNote::Restored { has_new_disk: true }),
             ("cluster recovered", RosterNote::Restored { has_new_disk: false }),
             ("cluster superseded", RosterNote::Superseded),
-            ("lost 20 50", RosterNote::Loss(Wall::from_millis(20)..Wall::from_millis(50))),
+            ("lost 20 50", RosterNote::HistoryLoss(Wall::from_millis(20)..Wall::from_millis(50))),
             ("lost 7 0", RosterNote::AcceptedLoss { first: 7 }),
             ("lost keys", RosterNote::Unknown("lost keys")),
         ] {

@@ -7,7 +7,7 @@ use crate::history::local::HistoryRequest;
 use crate::http::error::Failure;
 use crate::http::state::Api;
 use sensorctl_api::gap::Gap;
-use sensorctl_core::data::roster::Loss;
+use sensorctl_core::data::roster::HistoryLoss;
 use sensorctl_core::interface::event::Command;
 use sensorctl_core::interface::keeping::TailPosition;
 use sensorctl_core::node::Node;
@@ -34,10 +34,9 @@ pub(super) async fn matching(api: &Api, request: &HistoryRequest, here: bool) ->
 
     if !here && api.keyring.roster().losses().next().is_some() {
         let of_region = api.node.inspect(|node, _| {
-            let near = node
-                .roster()
-                .losses()
-                .filter(|loss: &Loss| node.region_of(&loss.node).is_none_or(|region| region == node.params().region));
+            let near = node.roster().losses().filter(|loss: &HistoryLoss| {
+                node.region_of(&loss.node).is_none_or(|region| region == node.params().region)
+            });
             near.map(|loss| (loss.node, loss.period)).collect::<Vec<_>>()
         });
         losses.extend(of_region.await?);
@@ -61,7 +60,8 @@ pub(crate) async fn withdraw_own_losses(api: Api) {
     let mut checked = Vec::new();
     loop {
         poll_timer.tick().await;
-        let own: Vec<Loss> = api.keyring.roster().losses().filter(|loss| loss.node == api.node.params().node).collect();
+        let own: Vec<HistoryLoss> =
+            api.keyring.roster().losses().filter(|loss| loss.node == api.node.params().node).collect();
         if own.is_empty() || own == checked {
             continue;
         }
