@@ -11,7 +11,7 @@ use crate::alerting::Inputs;
 use crate::alerting::downtime::{began_with, has_lapsed};
 use crate::alerting::episode_list::EpisodeList;
 use crate::alerting::finder::Finder;
-use crate::alerting::other_readers::{self, Outage, UninterruptedReaders};
+use crate::alerting::other_readers::{self, ReaderOutage, UninterruptedReaders};
 use crate::alerting::upload::UPLOAD_GRACE;
 use crate::data::alarm::SEEN_WITHIN;
 use crate::data::alarm::about::About;
@@ -229,7 +229,8 @@ impl<'a> Intake<'a> {
         }
         if let Some(from) = episode.earliest {
             let newest = episode.about.sensor_key().and_then(|key| other_readers::newest(self.inputs.replica, &key));
-            let outage = Outage { from, until: episode.until, last_value: newest.and_then(|reading| reading.value) };
+            let outage =
+                ReaderOutage { from, until: episode.until, last_value: newest.and_then(|reading| reading.value) };
 
             let uninterrupted = self.uninterrupted.get_or_init(|| UninterruptedReaders::new(self.inputs));
             let mut keys = others.iter().filter_map(|name| name.sensor_key()).filter(|key| key.origin != *node);

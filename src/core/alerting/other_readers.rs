@@ -93,7 +93,7 @@ impl<'a> UninterruptedReaders<'a> {
 
     /// Whether a channel has got all readings of an outage. A channel that has fallen silent may have lost its broker,
     /// or the radio signal, unnoticed. Such a channel counts only if the sensor has had nothing new to report.
-    pub(super) fn has_read(&self, key: &Key, outage: Outage) -> bool {
+    pub(super) fn has_read(&self, key: &Key, outage: ReaderOutage) -> bool {
         let Some(reading) = newest(self.replica, key).filter(is_direct) else { return false };
         let has_run = self.since.get(&key.origin).is_some_and(|since| *since <= outage.from);
 
@@ -105,14 +105,14 @@ impl<'a> UninterruptedReaders<'a> {
 
 /// The time for which a broker has queued a sensor's readings.
 #[derive(Clone, Copy)]
-pub(super) struct Outage {
+pub(super) struct ReaderOutage {
     pub from: Wall,
     /// When the queue has arrived.
     pub until: Wall,
     pub last_value: Option<f64>,
 }
 
-impl Outage {
+impl ReaderOutage {
     /// The outage whose queue ends with this reading; `None` if that was not queued.
     fn ending_with(reading: &Reading) -> Option<Self> {
         Some(Self { from: queued::earliest(reading)?, until: reading.time, last_value: reading.value })
@@ -160,7 +160,7 @@ impl SupersededQueues {
         let readers = Readers::of(inputs, queued.iter().filter_map(|(_, reading)| reading.device.clone()));
         let uninterrupted = UninterruptedReaders::new(inputs);
         for (key, reading) in queued {
-            let Some(outage) = Outage::ending_with(&reading) else {
+            let Some(outage) = ReaderOutage::ending_with(&reading) else {
                 self.undecided.remove(&key);
                 continue;
             };
@@ -207,8 +207,8 @@ pub(super) fn drop_superseded(
     let readers = Readers::of(inputs, devices.into_iter());
     let uninterrupted = UninterruptedReaders::new(inputs);
     // The readings are in the order of their arrival, so each channel's last one stays in the map.
-    let outages: BTreeMap<Key, Outage> =
-        readings.iter().filter_map(|(key, reading)| Some((key.clone(), Outage::ending_with(reading)?))).collect();
+    let outages: BTreeMap<Key, ReaderOutage> =
+        readings.iter().filter_map(|(key, reading)| Some((key.clone(), ReaderOutage::ending_with(reading)?))).collect();
 
     readings.retain(|(key, reading)| {
         if reading.queued_s.is_none() {

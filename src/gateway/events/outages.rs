@@ -49,7 +49,7 @@ enum Fault {
 }
 
 /// An outage in the list of one witness.
-struct Outage<'a> {
+struct WitnessedOutage<'a> {
     witness: usize,
     fault: Fault,
     subject: Party<'a>,
@@ -61,12 +61,13 @@ struct Outage<'a> {
 /// Removes what the side that was cut off has recorded about the others, and names the witness of each other loss or
 /// stall, unless its subject was off.
 pub(crate) fn attribute(witnesses: &mut [Witness]) {
-    let outages: Vec<Outage<'_>> = witnesses.iter().enumerate().flat_map(outages_of).collect();
+    let outages: Vec<WitnessedOutage<'_>> = witnesses.iter().enumerate().flat_map(outages_of).collect();
     let all = Outages::new(witnesses, outages.iter());
-    let (mistaken, kept): (Vec<&Outage<'_>>, Vec<&Outage<'_>>) = outages.iter().partition(|it| all.is_mistaken(it));
+    let (mistaken, kept): (Vec<&WitnessedOutage<'_>>, Vec<&WitnessedOutage<'_>>) =
+        outages.iter().partition(|it| all.is_mistaken(it));
 
     // If the subject was not running, its outage is a fact, whoever saw it.
-    let was_off = |outage: &Outage<'_>| {
+    let was_off = |outage: &WitnessedOutage<'_>| {
         outage.fault == Fault::Off || all.about(outage.subject, Fault::Off, &outage.span).next().is_some()
     };
     let observed = events_of(kept.into_iter().filter(|outage| !was_off(outage)));
@@ -85,16 +86,16 @@ pub(crate) fn attribute(witnesses: &mut [Witness]) {
 }
 
 /// The witness and the position of each event of these outages.
-fn events_of<'a>(outages: impl Iterator<Item = &'a Outage<'a>>) -> BTreeSet<(usize, usize)> {
+fn events_of<'a>(outages: impl Iterator<Item = &'a WitnessedOutage<'a>>) -> BTreeSet<(usize, usize)> {
     outages.flat_map(|outage| outage.positions.iter().map(|position| (outage.witness, *position))).collect()
 }
 
 /// Pairs the starts and ends in the list of a witness.
-fn outages_of((number, witness): (usize, &Witness)) -> Vec<Outage<'_>> {
+fn outages_of((number, witness): (usize, &Witness)) -> Vec<WitnessedOutage<'_>> {
     let mut events: Vec<(usize, &Event)> = witness.events.iter().enumerate().collect();
     events.sort_by_key(|(_, event)| event.id);
 
-    let mut outages: Vec<Outage<'_>> = Vec::new();
+    let mut outages: Vec<WitnessedOutage<'_>> = Vec::new();
     // By subject and the kind of the end, the index of each outage that has not ended.
     let mut open: BTreeMap<(Party<'_>, EventKind), usize> = BTreeMap::new();
     for (position, event) in events {
@@ -115,7 +116,7 @@ fn outages_of((number, witness): (usize, &Witness)) -> Vec<Outage<'_>> {
             _ => continue,
         };
 
-        let outage = |span| Outage { witness: number, fault, subject, span, positions: vec![position] };
+        let outage = |span| WitnessedOutage { witness: number, fault, subject, span, positions: vec![position] };
         if event.kind != end {
             open.insert((subject, end), outages.len());
             outages.push(outage(time..=NEVER));
@@ -133,12 +134,12 @@ fn outages_of((number, witness): (usize, &Witness)) -> Vec<Outage<'_>> {
 /// The outages of all witnesses, by subject and by witness.
 struct Outages<'a> {
     witnesses: &'a [Witness],
-    by_subject: BTreeMap<Party<'a>, Vec<&'a Outage<'a>>>,
-    by_witness: Vec<Vec<&'a Outage<'a>>>,
+    by_subject: BTreeMap<Party<'a>, Vec<&'a WitnessedOutage<'a>>>,
+    by_witness: Vec<Vec<&'a WitnessedOutage<'a>>>,
 }
 
 impl<'a> Outages<'a> {
-    fn new(witnesses: &'a [Witness], outages: impl Iterator<Item = &'a Outage<'a>>) -> Self {
+    fn new(witnesses: &'a [Witness], outages: impl Iterator<Item = &'a WitnessedOutage<'a>>) -> Self {
         let mut all = Self { witnesses, by_subject: BTreeMap::new(), by_witness: vec![Vec::new(); witnesses.len()] };
         for outage in outages {
             all.by_subject.entry(outage.subject).or_default().push(outage);
@@ -148,8 +149,8 @@ impl<'a> Outages<'a> {
     }
 
     /// Whether the witness was cut off, and the subject was well.
-    fn is_mistaken(&self, outage: &Outage<'a>) -> bool {
-        let Outage { fault, subject, span, .. } = outage;
+    fn is_mistaken(&self, outage: &WitnessedOutage<'a>) -> bool {
+        let WitnessedOutage { fault, subject, span, .. } = outage;
         let witness = self.witnesses[outage.witness].party();
         let is_cut_off = |side: Party<'a>, span: &RangeInclusive<Wall>| {
             self.about(side, Fault::Lost, span).next().is_some() && !self.has_contact(side, span)
@@ -226,12 +227,12 @@ impl<'a> Outages<'a> {
         subject: Party<'a>,
         fault: Fault,
         span: &RangeInclusive<Wall>,
-    ) -> impl Iterator<Item = &Outage<'a>> {
+    ) -> impl Iterator<Item = &WitnessedOutage<'a>> {
         self.by_subject.get(&subject).into_iter().flatten().copied().filter(move |outage| outage.is(fault, span))
     }
 }
 
-impl Outage<'_> {
+impl WitnessedOutage<'_> {
     /// Whether it is of this fault, and overlaps this time.
     fn is(&self, fault: Fault, span: &RangeInclusive<Wall>) -> bool {
         self.fault == fault && self.span.start() <= span.end() && span.start() <= self.span.end()

@@ -15,7 +15,7 @@ use sensorctl_values::time::Wall;
 
 /// A time in which the events have a gateway as lost or stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Outage {
+pub(super) struct GatewayOutage {
     pub start: Wall,
     /// `None` if it still lasts.
     pub end: Option<Wall>,
@@ -24,7 +24,7 @@ pub(super) struct Outage {
     pub is_dated_early: bool,
 }
 
-impl Outage {
+impl GatewayOutage {
     /// The outage that an event begins, given the events after it.
     fn begun_by<'a>(start: &Event, member: &MemberView, mut later: impl Iterator<Item = &'a Event>) -> Self {
         let is_end = |event: &&Event| change_of(event, member) == Some(Change::Up) && event.gateway == start.gateway;
@@ -71,7 +71,7 @@ impl<'a> Log<'a> {
         me: &NodeId,
         started: Wall,
         roster: &Roster,
-    ) -> BTreeMap<NodeId, Outage> {
+    ) -> BTreeMap<NodeId, GatewayOutage> {
         // Events from the roster and from a backup may be older than the log.
         let has_record =
             started <= self.at || self.before.iter().any(|event| !event.is_from_roster() && event.alarm.is_none());
@@ -88,7 +88,7 @@ impl<'a> Log<'a> {
         for member in &mut view.members {
             let outage = self.outage_of(member);
             member.liveness = match outage {
-                Some(Outage { is_shutdown: true, .. }) => Liveness::Left,
+                Some(GatewayOutage { is_shutdown: true, .. }) => Liveness::Left,
                 Some(_) => Liveness::Dead,
                 None => self.liveness_without_outage(member),
             };
@@ -127,9 +127,9 @@ impl<'a> Log<'a> {
     }
 
     /// The earliest outage of a gateway or its region that had not ended.
-    fn outage_of(&self, member: &MemberView) -> Option<Outage> {
+    fn outage_of(&self, member: &MemberView) -> Option<GatewayOutage> {
         let start = self.standing.iter().find(|event| change_of(event, member) == Some(Change::Down))?;
-        Some(Outage::begun_by(start, member, self.after.iter()))
+        Some(GatewayOutage::begun_by(start, member, self.after.iter()))
     }
 
     /// A gateway was alive, unless it is down now and the log has no event of that: it then began with the outage.
@@ -223,7 +223,7 @@ mod tests {
         view
     }
 
-    fn rewound(view: &View, events: &[Event], roster: &Roster, second: u64) -> (View, BTreeMap<NodeId, Outage>) {
+    fn rewound(view: &View, events: &[Event], roster: &Roster, second: u64) -> (View, BTreeMap<NodeId, GatewayOutage>) {
         let mut view = view.clone();
         let outages = Log::around(events, at(second)).rewind(&mut view, &"gw-1".parse().unwrap(), at(999), roster);
         (view, outages)
@@ -259,7 +259,7 @@ mod tests {
             event(70, "gateway_off", Some("gw-1")),
         ];
         let of = |index: usize| {
-            let outages = Outage::all_of(&view.members[index], &events).into_iter();
+            let outages = GatewayOutage::all_of(&view.members[index], &events).into_iter();
             Vec::from_iter(outages.map(|outage| (outage.loss().stopped, outage.end)))
         };
 

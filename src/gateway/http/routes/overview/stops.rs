@@ -11,7 +11,7 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::rewind::Outage;
+use super::rewind::GatewayOutage;
 use crate::history::latest;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
@@ -68,14 +68,16 @@ impl Stops {
         let mut events = api.events.list(|event| event.is_about_loss() || event.is_first_hand());
         events.sort_by_cached_key(|event| event.time.wall());
 
-        let stopped_time = |outage: Outage| {
+        let stopped_time = |outage: GatewayOutage| {
             let time = outage.loss().stopped..outage.end.unwrap_or(now);
             (!time.is_empty() && time.start < period.end && period.start < time.end).then_some(time)
         };
         let mut history = ClusterHistory::new(api, Wall::default());
         let mut stops = BTreeMap::<_, Vec<_>>::new();
         for member in view.members.iter().filter(|it| region.is_none_or(|region| it.region.as_str() == region)) {
-            for outage in Outage::all_of(member, &events).into_iter().filter(|outage| stopped_time(*outage).is_some()) {
+            for outage in
+                GatewayOutage::all_of(member, &events).into_iter().filter(|outage| stopped_time(*outage).is_some())
+            {
                 if let Some(time) = stopped_time(dated_by_readings(&mut history, member, outage).await?) {
                     stops.entry(member.node.clone()).or_default().push(time);
                 }
@@ -100,8 +102,8 @@ impl Stops {
 pub(super) async fn dated_by_readings(
     history: &mut ClusterHistory<'_>,
     member: &MemberView,
-    outage: Outage,
-) -> Result<Outage, Failure> {
+    outage: GatewayOutage,
+) -> Result<GatewayOutage, Failure> {
     if !outage.is_dated_early {
         return Ok(outage);
     }
@@ -109,8 +111,8 @@ pub(super) async fn dated_by_readings(
     let end_of = |part: u32| outage.start + SIGN_OF_LIFE_INTERVAL / PARTS * part;
     for part in (1..=PARTS).rev() {
         if latest::has_measured(history, member, end_of(part - 1)..end_of(part)).await? {
-            return Ok(Outage { start: end_of(part), ..outage });
+            return Ok(GatewayOutage { start: end_of(part), ..outage });
         }
     }
-    Ok(Outage { start: end_of(PARTS), ..outage })
+    Ok(GatewayOutage { start: end_of(PARTS), ..outage })
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::age::{self, Age};
-use super::rewind::{Log, Outage};
+use super::rewind::{GatewayOutage, Log};
 use super::stops;
 use crate::events::standing;
 use crate::fusion::EstimateView;
@@ -34,7 +34,7 @@ pub(super) struct Measured {
     /// The latest reading of each.
     pub records: Vec<Record>,
     /// The outages in which a gateway took no readings.
-    pub outages: BTreeMap<NodeId, Outage>,
+    pub outages: BTreeMap<NodeId, GatewayOutage>,
     /// The gateways and regions whose readings may be missing.
     pub missing: BTreeSet<String>,
 }
