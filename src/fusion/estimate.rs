@@ -14,7 +14,7 @@ use crate::kind::Kind;
 use crate::location::{Location, locate};
 use crate::majority;
 use crate::operation::Operation;
-use crate::partial::{Member, Partial, Rejected, Sensor, Sketch, Sorted, Terms, rejected, sort};
+use crate::partial::{Classified, Member, Partial, Rejected, Sensor, Sketch, Terms, classify, rejected};
 use crate::rejection::Rejection;
 use crate::robust::Datum;
 use crate::small::{self, Agreement};
@@ -194,7 +194,7 @@ impl<'a> Part<'a> {
 /// outliers than are tolerated, or if no [`majority`] confirms the value.
 pub fn estimate(subject: Subject, partial: &Partial, terms: &Terms, at: Wall) -> Estimate {
     match partial.members() {
-        Some(members) => exact(subject, &sort(members, terms, at), terms, at).0,
+        Some(members) => exact(subject, &classify(members, terms, at), terms, at).0,
         None => sketched(subject, partial, terms, at),
     }
 }
@@ -204,49 +204,49 @@ pub(crate) fn explain(subject: Subject, partial: &Partial, terms: &Terms, at: Wa
     let Some(members) = partial.members() else {
         return (sketched(subject, partial, terms, at), Vec::new());
     };
-    let sorted = sort(members, terms, at);
-    let (estimate, parts) = exact(subject, &sorted, terms, at);
-    let explained = contributions(&sorted, &parts);
+    let classified = classify(members, terms, at);
+    let (estimate, parts) = exact(subject, &classified, terms, at);
+    let explained = contributions(&classified, &parts);
     (estimate, explained)
 }
 
-fn exact<'a>(subject: Subject, sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> (Estimate, Vec<Part<'a>>) {
+fn exact<'a>(subject: Subject, classified: &Classified<'a>, terms: &Terms, at: Wall) -> (Estimate, Vec<Part<'a>>) {
     if terms.edition == Edition::FIRST {
-        return first::exact(subject, sorted, terms, at);
+        return first::exact(subject, classified, terms, at);
     }
 
-    let faulty = sorted.faulty.len() as u64;
-    let voters = sorted.fresh.len() as u64;
-    let mut estimate = blank(subject, faulty, voters, sorted.stale.len() as u64, terms);
-    estimate.rejected = sorted.faulty.iter().map(|(member, reason)| rejected(member, reason.clone())).collect();
-    estimate.oldest = sorted.fresh.iter().map(|(member, _)| member.time).min();
-    estimate.newest = sorted.fresh.iter().map(|(member, _)| member.time).max();
+    let faulty = classified.faulty.len() as u64;
+    let voters = classified.fresh.len() as u64;
+    let mut estimate = blank(subject, faulty, voters, classified.stale.len() as u64, terms);
+    estimate.rejected = classified.faulty.iter().map(|(member, reason)| rejected(member, reason.clone())).collect();
+    estimate.oldest = classified.fresh.iter().map(|(member, _)| member.time).min();
+    estimate.newest = classified.fresh.iter().map(|(member, _)| member.time).max();
     let lists_lone_marked = terms.edition >= Edition::ADVISORY_MARKS && voters == 1;
     if terms.edition >= Edition::MAJORITY || lists_lone_marked {
-        let marked = sorted.fresh.iter().filter_map(|(member, _)| Some(rejected(member, member.fault.clone()?)));
+        let marked = classified.fresh.iter().filter_map(|(member, _)| Some(rejected(member, member.fault.clone()?)));
         estimate.marked = marked.collect();
     }
 
-    let values = sorted.fresh.iter().map(|(_, value)| *value);
+    let values = classified.fresh.iter().map(|(_, value)| *value);
     estimate.kind = terms.measure.kind.unwrap_or_else(|| Kind::by_values(values.clone()));
-    let plain_parts = sorted.fresh.iter().map(|(member, _)| Part::plain(member, sorted.fresh.len()));
+    let plain_parts = classified.fresh.iter().map(|(member, _)| Part::plain(member, classified.fresh.len()));
     let parts = match estimate.kind {
-        Kind::Amount | Kind::Direction if sorted.fresh.iter().any(|(member, _)| member.reference) => {
-            by_reference(&mut estimate, &sorted.fresh, terms, at)
+        Kind::Amount | Kind::Direction if classified.fresh.iter().any(|(member, _)| member.reference) => {
+            by_reference(&mut estimate, &classified.fresh, terms, at)
         }
-        Kind::Amount | Kind::Direction => average(&mut estimate, &sorted.fresh, terms, at),
+        Kind::Amount | Kind::Direction => average(&mut estimate, &classified.fresh, terms, at),
         Kind::State => {
             estimate.count_on(values.filter(|value| *value != 0.0).count() as u64, voters);
             plain_parts.collect()
         }
         Kind::Alarm => {
-            estimate.take_highest(sorted, terms);
+            estimate.take_highest(classified, terms);
             let highest = estimate.from.as_ref();
             plain_parts.map(|part| Part { weight: f64::from(highest == Some(&part.member.sensor)), ..part }).collect()
         }
         Kind::Counter | Kind::Sum => {
             // A single counter gives its own value; several have no mean.
-            if let [(member, value)] = sorted.fresh[..] {
+            if let [(member, value)] = classified.fresh[..] {
                 estimate.take(value, member.sigma, &member.sensor, voters);
             }
             plain_parts.collect()
@@ -254,7 +254,7 @@ fn exact<'a>(subject: Subject, sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> 
     };
 
     if terms.edition >= Edition::MAJORITY && matches!(estimate.kind, Kind::Amount | Kind::Direction) {
-        estimate.require_majority(sorted, &parts, terms, at);
+        estimate.require_majority(classified, &parts, terms, at);
     }
     if terms.edition >= Edition::STATED_SIGMAS && estimate.used > 1 {
         let mut averaged = parts.iter().filter(|part| part.sigma.is_some() && part.reason.is_none()).peekable();
@@ -633,11 +633,11 @@ impl Estimate {
 
     /// Makes the estimate inconsistent unless most sensors confirm its value. Sensors that contradict each other do not
     /// confirm the value between them.
-    fn require_majority(&mut self, sorted: &Sorted<'_>, parts: &[Part<'_>], terms: &Terms, at: Wall) {
+    fn require_majority(&mut self, classified: &Classified<'_>, parts: &[Part<'_>], terms: &Terms, at: Wall) {
         let (Status::Ok, Some(value), 2..) = (self.status, self.value, self.n) else { return };
         let turn = self.turn(terms);
         let unit = self.subject.unit.as_deref();
-        let vote = majority::vote(value, sorted, unit, turn, terms, at);
+        let vote = majority::vote(value, classified, unit, turn, terms, at);
 
         let voters = parts.iter().filter_map(|part| Some((part, value + part.off?)));
         let used = voters.clone().filter(|(part, _)| part.reason.is_none());
@@ -692,13 +692,13 @@ impl Estimate {
     }
 
     /// Sets the result for alarms: the highest value. Of equal ones, that of the first sensor counts.
-    fn take_highest(&mut self, sorted: &Sorted<'_>, terms: &Terms) {
-        let highest = sorted.fresh.iter().max_by(|a, b| a.1.total_cmp(&b.1).then(b.0.sensor.cmp(&a.0.sensor)));
+    fn take_highest(&mut self, classified: &Classified<'_>, terms: &Terms) {
+        let highest = classified.fresh.iter().max_by(|a, b| a.1.total_cmp(&b.1).then(b.0.sensor.cmp(&a.0.sensor)));
         let Some((member, highest)) = highest else { return };
-        self.take(*highest, member.sigma, &member.sensor, sorted.fresh.len() as u64);
+        self.take(*highest, member.sigma, &member.sensor, classified.fresh.len() as u64);
 
         // A detector beyond its range may be broken, or saturated.
-        let mut out_of_range = sorted.faulty.iter().filter_map(|(member, _)| member.out_of_range());
+        let mut out_of_range = classified.faulty.iter().filter_map(|(member, _)| member.out_of_range());
         if terms.edition >= Edition::ADVISORY_MARKS && out_of_range.any(|value| value > *highest) {
             self.status = Status::Inconsistent;
         }
@@ -723,7 +723,7 @@ impl Estimate {
     }
 }
 
-fn contributions(sorted: &Sorted<'_>, parts: &[Part<'_>]) -> Vec<Contribution> {
+fn contributions(classified: &Classified<'_>, parts: &[Part<'_>]) -> Vec<Contribution> {
     let total: f64 = parts.iter().map(|part| part.weight).sum();
     let of_voters = parts.iter().map(|part| Contribution {
         sensor: part.member.sensor.clone(),
@@ -736,9 +736,9 @@ fn contributions(sorted: &Sorted<'_>, parts: &[Part<'_>]) -> Vec<Contribution> {
     });
     let mut found: Vec<Contribution> = of_voters.collect();
 
-    let stale = sorted.stale.iter().map(|member| (*member, Rejection::Stale.to_string()));
-    let copies = sorted.copies.iter().map(|member| (*member, COPY.to_owned()));
-    let faulty = sorted.faulty.iter().map(|(member, reason)| (*member, reason.clone()));
+    let stale = classified.stale.iter().map(|member| (*member, Rejection::Stale.to_string()));
+    let copies = classified.copies.iter().map(|member| (*member, COPY.to_owned()));
+    let faulty = classified.faulty.iter().map(|(member, reason)| (*member, reason.clone()));
     for (member, reason) in stale.chain(copies).chain(faulty) {
         found.push(Contribution {
             sensor: member.sensor.clone(),

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use crate::circle::shortest;
 use crate::interval::Interval;
 use crate::member::{Member, Terms};
-use crate::partial::Sorted;
+use crate::partial::Classified;
 use crate::small::{Limit, known_sigma};
 use crate::uncertainty::priors;
 use sensorctl_values::time::Wall;
@@ -24,13 +24,13 @@ pub(super) struct Vote {
 /// Compares the sensors with `value`. For angles, `turn` is a full turn.
 pub(super) fn vote(
     value: f64,
-    sorted: &Sorted<'_>,
+    classified: &Classified<'_>,
     unit: Option<&str>,
     turn: Option<f64>,
     terms: &Terms,
     at: Wall,
 ) -> Vote {
-    let members = counted(sorted);
+    let members = counted(classified);
     let values: Vec<(&Member, f64)> = members.iter().filter_map(|member| Some((member, member.value?))).collect();
     let limit = Limit::of(terms, unit);
     let mut confirming = 0;
@@ -52,10 +52,10 @@ pub(super) fn vote(
 
 /// The fresh sensors with a possible value, each device once; only the references if one of them is unmarked. They
 /// have their own sigma, not the scatter of a calibration record, which grows with the very error that is checked.
-fn counted(sorted: &Sorted<'_>) -> Vec<Member> {
-    let has_reference = sorted.fresh.iter().any(|(member, _)| member.reference);
-    let marked = sorted.faulty.iter().map(|(member, _)| *member).filter(|member| member.is_suspect());
-    let all = sorted.fresh.iter().map(|(member, _)| *member).chain(marked);
+fn counted(classified: &Classified<'_>) -> Vec<Member> {
+    let has_reference = classified.fresh.iter().any(|(member, _)| member.reference);
+    let marked = classified.faulty.iter().map(|(member, _)| *member).filter(|member| member.is_suspect());
+    let all = classified.fresh.iter().map(|(member, _)| *member).chain(marked);
     let mut devices = BTreeSet::new();
     all.filter(|member| member.reference || !has_reference)
         .filter(|member| member.device.as_ref().is_none_or(|device| devices.insert(device)))

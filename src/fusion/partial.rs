@@ -159,7 +159,7 @@ fn merge_ends(a: &[Extreme], b: &[Extreme], order: fn(&f64, &f64) -> Ordering) -
 
 /// Members classified as of a given time.
 #[derive(Debug, Default)]
-pub(super) struct Sorted<'a> {
+pub(super) struct Classified<'a> {
     /// Those whose value counts.
     pub fresh: Vec<(&'a Member, f64)>,
     /// Those that are too old.
@@ -305,11 +305,11 @@ impl Share {
 }
 
 /// Classifies members as of `at`, preserving their order.
-pub(super) fn sort<'a>(members: impl IntoIterator<Item = &'a Member>, terms: &Terms, at: Wall) -> Sorted<'a> {
-    let mut sorted = Sorted::default();
+pub(super) fn classify<'a>(members: impl IntoIterator<Item = &'a Member>, terms: &Terms, at: Wall) -> Classified<'a> {
+    let mut classified = Classified::default();
     for member in members {
         if member.is_stale(terms, at) {
-            sorted.stale.push(member);
+            classified.stale.push(member);
             continue;
         }
 
@@ -320,26 +320,26 @@ pub(super) fn sort<'a>(members: impl IntoIterator<Item = &'a Member>, terms: &Te
             .as_ref()
             .filter(|fault| !is_detector_with_value || Rejection::parse(fault) == Rejection::Range);
         match (fault, member.value) {
-            (Some(fault), _) => sorted.faulty.push((member, fault.clone())),
-            (None, None) => sorted.faulty.push((member, Rejection::Failed.to_string())),
-            (None, Some(value)) if member.is_computable() => sorted.fresh.push((member, value)),
-            (None, Some(_)) => sorted.faulty.push((member, Rejection::Range.to_string())),
+            (Some(fault), _) => classified.faulty.push((member, fault.clone())),
+            (None, None) => classified.faulty.push((member, Rejection::Failed.to_string())),
+            (None, Some(value)) if member.is_computable() => classified.fresh.push((member, value)),
+            (None, Some(_)) => classified.faulty.push((member, Rejection::Range.to_string())),
         }
     }
 
     if terms.edition >= Edition::SHARED_JUMPS {
-        sorted.keep_shared_jump();
+        classified.keep_shared_jump();
     }
     if terms.edition >= Edition::ADVISORY_MARKS {
-        sorted.keep_last_sensors(terms.edition);
+        classified.keep_last_sensors(terms.edition);
     }
-    if terms.edition > Edition::FIRST && sorted.fresh.iter().any(|(member, _)| member.device.is_some()) {
-        sorted.drop_copies();
+    if terms.edition > Edition::FIRST && classified.fresh.iter().any(|(member, _)| member.device.is_some()) {
+        classified.drop_copies();
     }
-    sorted
+    classified
 }
 
-impl Sorted<'_> {
+impl Classified<'_> {
     /// Readmits the sensors that are marked as spikes, if most of the group has jumped the same way. Each gateway marks
     /// a reading when it arrives, and cannot know then that the others will jump too.
     fn keep_shared_jump(&mut self) {
@@ -413,10 +413,10 @@ fn is_one_device<'a>(mut members: impl Iterator<Item = &'a Member>) -> bool {
 }
 
 /// The fresh members with the uncertainty that each is taken to have.
-pub(super) fn voters<'a>(sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> Vec<(&'a Member, Datum)> {
+pub(super) fn voters<'a>(classified: &Classified<'a>, terms: &Terms, at: Wall) -> Vec<(&'a Member, Datum)> {
     match terms.edition {
-        Edition::FIRST => uncertainty::first::voters(&sorted.fresh, terms, at),
-        _ => uncertainty::voters(&sorted.fresh, terms, at),
+        Edition::FIRST => uncertainty::first::voters(&classified.fresh, terms, at),
+        _ => uncertainty::voters(&classified.fresh, terms, at),
     }
 }
 
@@ -425,8 +425,8 @@ impl Sketch {
     pub fn of(members: &[Member], terms: &Terms, at: Wall) -> Self {
         let has_records = members.iter().any(|member| member.stated_sigma.is_some());
         let apart: Option<Vec<Member>> = has_records.then(|| members.iter().map(Member::apart).collect());
-        let sorted = sort(apart.as_deref().unwrap_or(members), terms, at);
-        let voters = voters(&sorted, terms, at);
+        let classified = classify(apart.as_deref().unwrap_or(members), terms, at);
+        let voters = voters(&classified, terms, at);
 
         let data = voters.iter().map(|(_, datum)| datum);
         let intervals = data.clone().map(|d| Interval::around(d.value, terms.coverage * d.sigma));
@@ -434,14 +434,14 @@ impl Sketch {
         keep_first(&mut uppers, ENDS_KEPT, f64::total_cmp);
         keep_first(&mut lowers, ENDS_KEPT, descending);
 
-        let listed = sorted.faulty.iter().take(LISTED_MAX).map(|(member, reason)| rejected(member, reason.clone()));
+        let listed = classified.faulty.iter().take(LISTED_MAX).map(|(member, reason)| rejected(member, reason.clone()));
         Self {
             grid: Grid::of(data.clone().map(|d| (d.value, d.sigma))),
             moments: data.fold(Moments::default(), |all, d| all.merge(&Moments::of(d))),
             lowers,
             uppers,
-            stale: sorted.stale.len() as u64,
-            faulty: sorted.faulty.len() as u64,
+            stale: classified.stale.len() as u64,
+            faulty: classified.faulty.len() as u64,
             named: listed.collect(),
             oldest: voters.iter().map(|(member, _)| member.time).min(),
             newest: voters.iter().map(|(member, _)| member.time).max(),
@@ -597,7 +597,7 @@ mod tests {
         let odd = |change: fn(&mut Member)| {
             let mut odd = member(1);
             change(&mut odd);
-            sort(&[odd], &TERMS, NOW).faulty.first().map(|(_, why)| why.clone())
+            classify(&[odd], &TERMS, NOW).faulty.first().map(|(_, why)| why.clone())
         };
         assert_eq!(odd(|_| ()), None);
         assert_eq!(odd(|m| m.value = Some(NUMBER_MAX)), None);
@@ -607,7 +607,7 @@ mod tests {
         assert_eq!(odd(|m| m.value = None), Some("failed".to_owned()));
         let old = Member { time: Wall::from_millis(NOW.as_millis() - 10_000), spread: 1.5, ..member(1) };
         let terms = Terms { walk: 0.3, ..TERMS };
-        let sigma = voters(&sort(&[old], &terms, NOW), &terms, NOW)[0].1.sigma;
+        let sigma = voters(&classify(&[old], &terms, NOW), &terms, NOW)[0].1.sigma;
         assert!((sigma - (0.25f64 * (1.0 + 0.09 * 10.0) + 2.25).sqrt()).abs() < 1e-6, "{sigma}");
     }
 
@@ -655,11 +655,11 @@ mod tests {
         };
         let deaf = Member { value: None, fault: Some("failed".into()), ..received(4, 0) };
         let all = [received(1, 900), received(2, 100), received(3, 500), deaf, member(5)];
-        let sorted = sort(&all, &TERMS, NOW);
+        let classified = classify(&all, &TERMS, NOW);
         let names = |members: Vec<&Member>| members.iter().map(|m| m.sensor.node.to_string()).collect::<Vec<_>>();
-        assert_eq!(names(sorted.fresh.iter().map(|(member, _)| *member).collect()), ["gw-0002", "gw-0005"]);
-        assert_eq!(names(sorted.copies), ["gw-0001", "gw-0003", "gw-0004"]);
-        assert!(sorted.faulty.is_empty());
+        assert_eq!(names(classified.fresh.iter().map(|(member, _)| *member).collect()), ["gw-0002", "gw-0005"]);
+        assert_eq!(names(classified.copies), ["gw-0001", "gw-0003", "gw-0004"]);
+        assert!(classified.faulty.is_empty());
     }
 
     #[test]

@@ -33,7 +33,7 @@ pub use block::{Header, Kind, Sealed};
 pub use due::{Due, Mark, due};
 pub use payload::{count, has_channel, hash_names};
 pub use picker::Picker;
-pub use rows::{Row, Span, Summary, fuller};
+pub use rows::{Row, Span, Summary, merge_chain};
 pub use sample::Sample;
 pub use {
     declared::Declared,

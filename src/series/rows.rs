@@ -66,7 +66,7 @@ pub struct Summary {
 
 /// Adds the rows of another chain. Of two rows for the same time, the one with more samples wins: the chains have the
 /// same data, but one may have gaps.
-pub fn fuller(into: &mut Table, other: Table) {
+pub fn merge_chain(into: &mut Table, other: Table) {
     for (source, rows) in other {
         let all = into.entry(source).or_default();
         // Mostly one chain alone has the channel, and rows are too large to be copied for nothing.

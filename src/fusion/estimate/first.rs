@@ -7,21 +7,27 @@ use crate::estimate::{
     Estimate, OUTLIER, Part, Status, Subject, between_ends, blank, budget, datum_of, interval_of, span,
 };
 use crate::interval::Interval;
-use crate::partial::{Rejected, Sketch, Sorted, Terms, rejected};
+use crate::partial::{Classified, Rejected, Sketch, Terms, rejected};
 use crate::robust::{Datum, HUBER_C};
 use crate::uncertainty::first::voters;
 use crate::{interval, robust};
 use sensorctl_values::time::Wall;
 
 /// The estimate of the members, and each one's contribution.
-pub(crate) fn exact<'a>(subject: Subject, sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> (Estimate, Vec<Part<'a>>) {
-    let voters = voters(&sorted.fresh, terms, at);
+pub(crate) fn exact<'a>(
+    subject: Subject,
+    classified: &Classified<'a>,
+    terms: &Terms,
+    at: Wall,
+) -> (Estimate, Vec<Part<'a>>) {
+    let voters = voters(&classified.fresh, terms, at);
     let data: Vec<Datum> = voters.iter().map(|(_, datum)| *datum).collect();
-    let mut rejects: Vec<Rejected> = sorted.faulty.iter().map(|(m, reason)| rejected(m, reason.clone())).collect();
+    let mut rejects: Vec<Rejected> = classified.faulty.iter().map(|(m, reason)| rejected(m, reason.clone())).collect();
     let intervals: Vec<(Interval, u64)> =
         data.iter().map(|d| (Interval::around(d.value, terms.coverage * d.sigma), 1)).collect();
 
-    let mut estimate = blank(subject, sorted.faulty.len() as u64, data.len() as u64, sorted.stale.len() as u64, terms);
+    let mut estimate =
+        blank(subject, classified.faulty.len() as u64, data.len() as u64, classified.stale.len() as u64, terms);
     estimate.oldest = voters.iter().map(|(member, _)| member.time).min();
     estimate.newest = voters.iter().map(|(member, _)| member.time).max();
 

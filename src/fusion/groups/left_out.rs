@@ -10,7 +10,7 @@ use crate::gross_error::distance_in_limits;
 use crate::groups::{GroupKey, Groups};
 use crate::kind::Kind;
 use crate::member::{Member, Sensor};
-use crate::partial::sort;
+use crate::partial::classify;
 use crate::rejection::Rejection;
 use sensorctl_values::id::RegionId;
 use sensorctl_values::time::Wall;
@@ -46,20 +46,20 @@ impl Groups {
         }
 
         let (partial, unit, terms) = self.partial(key, Some(region), at);
-        let sorted = sort(partial.members().unwrap_or_default(), &terms, at);
+        let classified = classify(partial.members().unwrap_or_default(), &terms, at);
         let is_rejected = |member: &Member| {
             let Sensor { node, channel } = &member.sensor;
             estimate.rejected.iter().any(|rejected| rejected.node == *node && rejected.channel == *channel)
         };
         let (outliers, mut used): (Vec<_>, Vec<_>) =
-            sorted.fresh.iter().copied().partition(|(member, _)| is_rejected(member));
+            classified.fresh.iter().copied().partition(|(member, _)| is_rejected(member));
         let mut devices: BTreeSet<_> = used.iter().filter_map(|(member, _)| member.device.clone()).collect();
         // The sensors beside a reference are neither rejected nor used.
         used.retain(|(member, _)| member.reference || !estimate.reference);
 
-        let mut members = sorted.faulty;
+        let mut members = classified.faulty;
         members.extend(outliers.into_iter().map(|(member, _)| (member, OUTLIER.to_owned())));
-        members.extend(sorted.stale.into_iter().map(|member| (member, Rejection::Stale.to_string())));
+        members.extend(classified.stale.into_iter().map(|member| (member, Rejection::Stale.to_string())));
 
         // Of a device's readers, the one with the newest current value stands for it.
         members.sort_by_key(|(member, reason)| {

@@ -143,7 +143,7 @@ impl History {
             for kind in [Kind::Minute, Kind::Hour].into_iter().filter(|kind| *kind <= due.kind) {
                 let stretches = stretches(&self.index(), Due { kind, ..due }, Some(chain), &own);
                 for stretch in stretches {
-                    sensorctl_series::fuller(&mut outdated, self.stored_rows(&stretch, due.kind, own.wanted));
+                    sensorctl_series::merge_chain(&mut outdated, self.stored_rows(&stretch, due.kind, own.wanted));
                 }
             }
             for (source, outdated) in outdated {
@@ -203,7 +203,7 @@ impl History {
             } else if time.kind == Kind::Hour {
                 let mut rows = if stretch.is_pruned { stored(length) } else { Table::new() };
                 let minutes = Due { kind: Kind::Minute, ..stretch.time };
-                sensorctl_series::fuller(&mut rows, self.rows_of(minutes, length, chain, question));
+                sensorctl_series::merge_chain(&mut rows, self.rows_of(minutes, length, chain, question));
                 rows
             } else if stretch.is_pruned {
                 let mut rows = stored(Kind::Minute);
@@ -334,8 +334,8 @@ impl History {
             let owner = self.index().node_of(entry.key.0).clone();
             let all = self.rows_in(*entry, stretch.time, length, wanted).into_iter();
             let (own, of_others) = all.partition(|((node, _), _)| *node == owner);
-            sensorctl_series::fuller(&mut rows, own);
-            sensorctl_series::fuller(&mut adopted, of_others);
+            sensorctl_series::merge_chain(&mut rows, own);
+            sensorctl_series::merge_chain(&mut adopted, of_others);
         }
         for (source, adopted) in adopted {
             add_adopted(rows.entry(source).or_default(), adopted);

@@ -220,7 +220,7 @@ impl Cluster {
         for m in answering {
             let (own_readings, own_hours) = self.read_past(m, name, ago(KEPT_DAYS)..now);
             sensorctl_series::merge(&mut readings, own_readings);
-            sensorctl_series::fuller(&mut hours, own_hours);
+            sensorctl_series::merge_chain(&mut hours, own_hours);
         }
 
         let measured = &self.year.measured;
