@@ -20,7 +20,7 @@ pub struct Tally {
     /// Samples that were struck out. Stored behind the tallies: see [`Detail`](super::Detail).
     pub struck: u64,
     /// The least and the greatest uncertain value that is left out, each in its own unit.
-    pub doubted: Option<(f64, f64)>,
+    pub uncertain_range: Option<(f64, f64)>,
     /// Number of drops by more than 1%.
     pub falls: u64,
     /// The sum of the values. Stored only where several values of a counter or a sum are in a row.
@@ -43,7 +43,7 @@ impl Tally {
                 let fault = sample.note.as_deref().map(Note::parse).and_then(Note::fault);
                 tally.marks = MARKS.map(|mark| (fault == Some(mark)).into());
             } else {
-                tally.doubted = sample.value.map(|value| (value, value));
+                tally.uncertain_range = sample.value.map(|value| (value, value));
             }
         }
         tally
@@ -54,7 +54,8 @@ impl Tally {
         for (own, more) in self.counts().into_iter().zip(other.counts()) {
             *own = own.saturating_add(*more);
         }
-        self.doubted = self.doubted.into_iter().chain(other.doubted).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+        self.uncertain_range =
+            self.uncertain_range.into_iter().chain(other.uncertain_range).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
         self.struck = self.struck.saturating_add(other.struck);
     }
 
@@ -68,7 +69,7 @@ impl Tally {
     pub(super) fn put<'a>(all: impl Iterator<Item = &'a Self> + Clone, bits: &mut Writer) {
         let flags = all.clone().map(|tally| {
             i64::from(*tally != Self::default())
-                | i64::from(tally.doubted.is_some()) << 1
+                | i64::from(tally.uncertain_range.is_some()) << 1
                 | i64::from(tally.sum.is_some()) << 2
         });
         column::put(&flags.collect::<Vec<_>>(), bits);
@@ -84,8 +85,8 @@ impl Tally {
         column::put(&vec![0; all.len()], bits);
 
         let values: [fn(&Self) -> f64; 4] = [
-            |tally| tally.doubted.unwrap_or_default().0,
-            |tally| tally.doubted.unwrap_or_default().1,
+            |tally| tally.uncertain_range.unwrap_or_default().0,
+            |tally| tally.uncertain_range.unwrap_or_default().1,
             |_| 0.0,
             |tally| tally.sum.unwrap_or_default(),
         ];
@@ -117,7 +118,7 @@ impl Tally {
         let mut value = || numbers::take::<1>(bits, &filled);
         let [[least], [greatest], _, [sum]] = [value()?, value()?, value()?, value()?];
         for (at, (tally, flags)) in all.into_iter().enumerate() {
-            tally.doubted = (flags & 2 != 0).then_some((least[at], greatest[at]));
+            tally.uncertain_range = (flags & 2 != 0).then_some((least[at], greatest[at]));
             tally.sum = (flags & 4 != 0).then_some(sum[at]);
         }
         Ok(())

@@ -27,13 +27,14 @@ pub(super) struct UploadReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub received: Option<Wall>,
     /// When queued readings last arrived. This gateway has not read its sensors throughout the time before.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub dequeued: Option<Wall>,
+    #[serde(rename = "dequeued", skip_serializing_if = "Option::is_none")]
+    pub queue_received: Option<Wall>,
     /// When the upload was evaluated, if an episode of a group was still open after it.
     pub checked: Option<Wall>,
     /// The alarms that a good value has ended. For a pending alarm, `until` is when its delay begins again. For a
     /// firing alarm, it is the time from which a violation is sent again.
-    pub lapsed: Vec<Episode>,
+    #[serde(rename = "lapsed")]
+    pub recovered: Vec<Episode>,
 }
 
 impl UploadReport {
@@ -107,27 +108,27 @@ impl Downtime {
         for (alarm, since) in self.continued.drain(..) {
             let start = series.start_of(&alarm);
             if start != Some(since) {
-                self.report.lapsed.push(Episode { until: start.unwrap_or(now), valid: None, ..alarm });
+                self.report.recovered.push(Episode { until: start.unwrap_or(now), valid: None, ..alarm });
             }
         }
         for alarm in self.without_value.drain(..) {
             let start = series.open.get(&(alarm.rule.clone(), alarm.about.clone())).map(|open| open.since);
             if let Some(until) = start.filter(|start| alarm.since < *start) {
-                self.report.lapsed.push(Episode { until, valid: None, ..alarm });
+                self.report.recovered.push(Episode { until, valid: None, ..alarm });
             }
         }
     }
 
-    /// Drops the lapsed alarms that a document no longer has.
+    /// Drops the recovered alarms that a document no longer has.
     pub(super) fn on_document(&mut self, committed: &Alarms) {
-        self.report.lapsed.retain(|lapsed| committed.alarms.iter().any(|alarm| has_lapsed(alarm, lapsed)));
+        self.report.recovered.retain(|recovered| committed.alarms.iter().any(|alarm| is_listed_as(alarm, recovered)));
     }
 }
 
-/// Whether an alarm still has the state and the start with which an upload has listed it as `lapsed`.
-pub(super) fn has_lapsed(alarm: &Alarm, lapsed: &Episode) -> bool {
-    let state = if lapsed.is_pending { State::Waiting } else { State::Ringing };
-    (alarm.state, alarm.since, &alarm.rule, &alarm.about) == (state, lapsed.since, &lapsed.rule, &lapsed.about)
+/// Whether an alarm still has the state and the start with which an upload has listed it as `recovered`.
+pub(super) fn is_listed_as(alarm: &Alarm, recovered: &Episode) -> bool {
+    let state = if recovered.is_pending { State::Waiting } else { State::Ringing };
+    (alarm.state, alarm.since, &alarm.rule, &alarm.about) == (state, recovered.since, &recovered.rule, &recovered.about)
 }
 
 /// Whether an alarm is pending, and has the rule, subject and start of an episode.

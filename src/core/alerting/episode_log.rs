@@ -190,7 +190,7 @@ impl EpisodeLog {
             is_cut: ongoing.len() < live.len(),
             ongoing,
             sent: budget.fill(self.delivered.iter().rev()).into_iter().collect(),
-            upload: UploadReport { lapsed: budget.fill(upload.lapsed.iter()), ..*upload },
+            upload: UploadReport { recovered: budget.fill(upload.recovered.iter()), ..*upload },
             late: budget.fill(finder.uploads.series.open.values().filter(|episode| !episode.about.is_member())),
         }
     }

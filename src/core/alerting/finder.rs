@@ -142,7 +142,7 @@ impl Finder {
                     self.uploads.on_group_reading(replica, key, &reading, is_overtaken, now);
             }
             if is_queued {
-                self.uploads.downtime.report.dequeued = Some(now.wall);
+                self.uploads.downtime.report.queue_received = Some(now.wall);
                 self.uploads.queue.readings.push((key.clone(), reading));
                 continue;
             }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::alerting::Inputs;
-use crate::alerting::downtime::{began_with, has_lapsed};
+use crate::alerting::downtime::{began_with, is_listed_as};
 use crate::alerting::episode_list::EpisodeList;
 use crate::alerting::finder::Finder;
 use crate::alerting::other_readers::{self, ReaderOutage, UninterruptedReaders};
@@ -75,10 +75,10 @@ impl<'a> Intake<'a> {
     /// Corrects the start times of alarms by the gateways' reports on their uploads.
     fn follow_uploads(&self, alarms: &mut Alarms, now: Wall) {
         for (_, list) in &self.listed {
-            for lapsed in &list.upload.lapsed {
-                match alarms.alarms.iter_mut().find(|alarm| has_lapsed(alarm, lapsed)) {
-                    Some(alarm) if lapsed.is_pending => alarm.on_start_known(lapsed.until),
-                    Some(alarm) => alarm.on_interrupted(lapsed.until),
+            for recovered in &list.upload.recovered {
+                match alarms.alarms.iter_mut().find(|alarm| is_listed_as(alarm, recovered)) {
+                    Some(alarm) if recovered.is_pending => alarm.on_start_known(recovered.until),
+                    Some(alarm) => alarm.on_interrupted(recovered.until),
                     None => {}
                 }
             }

@@ -85,8 +85,10 @@ impl<'a> UninterruptedReaders<'a> {
     pub(super) fn new(inputs: &'a Inputs<'a>) -> Self {
         let mut since = BTreeMap::new();
         for node in inputs.local_members().filter(|node| inputs.is_alive(node)) {
-            let dequeued = inputs.replica.system::<EpisodeList>(node).and_then(|list| list.upload.dequeued);
-            since.extend(inputs.info(node).map(|info| (node, info.start.wall().max(dequeued.unwrap_or_default()))));
+            let queue_received = inputs.replica.system::<EpisodeList>(node).and_then(|list| list.upload.queue_received);
+            since.extend(
+                inputs.info(node).map(|info| (node, info.start.wall().max(queue_received.unwrap_or_default()))),
+            );
         }
         Self { replica: inputs.replica, since }
     }

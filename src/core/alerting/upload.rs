@@ -193,7 +193,7 @@ impl Uploads {
         superseded: &SupersededQueues,
         now: Wall,
     ) {
-        self.downtime.report.lapsed.extend(self.queue.evaluate(limits, &self.members, inputs, superseded));
+        self.downtime.report.recovered.extend(self.queue.evaluate(limits, &self.members, inputs, superseded));
 
         self.arrived.sort_by_key(|late| late.reading.time);
         self.sorted = std::mem::take(&mut self.arrived).into();

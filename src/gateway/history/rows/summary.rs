@@ -171,7 +171,7 @@ impl Notes {
         if row.missing > 0 {
             self.texts.push(format!("{} left out: not good, or in a unit that does not convert", row.missing));
         }
-        if let Some((least, greatest)) = tally.doubted {
+        if let Some((least, greatest)) = tally.uncertain_range {
             self.texts.push(format!("the uncertain ones range from {least:?} to {greatest:?}"));
         }
         if tally.replaced > 0 {
