@@ -1,4 +1,7 @@
-//! What a row counts besides its values: marks, corrections, and the falls of a counter.
+//! The counts of a summary row, and how they are stored.
+//!
+//! A row summarizes a sensor's samples of a minute or longer. Besides its minimum, mean and maximum, it counts the samples
+//! that a reader should know about: those that looked faulty, were corrected, or show the reset of a counter.
 
 use super::bits::{Reader, Writer};
 use super::window::Window;
@@ -7,21 +10,27 @@ use sensorctl_values::reading::Quality;
 use sensorctl_values::reading::fault::Fault;
 use sensorctl_values::reading::note::Note;
 
-/// The statistical marks, in the order in which they are stored.
+/// The faults that statistics suspect, in the order in which they are stored. A value with such a *mark* still counts.
 const MARKS: [Fault; 3] = [Fault::Drift, Fault::Spike, Fault::Noise];
 
-/// Part of the [`Detail`](super::Detail) of a row.
+/// The bits of a row's stored flags.
+const NOT_EMPTY: i64 = 1;
+const HAS_RANGE: i64 = 2;
+const HAS_SUM: i64 = 4;
+
+/// The counts of one row, which are part of its [`Detail`](super::Detail).
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Tally {
-    /// Values with each of the statistical marks.
+    /// The number of values with each of the [`MARKS`].
     pub(super) marks: [u64; 3],
-    /// Samples that have replaced others.
+    /// The number of samples that have replaced an earlier write for the same time.
     pub replaced: u64,
-    /// Samples that were struck out. Stored behind the tallies: see [`Detail`](super::Detail).
+    /// The number of samples that `history strike` has struck out, so that they count nowhere else. It is stored by
+    /// [`Detail`](super::Detail), and not by [`Tally::put`].
     pub struck: u64,
-    /// The least and the greatest uncertain value that is left out, each in its own unit.
+    /// The least and the greatest value that the summary leaves out because its quality is uncertain, each in its own unit.
     pub uncertain_range: Option<(f64, f64)>,
-    /// Number of drops by more than 1%.
+    /// How often the value has dropped by more than 1%. For a counter, those are its resets.
     pub falls: u64,
     /// The sum of the values. Stored only where several values of a counter or a sum are in a row.
     pub sum: Option<f64>,
@@ -35,6 +44,7 @@ impl Tally {
         Some((self.marks.into_iter().fold(0, u64::saturating_add), mark))
     }
 
+    /// The counts of a single sample.
     pub(super) fn of(sample: &Sample) -> Self {
         let replaced = sample.replaced().is_some().into();
         let mut tally = Self { replaced, struck: sample.is_struck().into(), ..Self::default() };
@@ -49,7 +59,7 @@ impl Tally {
         tally
     }
 
-    /// Adds all but the sum.
+    /// Adds the counts of other samples. The caller keeps `sum`.
     pub(super) fn add(&mut self, mut other: Self) {
         for (own, more) in self.counts().into_iter().zip(other.counts()) {
             *own = own.saturating_add(*more);
@@ -59,18 +69,20 @@ impl Tally {
         self.struck = self.struck.saturating_add(other.struck);
     }
 
+    /// The counts that have a column each, in the stored order.
     fn counts(&mut self) -> [&mut u64; 5] {
         let [drift, spike, noise] = &mut self.marks;
         [drift, spike, noise, &mut self.replaced, &mut self.falls]
     }
 
-    /// Writes a column of flags, and then the columns of the few tallies that are not empty. Two columns are zeros,
-    /// and only there because the stored format has had them since 0.1.1.
+    /// Writes the tallies of a table's rows column by column. First come the flags of all rows. The other columns have only
+    /// the few rows whose tally is not empty: the [`counts`](Self::counts), zeros, both ends of `uncertain_range`, zeros,
+    /// and `sum`. The zeros mean nothing, but are part of the stored format.
     pub(super) fn put<'a>(all: impl Iterator<Item = &'a Self> + Clone, bits: &mut Writer) {
         let flags = all.clone().map(|tally| {
-            i64::from(*tally != Self::default())
-                | i64::from(tally.uncertain_range.is_some()) << 1
-                | i64::from(tally.sum.is_some()) << 2
+            i64::from(*tally != Self::default()) * NOT_EMPTY
+                + i64::from(tally.uncertain_range.is_some()) * HAS_RANGE
+                + i64::from(tally.sum.is_some()) * HAS_SUM
         });
         column::put(&flags.collect::<Vec<_>>(), bits);
 
@@ -95,7 +107,7 @@ impl Tally {
         }
     }
 
-    /// Reads into the `wanted` tallies, which are those of the window.
+    /// Reads what [`Tally::put`] has written. `window` selects the rows to decode, and `wanted` has a tally for each of them.
     pub(super) fn take<'a>(
         wanted: impl Iterator<Item = &'a mut Self>,
         window: Window,
@@ -118,8 +130,8 @@ impl Tally {
         let mut value = || numbers::take::<1>(bits, &filled);
         let [[least], [greatest], _, [sum]] = [value()?, value()?, value()?, value()?];
         for (at, (tally, flags)) in all.into_iter().enumerate() {
-            tally.uncertain_range = (flags & 2 != 0).then_some((least[at], greatest[at]));
-            tally.sum = (flags & 4 != 0).then_some(sum[at]);
+            tally.uncertain_range = (flags & HAS_RANGE != 0).then_some((least[at], greatest[at]));
+            tally.sum = (flags & HAS_SUM != 0).then_some(sum[at]);
         }
         Ok(())
     }

@@ -1,6 +1,12 @@
-//! Follows the pending alarms of groups through the upload of the readings of this gateway's downtime (W11).
+//! Finds out whether a group's pending alarm held while this gateway was not running (W11).
 //!
-//! The evaluator has only the newest reading of each sensor, so it cannot see that a value was good in between.
+//! Say that a room is too warm at 10:00, its rule has a delay of 30 minutes, and the gateway is off from 10:05 to 10:40.
+//! A data logger then sends the readings of that time, which is called an *upload*. If the room was cool at 10:20, the
+//! delay must begin again. The leader's evaluator cannot see that, since it has only the newest reading of each sensor.
+//!
+//! So this gateway remembers the alarms that were pending at its start, and evaluates the upload in order of time, as
+//! a [`Series`]. It publishes the result as an [`UploadReport`], by which `intake` corrects the alarms. An [`Episode`]
+//! is a time in which a value was beyond its limit. Here, episodes also stand for the alarms that they began.
 
 use std::time::Duration;
 
@@ -12,12 +18,12 @@ use crate::data::alarm::episode::{Episode, Series};
 use crate::data::alarm::state::{Alarm, Alarms, State};
 use sensorctl_values::time::Wall;
 
-/// A pending alarm continues in an upload that begins within this time after its document.
+/// An upload continues a pending alarm only if its first reading is at most this long after the checkpoint with the alarm.
 const INTERRUPTED_VALID: Duration = Duration::from_secs(120);
-/// A gateway lists the arrival of late readings with this precision, since some sensors always lag.
+/// The precision of [`UploadReport::received`]. Some sensors always lag, and would change the report with each reading.
 pub(super) const RECEIVED_WITHIN: Duration = Duration::from_secs(60);
 
-/// What a gateway lists about its last upload.
+/// What a gateway tells the leader about its last upload.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct UploadReport {
@@ -26,13 +32,13 @@ pub(super) struct UploadReport {
     /// When late readings of groups last arrived, or at most [`RECEIVED_WITHIN`] earlier.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub received: Option<Wall>,
-    /// When queued readings last arrived. This gateway has not read its sensors throughout the time before.
+    /// When readings last arrived that had waited at a broker. Before that, this gateway may have missed readings.
     #[serde(rename = "dequeued", skip_serializing_if = "Option::is_none")]
     pub queue_received: Option<Wall>,
-    /// When the upload was evaluated, if an episode of a group was still open after it.
+    /// When the first upload was evaluated, if a group was still beyond its limit at the upload's end.
     pub checked: Option<Wall>,
-    /// The alarms that a good value has ended. For a pending alarm, `until` is when its delay begins again. For a
-    /// firing alarm, it is the time from which a violation is sent again.
+    /// The alarms whose value was good for a while, by the upload. For a pending alarm, `until` is when its delay begins
+    /// again. For a firing alarm, it is the time from which a violation is sent again.
     #[serde(rename = "lapsed")]
     pub recovered: Vec<Episode>,
 }
@@ -43,9 +49,10 @@ impl UploadReport {
     }
 }
 
+/// The pending alarms that wait for the first upload after this gateway's start.
 #[derive(Debug, Default)]
 pub(super) struct Downtime {
-    /// The alarms that were pending before this start, until the first upload is evaluated.
+    /// The alarms that were pending with a value beyond the limit. They move to `continued` when an upload is evaluated.
     interrupted: Vec<Episode>,
     /// The pending alarms that have had no value since they began, as after the loss of this gateway (W17).
     without_value: Vec<Episode>,
@@ -90,7 +97,7 @@ impl Downtime {
         }
     }
 
-    /// Continues the alarms in a series whose next reading is of this time.
+    /// Lets the series begin with the interrupted alarms as its open episodes. `time` is that of its first reading.
     pub(super) fn resume_in(&mut self, series: &mut Series, time: Wall) {
         for alarm in self.interrupted.drain(..).filter(|alarm| alarm.since <= time && alarm.is_valid_at(time)) {
             series.resume(alarm.clone());
@@ -98,7 +105,7 @@ impl Downtime {
         }
     }
 
-    /// Updates the report after an upload was evaluated.
+    /// An upload was evaluated. Reports each alarm whose episode has ended in it, or has begun only later.
     pub(super) fn on_evaluated(&mut self, series: &Series, is_first: bool, now: Wall) {
         self.report.checking_since = None;
         if is_first && series.open.values().any(|episode| episode.about.group.is_some()) {
@@ -119,13 +126,13 @@ impl Downtime {
         }
     }
 
-    /// Drops the recovered alarms that a document no longer has.
+    /// A checkpoint was committed. The report keeps only the alarms that the leader has not corrected yet.
     pub(super) fn on_document(&mut self, committed: &Alarms) {
         self.report.recovered.retain(|recovered| committed.alarms.iter().any(|alarm| is_listed_as(alarm, recovered)));
     }
 }
 
-/// Whether an alarm still has the state and the start with which an upload has listed it as `recovered`.
+/// Whether an alarm still has the state and the start with which [`UploadReport::recovered`] lists it.
 pub(super) fn is_listed_as(alarm: &Alarm, recovered: &Episode) -> bool {
     let state = if recovered.is_pending { State::Waiting } else { State::Ringing };
     (alarm.state, alarm.since, &alarm.rule, &alarm.about) == (state, recovered.since, &recovered.rule, &recovered.about)
