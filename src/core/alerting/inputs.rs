@@ -195,7 +195,7 @@ impl Inputs<'_> {
     /// none of the fields that alerting reads, and are not decoded.
     pub(super) fn reports_with<'a>(&'a self, field: &'a str) -> impl Iterator<Item = (&'a NodeId, Wall, RulesReport)> {
         let reports = self.replica.of_channel(RulesReport::NAME);
-        let reports = reports.filter(move |(_, entry)| entry.value.as_str().contains(field));
+        let reports = reports.filter(move |(_, entry)| entry.value.mentions(field));
         reports.filter_map(|(node, entry)| Some((node, entry.stamp.wall(), entry.value.read().ok()?)))
     }
 

@@ -225,5 +225,5 @@ pub(super) fn drop_superseded(
 }
 
 fn is_queued(entry: &Entry) -> bool {
-    entry.value.as_str().contains(r#""queued_s":"#)
+    entry.value.mentions(r#""queued_s":"#)
 }

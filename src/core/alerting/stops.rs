@@ -241,7 +241,7 @@ pub(crate) fn listed_stops<'a>(
     let is_outpost = |node: &NodeId| roster.outposts().any(|outpost| outpost == node);
     let reports = replica.of_channel(rules_report::CHANNEL);
     // Most reports list nothing, and are not decoded.
-    let listing = reports.filter(|(_, entry)| entry.value.as_str().contains(ListedStops::MARK));
+    let listing = reports.filter(|(_, entry)| entry.value.mentions(ListedStops::MARK));
     listing.filter_map(move |(writer, entry)| {
         let mut listed: ListedStops = entry.value.read().ok()?;
         let is_believed = |node: &NodeId, began: Wall| began <= now && (!is_outpost(writer) || is_outpost(node));

@@ -14,7 +14,7 @@ pub(super) async fn follow(node: &NodeHandle) {
     let mut pause = Duration::from_secs(1);
     loop {
         let intervals = node.inspect(|node, _| {
-            let with_interval = node.replica().iter().filter(|(_, entry)| entry.value.as_str().contains("interval_s"));
+            let with_interval = node.replica().iter().filter(|(_, entry)| entry.value.mentions("interval_s"));
             with_interval.filter_map(|(key, entry)| Some((key.to_key(), entry.value.reading()?.interval_s?))).collect()
         });
         let Ok(intervals) = intervals.await else { return };

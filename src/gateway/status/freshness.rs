@@ -60,7 +60,7 @@ impl FreshnessInput {
 
         let mut of_devices: BTreeMap<RegionId, Vec<(Key, Value)>> = BTreeMap::new();
         for (key, entry) in node.replica().iter().filter(|(key, _)| !key.channel.is_system()) {
-            if entry.value.as_str().contains("device") {
+            if entry.value.mentions("device") {
                 let region = regions.get(key.origin).unwrap_or(&node.params().region);
                 of_devices.entry(region.clone()).or_default().push((key.to_key(), entry.value.clone()));
             }

@@ -124,6 +124,15 @@ impl Value {
         &self.0.slice
     }
 
+    /// Whether the JSON text contains the name of a field, or a part of it. If not, the value lacks that field.
+    ///
+    /// Few values have the fields that callers look for, so this search saves decoding every reading on the node's thread.
+    /// A bare name may also match within a string, so the caller decodes what matches.
+    #[inline]
+    pub fn mentions(&self, field: &str) -> bool {
+        self.as_str().contains(field)
+    }
+
     /// The time and the positions of the other main fields, if the text is a [`RawReading`], as nearly all readings are.
     #[inline]
     pub fn fields(&self) -> Option<&Fields> {

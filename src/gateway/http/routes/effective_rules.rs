@@ -155,7 +155,7 @@ pub(super) async fn members(
 
     let latest = readings::latest(&api, readings::parse_pattern(query.pattern.as_deref())?, false).await?;
     let stated = api.node.inspect(|node, _| {
-        let stating = node.replica().iter().filter(|(_, entry)| entry.value.as_str().contains("quantity"));
+        let stating = node.replica().iter().filter(|(_, entry)| entry.value.mentions("quantity"));
         Vec::from_iter(stating.map(|(key, entry)| (key.to_key(), entry.value.clone())))
     });
     let stated = stated.await?.into_iter().filter_map(|(key, value)| Some((key, value.reading()?.quantity?)));
