@@ -74,6 +74,7 @@ async fn a_link_lets_one_browser_read_until_it_is_removed() {
     let link = cluster.ok(&["web", "--share"]);
     assert!(link.starts_with(&format!("https://{}/login#", cluster.api)), "{link}");
 
+    assert_eq!(cluster.open(&link[..link.len() - 1]).await, (StatusCode::BAD_REQUEST, None), "a link that is cut off");
     let (status, cookie) = cluster.open(&link).await;
     assert_eq!(status, StatusCode::NO_CONTENT);
     let cookie = cookie.unwrap();

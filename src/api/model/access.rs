@@ -242,6 +242,5 @@ pub struct WantedServices {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Opened {
-    #[schemars(with = "String")]
-    pub secret: sensorctl_runtime::access::Secret,
+    pub secret: String,
 }

@@ -67,6 +67,11 @@ pub struct Token {
 pub struct Secret([u8; 16]);
 
 impl Secret {
+    /// The secret that [`Secret::letters`] has written, in any case.
+    pub fn parse(letters: &str) -> Option<Self> {
+        BASE32_NOPAD_NOCASE.decode(letters.as_bytes()).ok()?.try_into().ok().map(Self)
+    }
+
     /// The id of the secret's token in the roster.
     pub fn id(&self) -> Hash {
         Hash::of(&self.0)
@@ -93,9 +98,7 @@ impl Serialize for Secret {
 impl<'de> Deserialize<'de> for Secret {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         let text = std::borrow::Cow::<str>::deserialize(d)?;
-        let bytes = BASE32_NOPAD_NOCASE.decode(text.as_bytes()).ok();
-        let secret = bytes.and_then(|bytes| bytes.try_into().ok());
-        secret.map(Self).ok_or_else(|| serde::de::Error::custom("invalid token secret"))
+        Self::parse(&text).ok_or_else(|| serde::de::Error::custom("invalid token secret"))
     }
 }
 

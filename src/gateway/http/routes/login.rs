@@ -24,7 +24,7 @@ use sensorctl_api::kinds::ErrorKind;
 use sensorctl_api::model::{Invitation, Opened};
 use sensorctl_core::data::roster::{Grant, Role, Roster};
 use sensorctl_core::interface::event::Command;
-use sensorctl_runtime::access::{Kind, Token};
+use sensorctl_runtime::access::{Kind, Secret, Token};
 
 /// The session lifetime.
 const SESSION_VALID: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -65,9 +65,10 @@ pub(super) async fn enter(
     opened: Result<JsonBody<Opened>, Failure>,
 ) -> Result<Response, Failure> {
     let another = "on a gateway, `sensorctl web --share` makes another";
-    let opened = opened.map_err(|_| Failure::bad_request("this link is incomplete: copy the whole line").hint(another));
+    let Some(secret) = opened.ok().and_then(|JsonBody(opened)| Secret::parse(&opened.secret)) else {
+        return Err(Failure::bad_request("this link is incomplete: copy the whole line").hint(another));
+    };
     let now = api.node.clock().now();
-    let JsonBody(Opened { secret }) = opened?;
 
     if !caller.is_secured() {
         let why = "a browser keeps a session only over HTTPS";
