@@ -61,9 +61,9 @@ const RUNTIME: Layers = &[
 ];
 
 const GATEWAY: Layers = &[
-    &["offload", "candidates", "file_times", "test_poll", "version"],
+    &["offload", "candidates", "file_times", "test_poll"],
     &["tls", "machine", "membership"],
-    &["config", "fusion"],
+    &["fusion"],
     &["connect", "intake", "names", "own_address", "preflight", "spans"],
     &["alarms", "history", "sharing"],
     &["status"],

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 
+use sensorctl_config::{Span, paths};
 use sensorctl_formats::value;
 use sensorctl_formats::value::{NumberError, ParsedValue};
-use sensorctl_gateway::config::{Span, paths};
 
 /// Replaces the hyphen in `-5,5` and `-5°C` with a minus sign. No option begins with a digit, but the option parser
 /// recognizes only plain negative numbers.

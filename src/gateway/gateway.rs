@@ -14,8 +14,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::alarms::{Names, Notifier};
-use crate::config::NodeConfig;
-use crate::config::receivers::alarm_names;
 use crate::events::{Events, LastRun};
 use crate::fusion::Fuser;
 use crate::history::checkpointed;
@@ -37,6 +35,8 @@ use crate::status::problems::Problems;
 use crate::status::{reasons, warnings};
 use crate::{events, source_names, store_loss};
 use sensorctl_api::text::chain;
+use sensorctl_config::NodeConfig;
+use sensorctl_config::receivers::alarm_names;
 use sensorctl_core::data::hlc::Hlc;
 use sensorctl_core::interface::effect::StopReason;
 use sensorctl_core::interface::hard_state::Record;

@@ -1,4 +1,4 @@
-//! A gateway around the runtime: configuration, sensors, outputs and the HTTP API.
+//! A gateway around the runtime: sensors, outputs and the HTTP API.
 //!
 //! The modules are listed by layer, from the bottom. A module imports only lower layers; `tests/layers.rs` checks that.
 
@@ -8,13 +8,11 @@ mod candidates;
 mod file_times;
 #[cfg(test)]
 mod test_poll;
-pub mod version;
 // The machine and the cluster.
 pub mod tls;
 pub mod machine;
 pub mod membership;
-// Settings and live estimates.
-pub mod config;
+// Live estimates.
 pub mod fusion;
 // Clients of external systems, and the intake of readings.
 pub mod connect;
@@ -46,3 +44,12 @@ pub mod http;
 pub mod gateway;
 // Above all layers.
 pub mod testing;
+
+#[cfg(test)]
+mod tests {
+    /// JSON logs show the target, and the runtime rewrites the filter `sensorctl::shell` to it.
+    #[test]
+    fn the_log_targets_of_this_crate_begin_with_sensorctl_gateway() {
+        assert_eq!(module_path!(), "sensorctl_gateway::tests");
+    }
+}

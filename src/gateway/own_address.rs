@@ -10,7 +10,7 @@ use std::{fs, io};
 
 use tracing::warn;
 
-use crate::config::NodeConfig;
+use sensorctl_config::NodeConfig;
 
 /// The file in the data directory that holds `advertise`, once that was the address of the default route.
 const FILE: &str = "own-address";

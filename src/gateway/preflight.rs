@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use tokio::net::{TcpListener, lookup_host};
 
-use crate::config::NodeConfig;
+use sensorctl_config::NodeConfig;
 use sensorctl_runtime::access::Identity;
 use sensorctl_runtime::storage::free_bytes;
 use sensorctl_runtime::transport::ListenError;

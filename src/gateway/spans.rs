@@ -4,7 +4,7 @@ use jiff::civil::{DateTime, date};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 
-use crate::config::Span;
+use sensorctl_config::Span;
 use sensorctl_formats::times::zone_named;
 use sensorctl_values::time::Wall;
 

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{NodeConfig, Overrides};
 use crate::events::Events;
 use crate::fusion::Fuser;
 use crate::gateway::Gateway;
@@ -19,6 +18,7 @@ use crate::http::state::{Api, AuthConfig};
 use crate::intake::Intake;
 use crate::intake::diagnosis::Diagnoser;
 use crate::status::health::{Health, SourcesStatus};
+use sensorctl_config::{NodeConfig, Overrides};
 use sensorctl_core::data::roster::{Assignment, Grant, Line, Role, Roster};
 use sensorctl_runtime::access::{Identity, Keyring, Kind, Token};
 use sensorctl_runtime::task;

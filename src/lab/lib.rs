@@ -24,7 +24,7 @@ use clap::builder::TypedValueParser;
 
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
-use sensorctl_gateway::config::Span;
+use sensorctl_config::Span;
 
 // A doc comment here would become the description in `--help`.
 #[derive(Subcommand)]

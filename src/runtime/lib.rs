@@ -1,7 +1,7 @@
 //! Runs one node of the core on real sockets, disks and clocks.
 //!
-//! [`runner`] feeds the node and performs its effects. The other modules are what the runner needs for that. Sensors,
-//! configuration and the HTTP API belong to `sensorctl-gateway`.
+//! [`runner`] feeds the node and performs its effects. The other modules are what the runner needs for that. Sensors and
+//! the HTTP API belong to `sensorctl-gateway`, and settings to `sensorctl-config`.
 
 pub mod access;
 pub mod backoff;

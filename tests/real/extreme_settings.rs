@@ -12,7 +12,7 @@ use toml::Value;
 use crate::harness::{Cluster, free, signal};
 use crate::poll::until_some;
 use crate::single_gateway::ask;
-use sensorctl_gateway::config::{NodeConfig, Overrides, SignedSpan, Span};
+use sensorctl_config::{NodeConfig, Overrides, SignedSpan, Span};
 use sensorctl_values::rng::Rng;
 
 /// The bounds of the settings' ranges, and the bounds of the parser. Both lists ascend.

@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use sensorctl_gateway::config::SourceConfig;
+use sensorctl_config::SourceConfig;
 use serde_json::Value;
 
 use crate::single_gateway::SingleGateway;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::local_address;
 use crate::error::CliError;
-use sensorctl_gateway::config::paths;
+use sensorctl_config::paths;
 use sensorctl_runtime::access::{ClusterIdentity, seed};
 use sensorctl_runtime::file;
 use sensorctl_values::id::Hash;

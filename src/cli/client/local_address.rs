@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use crate::client::DEFAULT_API;
-use sensorctl_gateway::config::address::plain;
+use sensorctl_config::address::plain;
 use sensorctl_runtime::file::try_lock_exclusive;
 use sensorctl_runtime::storage::is_in_use;
 

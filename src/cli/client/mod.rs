@@ -33,7 +33,7 @@ use sensorctl_api::model::ApiError;
 use sensorctl_api::request::{Call, Raw, Request};
 use sensorctl_api::text::{cause, chain};
 use sensorctl_api::{OWNER_PROOF, endpoints};
-use sensorctl_gateway::config::address;
+use sensorctl_config::address;
 use sensorctl_gateway::tls::by_key;
 use sensorctl_gateway::tls::by_key::UnknownKey;
 

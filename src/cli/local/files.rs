@@ -3,7 +3,7 @@
 use crate::client::home::{LocalCluster, LocalNode};
 use crate::error::{CliError, Kind};
 use crate::local::node_file;
-use sensorctl_gateway::config::ClusterConfig;
+use sensorctl_config::ClusterConfig;
 use sensorctl_runtime::file::create_private_dir;
 use std::path::Path;
 

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::error::{CliError, Kind};
-use sensorctl_gateway::config::NodeConfig;
+use sensorctl_config::NodeConfig;
 use sensorctl_runtime::access::seed;
 use sensorctl_runtime::file;
 use sensorctl_runtime::storage::Storage;

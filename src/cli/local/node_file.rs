@@ -3,7 +3,7 @@
 use toml::{Table, Value};
 use toml_edit::{DocumentMut, Item};
 
-use sensorctl_gateway::config::SourceConfig;
+use sensorctl_config::SourceConfig;
 
 const HEADER: &str = "\
 # Settings of one gateway. After a change, run `sensorctl reload`.
@@ -86,7 +86,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use sensorctl_gateway::config::{ClusterConfig, RawNode};
+    use sensorctl_config::{ClusterConfig, RawNode};
 
     #[test]
     fn the_short_file_has_the_same_settings() {

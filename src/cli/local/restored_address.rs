@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::error::CliError;
 use sensorctl_api::fleet::RosterBackup;
-use sensorctl_gateway::config::NodeConfig;
+use sensorctl_config::NodeConfig;
 use sensorctl_gateway::own_address::{self, OwnAddress};
 
 /// Lets the gateway replace the address in its file, if that was the own address of the machine that made the backup.

@@ -8,7 +8,7 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 
 use crate::print::output::{duration_ms, print_note};
-use sensorctl_gateway::config::Span;
+use sensorctl_config::Span;
 use sensorctl_gateway::spans::Spans;
 use sensorctl_values::spelling::encode;
 use sensorctl_values::time::Wall;

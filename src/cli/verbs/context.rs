@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output;
 use crate::print::output::{Column, text};
-use sensorctl_gateway::config::address;
+use sensorctl_config::address;
 use sensorctl_runtime::access::ClusterIdentity;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::error::{CliError, Kind};
 use sensorctl_api::endpoints;
 use sensorctl_api::fleet::{ConfigFile, RunningConfig};
-use sensorctl_gateway::config::{RawNode, drop_ins};
+use sensorctl_config::{RawNode, drop_ins};
 use sensorctl_runtime::file;
 
 pub(super) const API_TIMEOUT: Duration = Duration::from_secs(60);

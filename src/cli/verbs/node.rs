@@ -15,7 +15,7 @@ use crate::local::member;
 use crate::signals::GatewaySignals;
 use crate::verbs::membership::{first, rejoin};
 use sensorctl_api::text::chain;
-use sensorctl_gateway::config::{ConfigError, NodeConfig, Overrides};
+use sensorctl_config::{ConfigError, NodeConfig, Overrides};
 use sensorctl_gateway::gateway::{Gateway, StartError};
 use sensorctl_gateway::machine::process;
 use sensorctl_gateway::machine::process::Program;

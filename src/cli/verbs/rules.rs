@@ -26,9 +26,9 @@ use sensorctl_api::rules::{
     AdoptedUnits, AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RuleDifference, RulesApplied,
 };
 use sensorctl_api::text::{and_more, first_few};
+use sensorctl_config::rules::{self, saved};
 use sensorctl_core::data::ledger::rules::{ALARM, GROUP, SENSOR, Table};
 use sensorctl_fusion::params::GroupRule;
-use sensorctl_gateway::config::rules::{self, saved};
 use sensorctl_values::vec_map::VecSet;
 
 const TIMEOUT: Duration = Duration::from_secs(45);

@@ -18,7 +18,7 @@ use crate::verbs::{majority, status};
 use sensorctl_api::kinds::TokenRight;
 use sensorctl_api::model::{NodeStatus, Status, TokenRow, WantedToken};
 use sensorctl_api::{Time, endpoints};
-use sensorctl_gateway::config::Span;
+use sensorctl_config::Span;
 use sensorctl_runtime::file;
 use sensorctl_values::id::{NodeId, RegionId};
 use sensorctl_values::vec_map::VecSet;

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 
 use crate::alarms::message::Message;
 use crate::alarms::services::line;
-use crate::config::SendConfig;
-use crate::config::receivers::Service;
+use sensorctl_config::SendConfig;
+use sensorctl_config::receivers::Service;
 use sensorctl_values::vec_map::VecMap;
 
 /// Sorts the waiting messages, the next one first. `failures` says how often one was refused before.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::alarms::web::WebClient;
-use crate::config::SendConfig;
+use sensorctl_config::SendConfig;
 use sensorctl_runtime::runner::NodeHandle;
 
 /// Interval for polling the node, so that the handle of a stopped node is dropped soon.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use crate::config::hours::Hours;
+use sensorctl_config::hours::Hours;
 use sensorctl_core::interface::event::Command;
 use sensorctl_runtime::runner::NodeHandle;
 

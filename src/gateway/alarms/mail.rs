@@ -22,8 +22,8 @@ use tokio::time::Instant;
 use crate::alarms::Refusal;
 use crate::alarms::message::Message;
 use crate::alarms::services::{and_more, line};
-use crate::config::SendConfig;
 use sensorctl_api::text::chain;
+use sensorctl_config::SendConfig;
 
 use backlog::{Deferred, Partial, Progress};
 use retries::Retries;

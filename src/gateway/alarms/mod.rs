@@ -30,9 +30,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use crate::config::receivers::Service;
-use crate::config::{NodeConfig, SendConfig};
 use sensorctl_api::problem::Code;
+use sensorctl_config::receivers::Service;
+use sensorctl_config::{NodeConfig, SendConfig};
 use sensorctl_core::data::alarm::notification::Notification;
 use sensorctl_core::data::alarm::state::{Ending, State};
 use sensorctl_runtime::access::Identity;

@@ -15,8 +15,8 @@ use crate::alarms::mail::{Backlog, Mailer};
 use crate::alarms::message::Message;
 use crate::alarms::web::WebClient;
 use crate::alarms::{Refusal, bundle, command, services};
-use crate::config::SendConfig;
-use crate::config::receivers::Service;
+use sensorctl_config::SendConfig;
+use sensorctl_config::receivers::Service;
 use sensorctl_values::vec_map::VecMap;
 
 /// How long to collect messages before a request, so that those that become due together are sent together.

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use crate::alarms::incidents::{self, LabelledAlerts};
 use crate::alarms::message::{Kind, Message};
-use crate::config::SendConfig;
-use crate::config::receivers::Service;
+use sensorctl_config::SendConfig;
+use sensorctl_config::receivers::Service;
 use sensorctl_core::data::alarm::rule::Severity;
 use sensorctl_formats::body_template;
 

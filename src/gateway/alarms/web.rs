@@ -12,12 +12,12 @@ use tokio::sync::Mutex;
 use crate::alarms::incidents::LabelledAlerts;
 use crate::alarms::message::{Message, one_line};
 use crate::alarms::{Refusal, services};
-use crate::config::SendConfig;
-use crate::config::credentials::{SecretError, SecretFormat};
-use crate::config::receivers::{Service, is_web_address};
 use crate::connect::http;
 use crate::connect::web::retry_after;
 use crate::tls::ca_file::explain;
+use sensorctl_config::SendConfig;
+use sensorctl_config::credentials::{SecretError, SecretFormat};
+use sensorctl_config::receivers::{Service, is_web_address};
 use sensorctl_formats::{body_template, text};
 
 const TELEGRAM: &str = "https://api.telegram.org";
@@ -220,7 +220,6 @@ mod tests {
     use tokio_rustls::TlsAcceptor;
 
     use super::*;
-    use crate::tls;
     use sensorctl_runtime::task;
     use std::fs;
     use std::sync::Arc;
@@ -229,8 +228,9 @@ mod tests {
     async fn serve() -> (String, String) {
         let pair = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         let key = PrivateKeyDer::try_from(pair.signing_key.serialize_der()).unwrap();
-        let config =
-            ServerConfig::builder_with_provider(tls::provider()).with_safe_default_protocol_versions().unwrap();
+        let config = ServerConfig::builder_with_provider(sensorctl_config::tls::provider())
+            .with_safe_default_protocol_versions()
+            .unwrap();
         let config = config.with_no_client_auth().with_single_cert(vec![pair.cert.der().clone()], key).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("https://localhost:{}/ring", listener.local_addr().unwrap().port());

@@ -9,10 +9,10 @@ use http_auth::{ChallengeParser, DigestClient, PasswordParams};
 use reqwest::header::{ACCEPT, AUTHORIZATION, LOCATION, WWW_AUTHENTICATE};
 use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
 
-use crate::config::credentials::SecretError;
-use crate::config::sources::WebSettings;
 use crate::connect::http;
 use sensorctl_api::text::{cause, chain};
+use sensorctl_config::credentials::SecretError;
+use sensorctl_config::sources::WebSettings;
 
 /// Longest page, in bytes.
 const PAGE_BYTES_MAX: usize = 16 << 20;
@@ -217,7 +217,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::config::credentials::Credentials;
+    use sensorctl_config::credentials::Credentials;
     use sensorctl_runtime::task;
 
     #[tokio::test]

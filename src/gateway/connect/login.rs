@@ -1,7 +1,7 @@
 //! Credentials for the target of an output.
 
-use crate::config::credentials::SecretError;
-use crate::config::outputs::OutputConfig;
+use sensorctl_config::credentials::SecretError;
+use sensorctl_config::outputs::OutputConfig;
 
 /// The credentials that a gateway sends to a target.
 #[derive(Clone, PartialEq, Eq)]

@@ -23,7 +23,7 @@ use tokio_modbus::slave::{Slave, SlaveContext as _};
 use tokio_modbus::{Error, ProtocolError, Request, Response};
 use tokio_serial::{SerialStream, StopBits};
 
-use crate::config::sources::modbus::{Framing, Parity};
+use sensorctl_config::sources::modbus::{Framing, Parity};
 use sensorctl_formats::registers::Table;
 use sensorctl_runtime::entropy;
 use sensorctl_values::vec_map::VecMap;

@@ -17,11 +17,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::config::credentials::{SecretError, SecretFormat};
-use crate::config::mqtt::Broker;
 use crate::tls::ca_file::{TrustError, explain};
 use crate::tls::verifier::client_config;
 use sensorctl_api::text::{cause, chain};
+use sensorctl_config::credentials::{SecretError, SecretFormat};
+use sensorctl_config::mqtt::Broker;
 use sensorctl_runtime::task;
 
 pub(crate) use subscriber::{Incoming, Receipt, Subscriber};

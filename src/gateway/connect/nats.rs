@@ -16,10 +16,10 @@ use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::config::credentials::SecretError;
 use crate::connect::login::Login;
 use crate::tls::ca_file::{TrustError, explain};
 use crate::tls::verifier::client_config;
+use sensorctl_config::credentials::SecretError;
 
 /// Timeouts for connecting, and for publishing one batch.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -11,11 +11,11 @@ use object_store::client::{
 use object_store::path::Path;
 use object_store::{ClientOptions, ObjectStoreExt as _, RetryConfig};
 
-use crate::config::credentials::SecretError;
-use crate::config::outputs::OutputConfig;
 use crate::connect::http::{self, ClientError};
 use crate::connect::login::Login;
 use crate::tls::ca_file::explain;
+use sensorctl_config::credentials::SecretError;
+use sensorctl_config::outputs::OutputConfig;
 use sensorctl_values::time::Wall;
 
 /// The region that most services without regions accept.

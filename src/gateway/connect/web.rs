@@ -5,10 +5,10 @@ use std::time::Duration;
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::{Client, RequestBuilder, Url};
 
-use crate::config::credentials::SecretError;
-use crate::config::outputs::{OutputConfig, OutputKind};
 use crate::connect::http::{self, ClientError};
 use crate::connect::login::Login;
+use sensorctl_config::credentials::SecretError;
+use sensorctl_config::outputs::{OutputConfig, OutputKind};
 
 /// How long a request may take.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -68,9 +68,9 @@ impl Admission for ApiRules {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{NodeConfig, Overrides};
     use crate::sensors::listener::add_password;
     use crate::testing::closed;
+    use sensorctl_config::{NodeConfig, Overrides};
 
     #[tokio::test]
     async fn a_device_on_another_machine_needs_tls_and_a_token_that_may_write() {

@@ -8,10 +8,10 @@ use axum::http::{HeaderMap, StatusCode, header};
 use futures_util::{FutureExt, StreamExt};
 use hyper::body::Body as _;
 
-use crate::config::rules;
 use crate::http::budget::{Budget, SHORT_BYTES_MAX};
 use crate::http::error::Failure;
 use sensorctl_api::kinds::ErrorKind;
+use sensorctl_config::rules;
 use sensorctl_core::data::roster::Role;
 use sensorctl_runtime::task;
 

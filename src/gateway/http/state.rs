@@ -11,7 +11,6 @@ use axum::http::request;
 use axum::response::Response;
 use tokio::sync::Semaphore;
 
-use crate::config::AccessConfig;
 use crate::events::{Audit, Events};
 use crate::fusion::Fuser;
 use crate::history::checkpointed::SharedRecord;
@@ -36,6 +35,7 @@ use crate::status::health::{Health, SourcesStatus};
 use crate::tls::certificate::CertificateFile;
 use sensorctl_api::alarms::AlarmList;
 use sensorctl_api::overview::Overview;
+use sensorctl_config::AccessConfig;
 use sensorctl_core::data::roster::Role;
 use sensorctl_runtime::access::Keyring;
 use sensorctl_runtime::runner::NodeHandle;

@@ -16,8 +16,9 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
 use crate::tls::by_key::BY_KEY;
+use crate::tls::certificate;
 use crate::tls::certificate::CertificateFile;
-use crate::tls::{certificate, provider};
+use sensorctl_config::tls::provider;
 use sensorctl_runtime::access::Keyring;
 
 /// How a TLS connection begins: the type of a record with a handshake (RFC 8446, section 5.1).

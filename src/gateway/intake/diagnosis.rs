@@ -15,10 +15,10 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Mutex as AsyncMutex;
 
-use crate::config::fusion::FusionConfig;
 use crate::fusion::Fuser;
 use crate::intake::diagnosis::store::{Saved, Store};
 use crate::offload::offload;
+use sensorctl_config::fusion::FusionConfig;
 use sensorctl_core::data::state::entry::Key;
 use sensorctl_core::node::Node;
 use sensorctl_fusion::diagnosis::{Baseline, Comparison, Diagnosis, Levels, Limits, Observation, SensorModel, Verdict};

@@ -94,7 +94,7 @@ pub struct Intake {
     diagnoser: Diagnoser,
     channel_limit: Arc<ChannelLimit>,
     arrivals: Arc<Mutex<arrival::Arrivals>>,
-    units: crate::config::units::UnitRules,
+    units: sensorctl_config::units::UnitRules,
     /// When the last readings of the sources reached the node, and how long they took.
     last_sensed: Arc<Mutex<Option<(Mono, Duration)>>>,
 }
@@ -109,7 +109,7 @@ impl Intake {
     }
 
     /// Returns this intake with rules that assign units to readings that have none.
-    pub(crate) fn with_units(self, units: crate::config::units::UnitRules) -> Self {
+    pub(crate) fn with_units(self, units: sensorctl_config::units::UnitRules) -> Self {
         Self { units, ..self }
     }
 

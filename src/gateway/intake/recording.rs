@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-use crate::config::sources::ReplaySource;
+use sensorctl_config::sources::ReplaySource;
 use sensorctl_formats::names::{Names, composed, part};
 use sensorctl_formats::value::{NumberError, ParsedValue};
 use sensorctl_formats::{table, value};

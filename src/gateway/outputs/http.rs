@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use reqwest::{RequestBuilder, StatusCode};
 
-use crate::config::credentials::SecretError;
 use crate::connect::web::retry_after;
 use crate::outputs::output::{Down, Outcome, Refusal};
 use crate::tls::ca_file::explain;
+use sensorctl_config::credentials::SecretError;
 
 /// Maximum bytes read from a write's response, and maximum characters shown.
 pub(super) const ANSWER_BYTES_MAX: usize = 16 << 10;

@@ -13,12 +13,12 @@ use futures_util::future::BoxFuture;
 use reqwest::header::CONTENT_ENCODING;
 use reqwest::{StatusCode, Url};
 
-use crate::config::outputs::OutputConfig;
 use crate::connect::web::{Target, TargetError};
 use crate::offload::offload;
 use crate::outputs::http::{ANSWER_BYTES_MAX, Reply, exchange};
 use crate::outputs::output::{Down, Outcome, Output, Refusal};
 use crate::outputs::points::{Point, PointKind};
+use sensorctl_config::outputs::OutputConfig;
 use sensorctl_runtime::clock::Clock;
 
 /// The measurement names of estimates and readings.

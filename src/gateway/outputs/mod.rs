@@ -36,12 +36,12 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use crate::config::credentials::SecretFormat;
-use crate::config::mqtt::MqttConfig;
-use crate::config::outputs::{MQTT_NAME, OutputConfig, OutputKind, names};
 use crate::fusion::Fuser;
 use crate::offload::offload;
 use sensorctl_api::outputs::{OutputState, OutputStatus, Resend, ResendRequest};
+use sensorctl_config::credentials::SecretFormat;
+use sensorctl_config::mqtt::MqttConfig;
+use sensorctl_config::outputs::{MQTT_NAME, OutputConfig, OutputKind, names};
 use sensorctl_core::data::system::OutputSettings;
 use sensorctl_core::services::delivery;
 use sensorctl_runtime::runner::NodeHandle;
@@ -238,8 +238,8 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::config::{NodeConfig, Overrides};
     use crate::gateway::Gateway;
+    use sensorctl_config::{NodeConfig, Overrides};
 
     #[tokio::test]
     async fn a_gateway_without_sensors_sends_too() {

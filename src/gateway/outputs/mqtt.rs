@@ -16,7 +16,6 @@ use rumqttc::mqttbytes::QoS;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tracing::info;
 
-use crate::config::mqtt::MqttConfig;
 use crate::connect::mqtt::{Ended, IncomingMessage, Link};
 use crate::fusion::Fuser;
 use crate::outputs::home_assistant::{Device, Entity};
@@ -25,6 +24,7 @@ use crate::outputs::mqtt_rights::Rights;
 use crate::outputs::published::{INTERVAL_MIN, LastPublished};
 use crate::outputs::sender::{Claim, Table};
 use crate::status::rules::Reports;
+use sensorctl_config::mqtt::MqttConfig;
 use sensorctl_core::data::ledger::rules::ALARM;
 use sensorctl_core::interface::view::Liveness;
 use sensorctl_formats::announced::Announced;

@@ -7,13 +7,13 @@ use reqwest::Url;
 use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
 
-use crate::config::credentials::SecretFormat;
-use crate::config::outputs::OutputConfig;
 use crate::connect::login::Login;
 use crate::connect::nats::{ConnectError, Link, Message, PublishError, Server, Streams};
 use crate::outputs::output::{OpenError, Outcome, Output};
 use crate::outputs::points::{Point, PointKind};
 use sensorctl_api::rfc3339;
+use sensorctl_config::credentials::SecretFormat;
+use sensorctl_config::outputs::OutputConfig;
 use sensorctl_values::id::Hash;
 
 /// Where servers listen, unless the address says otherwise.

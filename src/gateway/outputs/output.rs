@@ -76,7 +76,7 @@ pub(super) enum OpenError {
     Database(#[from] TargetError),
     #[error("the url is invalid")]
     NatsUrl,
-    /// The error of [`Destination::parse`](crate::config::files::Destination::parse).
+    /// The error of [`Destination::parse`](sensorctl_config::files::Destination::parse).
     #[error("{0}")]
     Destination(String),
     #[error(transparent)]

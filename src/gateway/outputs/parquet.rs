@@ -5,14 +5,14 @@
 
 use tokio::sync::Mutex;
 
-use crate::config::files::Destination;
-use crate::config::outputs::OutputConfig;
 use crate::connect::folder::Folder;
 use crate::connect::parquet::{EstimateRow, Extras, write_estimates, write_readings};
 use crate::connect::s3::Bucket;
 use crate::offload::offload;
 use crate::outputs::output::{Down, OpenError};
 use crate::outputs::points::{Origin, Point};
+use sensorctl_config::files::Destination;
+use sensorctl_config::outputs::OutputConfig;
 use sensorctl_core::interface::keeping::Block;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_series::{Header, Sample, Series, Source};

@@ -8,13 +8,13 @@ use futures_util::future::BoxFuture;
 use reqwest::{StatusCode, Url};
 use serde::Deserialize;
 
-use crate::config::outputs::OutputConfig;
 use crate::connect::remote_write::{Label, STALE, Sample, Series, request};
 use crate::connect::web::{Target, TargetError};
 use crate::offload::offload;
 use crate::outputs::http::{ANSWER_BYTES_MAX, Reply, exchange};
 use crate::outputs::output::{Outcome, Output, Refusal};
 use crate::outputs::points::{Field, Point, PointKind};
+use sensorctl_config::outputs::OutputConfig;
 
 /// Bytes of the answer to a query that are read.
 const QUERY_BYTES_MAX: usize = 8 << 20;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use toml::{Table, Value};
 
-use crate::config::RawNode;
+use sensorctl_config::RawNode;
 
 /// The names of the changed settings: `section.key`, or a list's name such as `sources`.
 pub(super) fn between(old: &RawNode, new: &RawNode) -> Vec<String> {

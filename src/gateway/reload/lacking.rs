@@ -9,9 +9,9 @@ use std::path::PathBuf;
 use parking_lot::Mutex;
 use tracing::warn;
 
-use crate::config::SourceConfig;
 use crate::status::problems::Problems;
 use sensorctl_api::problem::{Code, Problem};
+use sensorctl_config::SourceConfig;
 use sensorctl_runtime::source_names;
 use sensorctl_values::time::Mono;
 
@@ -113,7 +113,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::config::RawNode;
+    use sensorctl_config::RawNode;
 
     fn sources(names: &[&str]) -> Vec<SourceConfig> {
         let text: String =

@@ -16,8 +16,6 @@ use tokio::task::JoinHandle;
 use tracing::info;
 
 use crate::alarms::Notifier;
-use crate::config::receivers::alarm_names;
-use crate::config::{ConfigError, NodeConfig, Origin, SourceConfig};
 use crate::fusion::Fuser;
 use crate::intake::Sensed;
 use crate::outputs::{self, OutputHandle, Outputs};
@@ -28,6 +26,8 @@ use crate::sharing::Sharing;
 use crate::status::problems::Problems;
 use sensorctl_api::fleet::Reloaded;
 use sensorctl_api::model::SourceStatus;
+use sensorctl_config::receivers::alarm_names;
+use sensorctl_config::{ConfigError, NodeConfig, Origin, SourceConfig};
 use sensorctl_core::interface::event::Command;
 use sensorctl_runtime::runner::NodeHandle;
 

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use tracing::warn;
 
-use crate::config::NodeConfig;
 use crate::status::problems::Problems;
 use sensorctl_api::problem::{Code, Problem};
+use sensorctl_config::NodeConfig;
 use sensorctl_values::time::Mono;
 
 /// The mistakes themselves are only logged: they may quote a secret, and every reader sees problems.

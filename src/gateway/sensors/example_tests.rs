@@ -15,9 +15,9 @@ use tempfile::tempdir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_serial::{SerialPort as _, SerialStream};
 
-use crate::config::{NodeConfig, Overrides};
 use crate::gateway::Gateway;
 use crate::sensors::mocks::{ModbusAnswer, ModbusServer, MqttPeer, Running, TIMEOUT, connect, free_address, port};
+use sensorctl_config::{NodeConfig, Overrides};
 use sensorctl_formats::names::digest;
 use sensorctl_runtime::task;
 

@@ -10,10 +10,10 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{Child, Command};
 use tokio::time::{MissedTickBehavior, timeout};
 
-use crate::config::sources::ExecSource;
 use crate::intake::append_channels_to_devices;
 use crate::machine::service;
 use crate::sensors::feed::{Feed, InternalError};
+use sensorctl_config::sources::ExecSource;
 use sensorctl_formats::json::{read_line, split};
 use sensorctl_formats::text::{decode, utf8};
 use sensorctl_formats::value::{NumberError, ParsedValue};

@@ -9,11 +9,11 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::config::sources::{ReadingDefaults, TimeSource};
 use crate::intake::{Progress, Sensed, SourceQuery, append_channels_to_devices};
 use crate::sensors::timestamps::AHEAD_MAX_MS;
 use crate::sensors::tracker::{CHANNELS_MAX, Health, TimesOf, TrackedSensor, Tracker};
 use sensorctl_api::model::{SkippedInput, SourceStatus};
+use sensorctl_config::sources::{ReadingDefaults, TimeSource};
 use sensorctl_core::interface::event::Unconfirmed;
 use sensorctl_formats::Readings;
 use sensorctl_formats::announced::Announced;

@@ -5,9 +5,9 @@ use std::str::FromStr;
 use reqwest::Url;
 use tokio::time::MissedTickBehavior;
 
-use crate::config::sources::HttpSource;
 use crate::connect::device_page::{FetchError, Page};
 use crate::sensors::feed::{Feed, InternalError};
+use sensorctl_config::sources::HttpSource;
 use sensorctl_formats::description::{Description, Identity};
 use sensorctl_formats::payload;
 use sensorctl_formats::payload::{BrokenJson, Decoded};

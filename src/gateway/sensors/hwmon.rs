@@ -7,10 +7,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::config::sources::HwmonSource;
 use crate::sensors::feed::Feed;
 use crate::sensors::sysfs::{self, Reader, SensorError, file_name, first_line};
 use crate::sensors::w1;
+use sensorctl_config::sources::HwmonSource;
 use sensorctl_formats::Readings;
 use sensorctl_formats::names::{Names, part};
 use sensorctl_formats::profile::{Profiles, Transport};

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use tokio::time::MissedTickBehavior;
 
-use crate::config::sources::IioSource;
 use crate::sensors::feed::Feed;
 use crate::sensors::sysfs::{self, Reader, SensorError, file_name, first_line, number};
+use sensorctl_config::sources::IioSource;
 use sensorctl_formats::description::{Description, Identity};
 use sensorctl_formats::names::channel_of;
 use sensorctl_formats::profile::Transport;

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::config::sources::without_share;
 use crate::connect::mqtt::{IncomingMessage, MESSAGE_BYTES_MAX};
 use crate::sensors::bridge_cache::{BRIDGE_STATE, BridgeCache, Doubt, HOME_ASSISTANT_STATUS, Liveness};
 use crate::sensors::delivery::Delivery;
@@ -18,6 +17,7 @@ use crate::sensors::presence::{Presence, State, Subject};
 use crate::sensors::telegraf::{SeriesMessage, SeriesRouter};
 use crate::sensors::tracker::{CHANNELS_MAX, TimesOf, Tracker};
 use crate::sensors::{bridge_cache, retained, valves};
+use sensorctl_config::sources::without_share;
 use sensorctl_core::interface::event::Unconfirmed;
 use sensorctl_formats::description::{Identity, stated_interval};
 use sensorctl_formats::payload::{Decoded, Measured, mark_uncertain};

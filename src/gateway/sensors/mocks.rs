@@ -17,12 +17,12 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::codec::Framed;
 
-use crate::config::load;
 use crate::intake::Sensed;
 use crate::sensors::listener::{PendingAdmission, everybody};
 use crate::sensors::{Positions, Sources, start_guarded};
 use crate::test_poll::until;
 use sensorctl_api::model::SourceStatus;
+use sensorctl_config::load;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::task;
 use sensorctl_values::id::NodeId;

@@ -45,9 +45,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing::Instrument;
 
-use crate::config::SourceConfig;
 use crate::intake::Sensed;
 use sensorctl_api::model::SourceStatus;
+use sensorctl_config::SourceConfig;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::task;
 use sensorctl_values::id::NodeId;

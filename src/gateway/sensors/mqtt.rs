@@ -11,7 +11,6 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until};
 
-use crate::config::sources::MqttSource;
 use crate::connect::mqtt::{Incoming, Receipt, Subscriber};
 use crate::sensors::acknowledgements::{Acknowledgements, FlushWait};
 use crate::sensors::bridge_cache::{BRIDGE_STATE, HOME_ASSISTANT_STATUS};
@@ -20,6 +19,7 @@ use crate::sensors::file::positions::Positions;
 use crate::sensors::messages::Messages;
 use crate::sensors::presence::REVIEW_INTERVAL;
 use crate::sensors::state_file::StateFile;
+use sensorctl_config::sources::MqttSource;
 use sensorctl_core::interface::event::Unconfirmed;
 use sensorctl_formats::announced;
 use sensorctl_formats::description::Identity;

@@ -25,7 +25,6 @@ use tokio_util::codec::Framed;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::config::sources::MqttListenerSource;
 use crate::connect::mqtt::IncomingMessage;
 use crate::sensors::acknowledgements::{Acknowledgements, FlushWait, QUEUE_WAIT};
 use crate::sensors::delivery::Delivery;
@@ -33,6 +32,7 @@ use crate::sensors::feed::Feed;
 use crate::sensors::listener::{self, Admission, Connection, OPENING_TIMEOUT, Peer, PendingAdmission, Stream};
 use crate::sensors::messages::Messages;
 use crate::sensors::presence::{REVIEW_INTERVAL, State, Subject};
+use sensorctl_config::sources::MqttListenerSource;
 use sensorctl_core::interface::event::Unconfirmed;
 use sensorctl_formats::description::Identity;
 

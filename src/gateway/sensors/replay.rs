@@ -7,9 +7,9 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tracing::{Span, info};
 
-use crate::config::sources::ReplaySource;
 use crate::intake::recording::{Row, read_rows};
 use crate::sensors::feed::Feed;
+use sensorctl_config::sources::ReplaySource;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::task;
 use sensorctl_values::reading::Reading;

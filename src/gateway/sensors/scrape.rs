@@ -8,10 +8,10 @@ use std::time::Duration;
 use glob::Pattern;
 use tokio::time::MissedTickBehavior;
 
-use crate::config::sources::scrape::ScrapeSource;
 use crate::connect::device_page::Page;
 use crate::sensors::feed::Feed;
 use crate::sensors::tracker::CHANNELS_MAX;
+use sensorctl_config::sources::scrape::ScrapeSource;
 use sensorctl_formats::description::{Identity, bad};
 use sensorctl_formats::exposition::Sample;
 use sensorctl_formats::names::{NAME_BYTES_MAX, beside, channel_of, short};
@@ -253,7 +253,7 @@ fn reading(sample: &Sample, now: Wall) -> Reading {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::sources::Source as _;
+    use sensorctl_config::sources::Source as _;
     use sensorctl_formats::text::decode;
 
     const TEXT: &str = "# TYPE node_hwmon_temp_celsius gauge\n\

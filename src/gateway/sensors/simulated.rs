@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::config::sources::SimulatedSource;
 use crate::sensors::feed::Feed;
+use sensorctl_config::sources::SimulatedSource;
 use sensorctl_values::id::{Channel, NodeId};
 use sensorctl_values::reading::Reading;
 use sensorctl_values::rng::Rng;

@@ -2,8 +2,8 @@
 
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use crate::config::sources::StdinSource;
 use crate::sensors::feed::Feed;
+use sensorctl_config::sources::StdinSource;
 use sensorctl_formats::lines::Lines;
 
 /// Bytes that are read at a time.

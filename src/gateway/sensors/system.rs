@@ -2,8 +2,8 @@
 
 use sysinfo::{Component, Components, CpuRefreshKind, MemoryRefreshKind, RefreshKind, System};
 
-use crate::config::sources::SystemSource;
 use crate::sensors::feed::Feed;
+use sensorctl_config::sources::SystemSource;
 use sensorctl_formats::Readings;
 use sensorctl_formats::names::part;
 use sensorctl_values::id::Channel;

@@ -8,9 +8,9 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
 use super::*;
-use crate::config::Span;
-use crate::config::sources::{ExecSource, FileSource, HwmonSource, ReplaySource, SimulatedSource, SystemSource};
 use crate::intake::recording::{Row, read_rows};
+use sensorctl_config::Span;
+use sensorctl_config::sources::{ExecSource, FileSource, HwmonSource, ReplaySource, SimulatedSource, SystemSource};
 use sensorctl_formats::Readings;
 use sensorctl_runtime::task;
 use sensorctl_values::id::Channel;

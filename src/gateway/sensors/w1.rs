@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use tokio::time::MissedTickBehavior;
 
-use crate::config::sources::W1Source;
 use crate::sensors::feed::Feed;
 use crate::sensors::sysfs::{self, Reader, file_name};
+use sensorctl_config::sources::W1Source;
 use sensorctl_formats::description::{Description, Identity};
 use sensorctl_formats::names::channel_of;
 use sensorctl_formats::profile::{Profiles, Transport};

@@ -13,9 +13,9 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::time::timeout;
 
-use crate::config::sources::WeatherSource;
 use crate::sensors::feed::Feed;
 use crate::sensors::listener::{self, Admission, Connection, Peer, PendingAdmission, Stream};
+use sensorctl_config::sources::WeatherSource;
 use sensorctl_formats::profile::Profiles;
 use sensorctl_formats::weather;
 

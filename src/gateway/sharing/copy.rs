@@ -6,10 +6,10 @@ use jiff::tz::TimeZone;
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
-use crate::config::SendConfig;
-use crate::config::credentials::SecretFormat;
-use crate::config::receivers::is_web_address;
 use crate::connect::http::is_local;
+use sensorctl_config::SendConfig;
+use sensorctl_config::credentials::SecretFormat;
+use sensorctl_config::receivers::is_web_address;
 use sensorctl_core::cluster::queries::PART_BYTES_MAX;
 use sensorctl_core::data::hlc::Hlc;
 use sensorctl_values::id::{Hash, Voter};

@@ -8,9 +8,9 @@ use std::{fs, io};
 
 use tracing::debug;
 
-use crate::config::SendConfig;
 use crate::sharing::copy::ReceiverCopy;
 use crate::sharing::marks::stem;
+use sensorctl_config::SendConfig;
 use sensorctl_runtime::file;
 
 const FOLDER: &str = "receivers";

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::SendConfig;
+use sensorctl_config::SendConfig;
 use sensorctl_runtime::file;
 use sensorctl_values::id::{Hash, Voter};
 

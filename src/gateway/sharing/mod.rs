@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tracing::warn;
 
-use crate::config::{NodeConfig, SendConfig};
+use sensorctl_config::{NodeConfig, SendConfig};
 use sensorctl_runtime::runner::NodeHandle;
 use sensorctl_runtime::task;
 

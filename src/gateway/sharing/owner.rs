@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
-use crate::config::SendConfig;
 use crate::sharing::choice::{ATTEMPTS, Peers};
 use crate::sharing::copy::{PackError, Packed, ReceiverCopy};
 use crate::sharing::{Sharing, marks, pause, published};
+use sensorctl_config::SendConfig;
 use sensorctl_core::data::hlc::Hlc;
 use sensorctl_core::data::roster::Role;
 use sensorctl_core::data::system::Shares;

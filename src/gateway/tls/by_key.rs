@@ -8,9 +8,9 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, Error, OtherError};
 use tokio_rustls::TlsConnector;
 
-use crate::tls::provider;
 use crate::tls::verifier::Verifier;
 use sensorctl_api::text::cause;
+use sensorctl_config::tls::provider;
 use sensorctl_values::id::Hash;
 
 /// Clients that offer this ALPN protocol authenticate gateways by key, and get the gateway's own certificate even if

@@ -5,7 +5,7 @@
 
 use std::fs;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -14,36 +14,12 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     PKCS_ECDSA_P256_SHA256, SanType, SerialNumber, date_time_ymd,
 };
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use tracing::warn;
 
-use crate::tls::provider;
+use sensorctl_config::tls::read_certificate;
 use sensorctl_runtime::access::Identity;
 use sensorctl_runtime::entropy;
-
-/// The file's certificate with its chain and key.
-///
-/// # Errors
-/// What is wrong with the file, as the end of a sentence about the setting that names it.
-pub(crate) fn read(path: &Path) -> Result<CertifiedKey, String> {
-    let file = path.display();
-    let text = fs::read(path).map_err(|error| format!("cannot be read: {file}: {error}"))?;
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-    let certificates = certificates.map_err(|error| format!("names {file}, which is damaged: {error}"))?;
-    if certificates.is_empty() {
-        return Err(format!(
-            "names {file}, which has no certificate; write certificate, chain and key into one PEM file"
-        ));
-    }
-    let key = PrivateKeyDer::from_pem_slice(&text).map_err(|_| {
-        format!("names {file}, which has no private key, or one with a password; add the key to it, without a password")
-    })?;
-    CertifiedKey::from_der(certificates, key, &provider()).map_err(|error| {
-        format!("names {file}, whose key does not match its first certificate, or is damaged: {error}")
-    })
-}
 
 /// A certificate in a file that others renew.
 #[derive(Debug)]
@@ -63,7 +39,7 @@ impl CertificateFile {
         let written = fs::metadata(&self.path).and_then(|file| file.modified()).ok();
         let mut current = self.cached.lock();
         if current.0 != written || current.1.is_none() {
-            match read(&self.path) {
+            match read_certificate(&self.path) {
                 Ok(read) => current.1 = Some(Arc::new(read)),
                 Err(why) if current.0 != written => warn!("access.certificate {why}"),
                 Err(_) => {}

@@ -11,8 +11,9 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
+use crate::tls::ca_file;
 use crate::tls::ca_file::TrustError;
-use crate::tls::{ca_file, provider};
+use sensorctl_config::tls::{provider, read_authorities};
 
 /// Trusts the authorities in `file` alone, or else those of this machine. The file may also have a server's own
 /// certificate, which needs no authority, but the server's name and valid dates.
@@ -77,7 +78,7 @@ fn is_about_dates(error: &Error) -> bool {
 
 /// The certificates in a file, and a verifier that has them as its authorities.
 fn load(file: &Path) -> Result<(Vec<CertificateDer<'static>>, Arc<WebPkiServerVerifier>), TrustError> {
-    let certificates = ca_file::read(file)?;
+    let certificates = read_authorities(file)?;
     let mut store = RootCertStore::empty();
     store.add_parsable_certificates(certificates.clone());
     let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(store), provider()).build();

@@ -6,7 +6,7 @@ use crate::{Error, ErrorKind, Measurement, Reading, Watch};
 use sensorctl_api::endpoints;
 use sensorctl_cli::client::{self, Target};
 use sensorctl_cli::verbs::watch::Events;
-use sensorctl_gateway::config::address;
+use sensorctl_config::address;
 
 /// How long a request may take. A gateway gives up a write after 10 s, and says what is missing.
 const TIMEOUT: Duration = Duration::from_secs(15);

@@ -47,7 +47,7 @@ enum Verb {
 /// Parses the command line, runs it, prints what went wrong, and gives the exit code.
 pub(crate) fn main() -> ExitCode {
     abort_on_panic();
-    sensorctl_gateway::version::set(VERSION);
+    sensorctl_config::version::set(VERSION);
     help::answer_completion();
     sensorctl_cli::print::wrap::fit_terminal();
 

@@ -15,7 +15,7 @@ use sensorctl_values::id::{Channel, NodeId, RegionId};
 use sensorctl_values::reading::{Quality, Reading};
 use sensorctl_values::time::Wall;
 
-use crate::config::rules::{parse, render};
+use super::{parse, render};
 
 /// 2026-05-28, later than the dates in the examples.
 const NOW: Wall = Wall::from_millis(1_780_000_000_000);

@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sensorctl_gateway::config::{ClusterConfig, NodeConfig, Overrides};
+use sensorctl_config::{ClusterConfig, NodeConfig, Overrides};
 
 fuzz_target!(|text: &str| {
     let _ = NodeConfig::parse(text, "fuzz.toml", &Overrides::default());

@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sensorctl_gateway::config::sources::ReplaySource;
+use sensorctl_config::sources::ReplaySource;
 use sensorctl_gateway::intake::recording::read_rows;
 
 fuzz_target!(|bytes: &[u8]| {

@@ -27,8 +27,8 @@ use crate::verbs::reload;
 use senders::{LocalGateway, SENDERS_WANTED, Senders};
 use sensorctl_api::endpoints;
 use sensorctl_api::fleet::Reloaded;
+use sensorctl_config::{NodeConfig, Overrides};
 use sensorctl_formats::text::utf8;
-use sensorctl_gateway::config::{NodeConfig, Overrides};
 use sensorctl_gateway::sharing::is_local_address;
 use sensorctl_values::vec_map::VecMap;
 

@@ -14,9 +14,9 @@ use crate::verbs::status::refuse_lost_store;
 use sensorctl_api::alarms::{AlarmRow, DeliveryRow, ReportedAlarms, may_be_elsewhere, number_of};
 use sensorctl_api::rules::SilenceRow;
 use sensorctl_api::{Time, endpoints};
+use sensorctl_config::did_you_mean;
 use sensorctl_core::data::alarm::about::Cause;
 use sensorctl_core::data::alarm::state::{Ending, State};
-use sensorctl_gateway::config::did_you_mean;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 

@@ -15,8 +15,8 @@ use crate::print::{output, time};
 use crate::verbs::get::view::{gap_notes, print_notes};
 use sensorctl_api::backtest::{BacktestReport, BacktestRequest, Excursion};
 use sensorctl_api::endpoints;
+use sensorctl_config::{load, rules};
 use sensorctl_core::data::ledger::rules::{ALARM, Table};
-use sensorctl_gateway::config::{load, rules};
 
 /// Request timeout. Years of many sensors take minutes.
 const TIMEOUT: Duration = Duration::from_secs(1800);

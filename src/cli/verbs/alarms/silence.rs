@@ -14,7 +14,7 @@ use crate::verbs::selection;
 use sensorctl_api::endpoints;
 use sensorctl_api::kinds::ErrorKind;
 use sensorctl_api::rules::{NewSilence, RulesApplied};
-use sensorctl_gateway::config::Span;
+use sensorctl_config::Span;
 use sensorctl_values::spelling::written;
 
 const TIMEOUT: Duration = Duration::from_secs(45);

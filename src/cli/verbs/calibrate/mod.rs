@@ -27,13 +27,13 @@ use sensorctl_api::calibrations::CalibrationRow;
 use sensorctl_api::endpoints;
 use sensorctl_api::kinds::{EstimateKind, EstimateStatus};
 use sensorctl_api::model::{EstimateRow, Estimates};
+use sensorctl_config::Span;
 use sensorctl_fusion::calibration::fit::{Fitted, Model, Table, fit};
 use sensorctl_fusion::calibration::{KEYS, PEERS, REFERENCE, Record, date};
 use sensorctl_fusion::kind::{Kind, Measure};
 use sensorctl_fusion::params::SensorRule;
 use sensorctl_fusion::rejection::Rejection;
 use sensorctl_fusion::units::Conversion;
-use sensorctl_gateway::config::Span;
 
 pub(super) use crate::verbs::calibrate::changes::{follow_rename, note_record};
 pub(crate) use crate::verbs::calibrate::report::describe;

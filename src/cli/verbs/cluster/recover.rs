@@ -27,7 +27,7 @@ use sensorctl_core::data::ledger::document::Document;
 
 use sensorctl_api::text::counted;
 use sensorctl_api::{hash_or_index, rfc3339};
-use sensorctl_gateway::config::{NodeConfig, Overrides};
+use sensorctl_config::{NodeConfig, Overrides};
 use sensorctl_runtime::storage::{Opened, Recovery, Storage, Succession, hash_prefix};
 
 const LATEST: &str = "latest";

@@ -20,7 +20,7 @@ use crate::verbs::restart::check_versions;
 use crate::verbs::status;
 use sensorctl_api::endpoints;
 use sensorctl_api::model::Status;
-use sensorctl_gateway::config::NodeConfig;
+use sensorctl_config::NodeConfig;
 use sensorctl_gateway::preflight;
 use sensorctl_runtime::clock::Clock;
 

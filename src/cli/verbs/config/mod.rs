@@ -16,8 +16,7 @@ use crate::print::output::{print_note, print_notes};
 use crate::signals::wait_for;
 use crate::verbs::node::overrides;
 use sensorctl_api::endpoints;
-use sensorctl_gateway::config;
-use sensorctl_gateway::config::{ConfigKind, NodeConfig, RawNode};
+use sensorctl_config::{ConfigKind, NodeConfig, RawNode};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -138,11 +137,13 @@ fn check(cx: &Context, files: &[PathBuf]) -> Result<(), CliError> {
 
 fn checked(path: &Path) -> Checked {
     let file = path.display().to_string();
-    let outcome = match config::check(path) {
+    let outcome = match sensorctl_config::check(path) {
         Ok((ConfigKind::Node, warnings)) => Ok(("node", warnings)),
         Ok((ConfigKind::DropIn, warnings)) => Ok(("drop-in", warnings)),
         Ok((ConfigKind::Cluster, warnings)) => Ok(("cluster", warnings)),
-        Err(_) if config::rules::is_rules_file(path) => config::rules::load(path).map(|rules| ("rules", rules.doubts)),
+        Err(_) if sensorctl_config::rules::is_rules_file(path) => {
+            sensorctl_config::rules::load(path).map(|rules| ("rules", rules.doubts))
+        }
         Err(error) => Err(error),
     };
     match outcome {

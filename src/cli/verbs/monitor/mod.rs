@@ -19,8 +19,8 @@ use crate::print::output::{Format, json_line, print_note, printable};
 use crate::print::{flat, time, wrap};
 use sensorctl_api::monitor::MessageRow;
 use sensorctl_api::text::counted;
+use sensorctl_config::Span;
 use sensorctl_core::interface::message::Message;
-use sensorctl_gateway::config::Span;
 use sensorctl_values::pattern::{Pattern, PatternError};
 
 use diagram::{Diagram, HELD};

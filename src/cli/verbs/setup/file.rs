@@ -20,7 +20,7 @@ use crate::verbs::membership::host::Host;
 use crate::verbs::node;
 use crate::verbs::setup::account::Account;
 use crate::verbs::setup::machine::{DATA_DIR, Machine};
-use sensorctl_gateway::config::{NodeConfig, Overrides, drop_ins};
+use sensorctl_config::{NodeConfig, Overrides, drop_ins};
 use sensorctl_runtime::file::{Options, replace_with};
 
 const FOLDER: &str = "etc/sensorctl";

@@ -23,7 +23,7 @@ use crate::local::member::refuse_second_cluster;
 use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::membership::host::Host;
-use sensorctl_gateway::config::NodeConfig;
+use sensorctl_config::NodeConfig;
 use sensorctl_runtime::access;
 use sensorctl_runtime::access::Token;
 use sensorctl_runtime::storage::Storage;

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use crate::verbs::setup::account::{Account, USER};
-use sensorctl_gateway::config::files::Destination;
+use sensorctl_config::files::Destination;
 
 /// What `ProtectHome` hides.
 const HOMES: [&str; 3] = ["/home", "/root", "/run/user"];

@@ -24,7 +24,7 @@ use sensorctl_api::endpoints;
 use sensorctl_api::fleet::Reloaded;
 use sensorctl_api::kinds::ErrorKind;
 use sensorctl_api::model::{ReadingRow, Readings};
-use sensorctl_gateway::config::{RawNode, SourceConfig, load};
+use sensorctl_config::{RawNode, SourceConfig, load};
 use sensorctl_values::vec_map::VecSet;
 
 #[derive(Args)]

@@ -25,7 +25,7 @@ use crate::print::{output, skipped};
 use crate::signals::{wait_for, wait_for_end};
 use crate::values;
 use sensorctl_api::model::SkippedInput;
-use sensorctl_gateway::config::{ConfigError, load};
+use sensorctl_config::{ConfigError, load};
 
 use registers::Register;
 use trial::{Trial, WaitArgs};

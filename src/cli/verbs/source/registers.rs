@@ -4,9 +4,9 @@ use serde::Serialize;
 
 use crate::print::output;
 use crate::print::output::{Column, NONE, number, printable, text};
+use sensorctl_config::sources::modbus::ModbusSource;
 use sensorctl_formats::registers;
 use sensorctl_formats::registers::{Order, Type};
-use sensorctl_gateway::config::sources::modbus::ModbusSource;
 use sensorctl_gateway::sensors::modbus;
 use sensorctl_gateway::sensors::modbus::RegisterDump;
 
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn the_correct_register_type_is_among_the_candidates() {
-        let described = sensorctl_gateway::config::sources::modbus::Register {
+        let described = sensorctl_config::sources::modbus::Register {
             holding: Some(7),
             channel: "boiler".into(),
             unit: "°C".into(),

@@ -15,7 +15,7 @@ use crate::verbs::reload;
 use sensorctl_api::endpoints;
 use sensorctl_api::fleet::Reloaded;
 use sensorctl_api::kinds::ErrorKind;
-use sensorctl_gateway::config::SourceConfig;
+use sensorctl_config::SourceConfig;
 
 #[derive(Args)]
 pub(super) struct RemoveArgs {

@@ -19,9 +19,9 @@ use crate::verbs::gateway_file::API_TIMEOUT;
 use crate::verbs::rules;
 use sensorctl_api::endpoints;
 use sensorctl_api::model::ReadingRow;
+use sensorctl_config::SourceConfig;
 use sensorctl_fusion::groups::is_meant;
 use sensorctl_fusion::params::GroupRule;
-use sensorctl_gateway::config::SourceConfig;
 
 /// Quantities that a room's sensors share, unlike battery levels and loads.
 const CLIMATE: [&str; 3] = ["temperature", "humidity", "co2"];

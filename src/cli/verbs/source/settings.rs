@@ -5,7 +5,7 @@ use clap::builder::PossibleValuesParser;
 use toml::{Table, Value};
 
 use crate::error::CliError;
-use sensorctl_gateway::config::SourceConfig;
+use sensorctl_config::SourceConfig;
 
 /// The options of a login, for messages.
 pub(super) const LOGIN: &str = "--user NAME --password-file FILE";

@@ -19,8 +19,8 @@ use crate::values;
 use crate::verbs::gateway_file::{API_TIMEOUT, api_in};
 use sensorctl_api::endpoints;
 use sensorctl_api::model::{SourceStatus, Sources};
-use sensorctl_gateway::config::SourceConfig;
-use sensorctl_gateway::config::units::UnitRules;
+use sensorctl_config::SourceConfig;
+use sensorctl_config::units::UnitRules;
 use sensorctl_gateway::intake::Sensed;
 use sensorctl_gateway::sensors;
 use sensorctl_runtime::clock::Clock;
@@ -261,8 +261,7 @@ mod tests {
 
     async fn tried(settings: &str, timeout: Option<Duration>) -> Source {
         let (configs, _) =
-            sensorctl_gateway::config::load::parse_sources(&format!("[[sources]]\n{settings}"), Path::new("try.toml"))
-                .unwrap();
+            sensorctl_config::load::parse_sources(&format!("[[sources]]\n{settings}"), Path::new("try.toml")).unwrap();
         Trial { config: &configs[0], timeout, room: None }.run(&UnitRules::default()).await
     }
 

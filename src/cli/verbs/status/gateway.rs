@@ -18,7 +18,7 @@ use sensorctl_api::events::Event;
 use sensorctl_api::model::{DiskUse, LinkRow, NodeStatus, SourceStatus, Status};
 use sensorctl_api::outputs::OutputStatus;
 use sensorctl_api::problem::Problem;
-use sensorctl_gateway::config::did_you_mean;
+use sensorctl_config::did_you_mean;
 
 /// Long enough for a link that loses packets.
 const TIMEOUT: Duration = Duration::from_secs(10);

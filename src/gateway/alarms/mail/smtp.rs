@@ -15,9 +15,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::alarms::Refusal;
 use crate::alarms::message::one_line;
-use crate::config::SendConfig;
-use crate::config::credentials::SecretError;
 use crate::tls::ca_file;
+use sensorctl_config::SendConfig;
+use sensorctl_config::credentials::SecretError;
+use sensorctl_config::tls::{CaFileError, read_authorities};
 use sensorctl_runtime::{entropy, task};
 
 /// Replies that are about the server or the login, even after an address (RFC 5321, 4.2.3; RFC 4954, 6).
@@ -177,7 +178,7 @@ pub(super) enum SetupError {
     #[error(transparent)]
     Password(#[from] SecretError),
     #[error(transparent)]
-    CaFile(#[from] ca_file::CaFileError),
+    CaFile(#[from] CaFileError),
     #[error(transparent)]
     Tls(#[from] SmtpError),
 }
@@ -240,7 +241,7 @@ fn tls(host: &str, authorities: &str) -> Result<TlsParameters, SetupError> {
     let mut builder = TlsParameters::builder(host.to_owned());
     if !authorities.is_empty() {
         builder = builder.certificate_store(CertificateStore::None);
-        for der in ca_file::read(authorities.as_ref())? {
+        for der in read_authorities(authorities.as_ref())? {
             builder = builder.add_root_certificate(Certificate::from_der(der.to_vec())?);
         }
     }

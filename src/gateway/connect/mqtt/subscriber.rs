@@ -7,8 +7,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::{ConnectError, IncomingMessage, connect, options};
-use crate::config::mqtt::Broker;
 use sensorctl_api::text::chain;
+use sensorctl_config::mqtt::Broker;
 use sensorctl_runtime::task;
 
 /// Maximum queued messages while the node is behind. A full queue applies back-pressure to the broker.

@@ -1,10 +1,10 @@
 use serde_json::json;
 
 use super::*;
-use crate::config::{NodeConfig, Overrides};
 use crate::fusion::EstimateView;
 use crate::gateway::Gateway;
 use sensorctl_api::kinds::EventKind;
+use sensorctl_config::{NodeConfig, Overrides};
 use sensorctl_core::interface::view::{Liveness, MemberView};
 use sensorctl_fusion::estimate::Status;
 use sensorctl_fusion::params::Rules;

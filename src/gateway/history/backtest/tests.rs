@@ -3,11 +3,11 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 
 use super::*;
-use crate::config::rules;
 use crate::history::local::tests::{Past, START, samples};
 use crate::history::local::{HistoryRequest, Rows};
 use sensorctl_api::model::HistoryRow;
 use sensorctl_api::rfc3339;
+use sensorctl_config::rules;
 use sensorctl_core::data::ledger::rules::RuleSet;
 use sensorctl_values::rng::Rng;
 

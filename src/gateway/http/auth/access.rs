@@ -14,7 +14,6 @@ use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use parking_lot::Mutex;
 
-use crate::config::AccessConfig;
 use crate::http::auth::auth_failures::AuthFailures;
 use crate::http::auth::callers::Callers;
 use crate::http::auth::origin::is_proxied;
@@ -23,6 +22,7 @@ use crate::http::auth::session::{cookie_of, session_of};
 use crate::http::auth::token_uses::TokenUses;
 use crate::machine::socket_owner::{self, SocketOwner};
 use sensorctl_api::{OWNER_DIR, OWNER_PROOF};
+use sensorctl_config::AccessConfig;
 use sensorctl_core::data::roster::{Grant, Role, Roster};
 use sensorctl_runtime::access::{Keyring, Kind, Token, owner};
 use sensorctl_values::id::{Hash, NodeId};
@@ -403,7 +403,7 @@ fn token_of(headers: &HeaderMap) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{NodeConfig, Overrides};
+    use sensorctl_config::{NodeConfig, Overrides};
     use sensorctl_core::data::roster::{Line, Setting};
     use sensorctl_runtime::access::Identity;
     use sensorctl_runtime::clock::Clock;

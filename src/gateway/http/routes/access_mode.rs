@@ -6,7 +6,6 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use serde_json::Value;
 
-use crate::config::drop_ins;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::JsonBody;
@@ -14,6 +13,7 @@ use crate::http::routes::commands::{done, run};
 use crate::http::routes::tokens::note;
 use crate::http::state::Api;
 use sensorctl_api::model::{AccessState, CallerRow, KeyRow, WantedAccess, WantedAdmin, WantedServices};
+use sensorctl_config::drop_ins;
 use sensorctl_core::data::roster::{Action, Closed, Setting};
 use sensorctl_core::interface::event::Command;
 use sensorctl_core::interface::view::Liveness;

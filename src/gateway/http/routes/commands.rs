@@ -7,7 +7,6 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use serde_json::{Value, json};
 
-use crate::config::did_you_mean;
 use crate::http::error::Failure;
 use crate::http::extract::JsonBody;
 use crate::http::routes::baselines;
@@ -15,6 +14,7 @@ use crate::http::state::Api;
 use sensorctl_api::baselines::SensorList;
 use sensorctl_api::fleet::AddRegion;
 use sensorctl_api::kinds::ErrorKind;
+use sensorctl_config::did_you_mean;
 use sensorctl_core::data::state::entry::Key;
 use sensorctl_core::interface::event::{Command, RefusedCommand, Reply};
 use sensorctl_core::node::Node;

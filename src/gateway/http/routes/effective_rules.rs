@@ -8,7 +8,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::config::rules::keys_of;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::routes::alarm_subjects::Subjects;
@@ -19,6 +18,7 @@ use crate::status::members;
 use crate::status::regions::is_answering;
 use crate::status::rules::Reports;
 use sensorctl_api::effective_rules::{EffectiveRule, EffectiveRules, GroupMember, GroupMembers, ReceiverStatus};
+use sensorctl_config::rules::keys_of;
 use sensorctl_core::data::alarm::config::AlarmConfig;
 use sensorctl_core::data::alarm::rule::CheckedRule;
 use sensorctl_core::data::ledger::rules::{ALARM, GROUP, RuleSet, Table};

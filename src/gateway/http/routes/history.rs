@@ -16,7 +16,6 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::config::Span;
 use crate::history::local::HistoryRequest;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
@@ -30,6 +29,7 @@ use sensorctl_api::history_csv;
 use sensorctl_api::history_page::{Page, PageRow};
 use sensorctl_api::kinds::ErrorKind;
 use sensorctl_api::model::HistoryPage;
+use sensorctl_config::Span;
 use sensorctl_core::data::state::entry::Key;
 use sensorctl_fusion::calibration::Record;
 use sensorctl_fusion::params::{Rules, SensorRule};

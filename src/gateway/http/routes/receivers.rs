@@ -9,7 +9,6 @@ use futures_util::future::join_all;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::config::did_you_mean;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
@@ -20,6 +19,7 @@ use crate::sharing::report;
 use sensorctl_api::endpoints;
 use sensorctl_api::receivers::ReceiverLocations;
 use sensorctl_api::rules::{ReceiverTest, ReceiverTests};
+use sensorctl_config::did_you_mean;
 use sensorctl_core::interface::event::Command;
 use sensorctl_values::id::NodeId;
 

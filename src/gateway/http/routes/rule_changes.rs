@@ -7,7 +7,6 @@ use axum::body::to_bytes;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::config::rules;
 use crate::http::auth::access::Caller;
 use crate::http::error::{Failure, NO_LEADER, NOT_BEGUN};
 use crate::http::remote::{self, SendError};
@@ -18,6 +17,7 @@ use crate::status::regions::is_answering;
 use sensorctl_api::request::Call;
 use sensorctl_api::rules::{RuleDifference, RulesApplied};
 use sensorctl_api::text::first_few;
+use sensorctl_config::rules;
 use sensorctl_core::data::alarm::silence::Silence;
 use sensorctl_core::data::ledger::rules::{RuleSet, Table};
 use sensorctl_core::interface::event::{Command, RefusedCommand, Reply};

@@ -8,8 +8,6 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::config::did_you_mean;
-use crate::config::rules::{self, RulesFile, saved};
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::{JsonBody, Query};
@@ -21,6 +19,8 @@ use crate::http::state::Api;
 use crate::status::rules::Reports;
 use sensorctl_api::rules::{AdoptedUnits, AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RulesApplied};
 use sensorctl_api::{endpoints, rfc3339};
+use sensorctl_config::did_you_mean;
+use sensorctl_config::rules::{self, RulesFile, saved};
 use sensorctl_core::data::alarm::config::AlarmConfig;
 use sensorctl_core::data::ledger::rules::{ALARM, ByName, DERIVED, GROUP, RuleSet, SENSOR, Table};
 use sensorctl_core::data::system;

@@ -7,7 +7,6 @@ use axum::{Extension, Json};
 use jiff::Timestamp;
 use serde_json::{Map, Value};
 
-use crate::config::did_you_mean;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::{JsonBody, Query};
@@ -18,6 +17,7 @@ use crate::http::routes::rule_changes::{ActorQuery, Change};
 use crate::http::state::Api;
 use sensorctl_api::rules::{NewSilence, RulesApplied, SilenceRow};
 use sensorctl_api::{endpoints, rfc3339};
+use sensorctl_config::did_you_mean;
 use sensorctl_core::data::alarm::silence::Silence;
 use sensorctl_core::data::ledger::rules::ALARM;
 use sensorctl_values::time::Wall;

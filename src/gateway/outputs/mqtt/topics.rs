@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use serde_json::json;
 
-use crate::config::mqtt::topic_part;
 use crate::fusion::EstimateView;
 use crate::outputs::home_assistant::{Entity, Shows};
 use crate::outputs::mqtt::imported::Imported;
@@ -18,6 +17,7 @@ use crate::outputs::mqtt::layout::Layout;
 use crate::outputs::published::Publication;
 use crate::status::rooms::{is_automatic, rounded, size, worthy};
 use sensorctl_api::rfc3339;
+use sensorctl_config::mqtt::topic_part;
 use sensorctl_formats::announced::Announced;
 use sensorctl_fusion::estimate::{Status, Subject};
 use sensorctl_fusion::kind::Kind;

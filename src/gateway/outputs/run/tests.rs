@@ -1,12 +1,12 @@
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::config::{NodeConfig, Overrides};
 use crate::gateway::Gateway;
 use crate::outputs::deliver::tests::Database;
 use crate::outputs::resend;
 use crate::status::problems::Problems;
 use sensorctl_api::outputs::{OutputState, OutputStatus, ResendRequest};
+use sensorctl_config::{NodeConfig, Overrides};
 use sensorctl_core::interface::event::{Ack, Command, Reply};
 use sensorctl_core::services::delivery::channel;
 use sensorctl_runtime::task;

@@ -20,8 +20,8 @@ use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 
-use crate::config::sources::FileSource;
 use crate::sensors::feed::Feed;
+use sensorctl_config::sources::FileSource;
 use sensorctl_formats::json::is_whole;
 use sensorctl_formats::lines::{LINE_BYTES_MAX, Lines};
 

@@ -9,12 +9,12 @@ use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
-use crate::config::sources::FileSource;
 use crate::sensors::feed::Feed;
 use crate::sensors::file::positions::{FilePosition, Positions};
 use crate::sensors::file::reader::FileReader;
 use crate::sensors::file::recorder::Recorder;
 use crate::sensors::file::rotated::{ExistingFile, files_since};
+use sensorctl_config::sources::FileSource;
 use sensorctl_runtime::task;
 
 /// How far a source has read.

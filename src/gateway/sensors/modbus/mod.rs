@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, sleep};
 
-use crate::config::sources::modbus::{self, ModbusSource, Register};
 use crate::connect::modbus::{Device, Endpoint, ReadError, Timing};
 use crate::sensors::feed::{Feed, InternalError};
+use sensorctl_config::sources::modbus::{self, ModbusSource, Register};
 use sensorctl_formats::description::{Description, Identity, bad};
 use sensorctl_formats::registers::Table;
 use sensorctl_formats::{Readings, registers};

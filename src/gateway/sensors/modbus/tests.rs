@@ -4,9 +4,9 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::*;
-use crate::config::SourceConfig;
 use crate::intake::Sensed;
 use crate::sensors::mocks::{ModbusAnswer, ModbusServer};
+use sensorctl_config::SourceConfig;
 use sensorctl_runtime::clock::Clock;
 
 /// A converter with device 1 behind it. That one has the registers 0 to 9 and 12, each of which holds its own address, and
@@ -114,7 +114,7 @@ async fn a_register_without_an_answer_discards_no_other_wherever_it_stands() {
 async fn a_request_ends_after_the_configured_timeout() {
     let server = converter(|| ModbusAnswer::Silence).await;
     let config = settings(server.port, 1, "{ input = 500, channel = 'a' }");
-    let (device, mut plan) = planned(&ModbusSource { timeout: crate::config::Span::millis(20), ..config });
+    let (device, mut plan) = planned(&ModbusSource { timeout: sensorctl_config::Span::millis(20), ..config });
     assert_eq!(plan.read(&device).await, Err(ReadError::Unreachable("device 1 does not answer in 0.02 s".to_owned())));
 }
 
@@ -131,7 +131,7 @@ async fn an_answer_of_another_device_or_of_another_length_is_no_reading() {
 async fn requests_keep_the_pause_of_the_settings() {
     let (port, _server) = device().await;
     let config = settings(port, 1, "{ input = 0, channel = 'a' }, { holding = 0, channel = 'b' }");
-    let pause = crate::config::Span::millis(30);
+    let pause = sensorctl_config::Span::millis(30);
     let (device, mut plan) = planned(&ModbusSource { pause, connect_pause: pause, ..config });
     let began = tokio::time::Instant::now();
     assert_eq!(plan.read(&device).await, Ok(vec![Ok(vec![0]); 2]));
@@ -154,7 +154,7 @@ fn gateways_know_a_sensor_by_its_address_whatever_they_call_it() {
 
 #[test]
 fn mistakes_in_the_settings_are_named() {
-    use crate::config::sources::Source as _;
+    use sensorctl_config::sources::Source as _;
     let rendered = |read: &str| {
         let found = settings(1, 1, read).findings().into_iter().flatten().next();
         found.map(|(key, why)| format!("{key} {why}")).unwrap_or_default()
@@ -177,7 +177,7 @@ fn mistakes_in_the_settings_are_named() {
     }
 
     let named: ModbusSource = toml::from_str("every = \"5s\"").unwrap();
-    assert_eq!(named.interval, crate::config::Span::secs(5), "it has two names");
+    assert_eq!(named.interval, sensorctl_config::Span::secs(5), "it has two names");
 
     let warnings = settings(1, 1, "{ holding = 40011, channel = \"a\" }").doubts(std::path::Path::new(""));
     assert_eq!(

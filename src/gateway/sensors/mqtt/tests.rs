@@ -2,9 +2,9 @@ use rumqttc::mqttbytes::QoS;
 use rumqttc::mqttbytes::v4::{Packet, PubAck, Publish};
 use tempfile::tempdir;
 
-use crate::config::mqtt::Broker;
 use crate::connect::mqtt::Subscriber;
 use crate::sensors::mocks::{MqttPeer, Running, port};
+use sensorctl_config::mqtt::Broker;
 
 fn settings(addr: &str, topics: &[&str]) -> String {
     format!("[[sources]]\nkind = 'mqtt'\nserver = '{addr}'\ntopics = {topics:?}\n")

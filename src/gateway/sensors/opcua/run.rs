@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, sleep};
 
-use crate::config::sources::opcua;
-use crate::config::sources::opcua::{OpcuaSource, Variable};
 use crate::connect::opcua::{DataChange, Link, MonitoredItem, PUBLISHED_EVERY};
 use crate::sensors::feed::Feed;
+use sensorctl_config::sources::opcua;
+use sensorctl_config::sources::opcua::{OpcuaSource, Variable};
 use sensorctl_formats::Readings;
 use sensorctl_formats::description::{Identity, bad};
 use sensorctl_runtime::backoff::Backoff;

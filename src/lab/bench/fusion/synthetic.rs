@@ -1,11 +1,11 @@
 //! Measures with simulated sensors and faults. Their true value is known.
 
 use crate::bench::fusion::{Detection, Point, Tally, Window, member};
+use sensorctl_config::Span;
+use sensorctl_config::sources::SimulatedSource;
 use sensorctl_fusion::diagnosis::{Diagnosis, Limits, Observation, Peers};
 use sensorctl_fusion::params::Rules;
 use sensorctl_fusion::partial::Member;
-use sensorctl_gateway::config::Span;
-use sensorctl_gateway::config::sources::SimulatedSource;
 use sensorctl_gateway::sensors::Simulated;
 use sensorctl_values::id::NodeId;
 use sensorctl_values::reading::fault::Fault;

@@ -9,7 +9,7 @@ use crate::local::{files, member};
 use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::cluster::start::StartArgs;
-use sensorctl_gateway::config::{self, ClusterConfig, ConfigError, ConfigKind};
+use sensorctl_config::{ClusterConfig, ConfigError, ConfigKind};
 
 /// The configuration that the options ask for.
 pub(super) fn configuration(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, CliError> {
@@ -105,7 +105,7 @@ fn is_gateway_file(path: &Path) -> bool {
     let table =
         std::fs::read_to_string(path).ok().and_then(|text| text.parse::<toml::Table>().ok()).unwrap_or_default();
     let has_node_section = table.get("node").is_some_and(toml::Value::is_table) && !table.contains_key("nodes");
-    has_node_section || matches!(config::check(path), Ok((ConfigKind::Node, _)))
+    has_node_section || matches!(sensorctl_config::check(path), Ok((ConfigKind::Node, _)))
 }
 
 fn parse(text: &str, name: &str) -> Result<ClusterConfig, CliError> {

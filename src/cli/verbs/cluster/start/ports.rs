@@ -11,8 +11,8 @@ use crate::error::CliError;
 use crate::local::files::local_nodes;
 use crate::print::output::print_note;
 use crate::verbs::gateway_file;
-use sensorctl_gateway::config::ClusterConfig;
-use sensorctl_gateway::config::cluster::BASE_PORT;
+use sensorctl_config::ClusterConfig;
+use sensorctl_config::cluster::BASE_PORT;
 
 /// Distance between the base ports that are tried. It leaves room for gateways that are added later.
 const STEP: usize = 1000;

@@ -12,8 +12,8 @@ use crate::local::{keys, member};
 use crate::print::output::print_note;
 use crate::verbs::cluster::start::{StartArgs, capacity, choose, demo, ports};
 use sensorctl_api::endpoints;
-use sensorctl_gateway::config::cluster::BASE_PORT;
-use sensorctl_gateway::config::{ClusterConfig, NodeConfig, Overrides, SourceConfig};
+use sensorctl_config::cluster::BASE_PORT;
+use sensorctl_config::{ClusterConfig, NodeConfig, Overrides, SourceConfig};
 use sensorctl_runtime::access::seed;
 
 /// How long a gateway that was started by other means may take to answer.

@@ -20,7 +20,7 @@ use crate::verbs::setup::data::DataDir;
 use crate::verbs::setup::file::ConfigFile;
 use crate::verbs::setup::machine::Machine;
 use crate::verbs::setup::service::Service;
-use sensorctl_gateway::config::{NodeConfig, Overrides, drop_ins};
+use sensorctl_config::{NodeConfig, Overrides, drop_ins};
 use sensorctl_runtime::access::Identity;
 
 use former::Former;

@@ -8,8 +8,8 @@ use toml_edit::{DocumentMut, Item, Value};
 use crate::verbs::setup::account::Account;
 use crate::verbs::setup::machine::DATA_DIR;
 use crate::verbs::setup::sandbox;
-use sensorctl_gateway::config::RawNode;
-use sensorctl_gateway::config::drop_ins::DropIn;
+use sensorctl_config::RawNode;
+use sensorctl_config::drop_ins::DropIn;
 
 /// The settings of `[node]` that the service has in `joined.toml`, like all of `[cluster]`.
 const JOINED: [&str; 4] = ["id", "region", "uplink", "direct_links"];
@@ -119,7 +119,7 @@ fn other_obstacles(file: &toml::Table, account: Account) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_gateway::config::drop_ins;
+    use sensorctl_config::drop_ins;
 
     #[test]
     fn files_beside_the_configuration_move_with_it_unless_another_program_writes_them() {

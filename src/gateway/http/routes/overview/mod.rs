@@ -23,7 +23,6 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::config::Span;
 use crate::fusion::EstimateView;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
@@ -39,6 +38,7 @@ use sensorctl_api::kinds::RegionState;
 use sensorctl_api::model::ClusterRef;
 use sensorctl_api::problem::{self, Code, Problem};
 use sensorctl_api::{endpoints, rfc3339};
+use sensorctl_config::Span;
 use sensorctl_core::data::alarm::losses::Losses;
 use sensorctl_core::interface::view::{Liveness, MemberView, RegionView, Role, View};
 use sensorctl_core::node::Node;

@@ -1,7 +1,7 @@
 //! The times that messages state, and the setting `timestamps`.
 
 use super::*;
-use crate::config::sources::TimeSource;
+use sensorctl_config::sources::TimeSource;
 use sensorctl_values::reading::Reading;
 
 const HOUR: Duration = Duration::from_secs(3600);
