@@ -74,7 +74,7 @@ fn the_gateways_of_a_founded_cluster_form_no_islands() {
 }
 
 fn assert_seeds_pass(name: &str, seeds: &[u64]) {
-    let path = format!("{}/configs/scenarios/{name}.toml", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/src/lab/scenarios/{name}.toml", env!("CARGO_MANIFEST_DIR"));
     let scenario = Scenario { name: name.into(), ..toml::from_str(&std::fs::read_to_string(path).unwrap()).unwrap() };
     for seed in seeds {
         assert_eq!(go(&scenario, *seed).violation, None, "{name}, seed {seed}");

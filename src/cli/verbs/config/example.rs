@@ -153,9 +153,6 @@ mod tests {
         let entries = fs::read_dir(configs).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
         for name in entries.filter(|name| name != "README.md") {
             assert!(index.contains(&format!("]({name})")), "configs/README.md lacks {name}");
-            if name == "scenarios" {
-                continue;
-            }
 
             let is_it = |it: &Example| it.name == name || it.files.iter().any(|(file, _)| *file == name);
             assert!(EXAMPLES.iter().any(is_it), "{name} cannot be written by `config example`");
