@@ -18,6 +18,7 @@ const GROUPS: &[(&str, &[Example])] = &[
         "Start",
         &[
             ("cluster", "start --demo"),
+            ("setup", ""),
             ("init", "greenhouse --name pi-1"),
             ("join", "--token-file token.txt"),
             ("source", "try node.toml"),
@@ -31,25 +32,25 @@ const GROUPS: &[(&str, &[Example])] = &[
             ("status", "--watch"),
             ("get", "'lobby/*' --since 1h -o csv"),
             ("fuse", "lobby/temp --explain"),
-            ("plot", "lobby/temp --since 7d"),
             ("watch", "'**/temp'"),
-            ("top", "'lobby/*'"),
             ("web", "--share"),
             ("alarms", "acknowledge 17"),
             ("events", "--since yesterday"),
             ("monitor", "--type 'ELECTION_*'"),
         ],
     ),
+    ("Data", &[("put", "lobby/temp 21.5 --unit °C --sigma 0.2"), ("checkpoint", "show 42"), ("backup", "site.backup")]),
     (
-        "Data",
+        "Operate",
         &[
-            ("put", "lobby/temp 21.5 --unit °C --sigma 0.2"),
-            ("import", "logger.csv --dry-run"),
-            ("backup", "site.backup"),
-            ("restore", "site.backup"),
+            ("context", "use greenhouse"),
+            ("leader", "move gw-2"),
+            ("regions", ""),
+            ("reload", ""),
+            ("restart", "--in-turn"),
+            ("doctor", ""),
         ],
     ),
-    ("Operate", &[("context", "use greenhouse"), ("regions", ""), ("reload", ""), ("doctor", "")]),
     ("Measure", &[("bench", "convergence --nodes 3,10,30"), ("load", "--rate 1000 --duration 30s")]),
 ];
 
@@ -59,17 +60,18 @@ const FURTHER_GROUPS: &[(&str, &[Example])] = &[
         "Sensors and their history",
         &[
             ("sensors", "--all"),
+            ("top", "'lobby/*'"),
+            ("plot", "lobby/temp --since 7d"),
+            ("import", "logger.csv --dry-run"),
             ("calibrate", "lobby --against lab/reference/temp --since 2d"),
             ("outputs", "resend influx --since 2d"),
             ("forget", "'gw-1:old/**'"),
             ("history", "verify"),
-            ("checkpoint", "show 42"),
         ],
     ),
     (
         "Installation",
         &[
-            ("setup", ""),
             ("node", "--config node.toml"),
             ("config", "check node.toml"),
             ("secure", "links"),
@@ -80,9 +82,8 @@ const FURTHER_GROUPS: &[(&str, &[Example])] = &[
     (
         "Maintenance",
         &[
-            ("leader", "move gw-2"),
             ("wait", "healthy --timeout 30"),
-            ("restart", "--in-turn"),
+            ("restore", "site.backup"),
             ("upgrade", "finish"),
             ("rekey", "gw-2"),
             ("remove", "gw-4"),
@@ -113,7 +114,8 @@ pub(super) fn arranged(mut program: Command, lists_all: bool) -> Command {
         }
     }
     if !lists_all {
-        let more = "`sensorctl help --all` adds the commands for calibration, installation, maintenance and testing.";
+        let more =
+            "`sensorctl help --all` adds the commands for history, calibration, installation, maintenance and testing.";
         let _ = writeln!(list, "\n{}", wrap::hanging("", more, width));
     }
 
@@ -153,7 +155,27 @@ mod tests {
     #[test]
     fn the_short_help_has_the_everyday_verbs_and_points_to_the_rest() {
         let help = command().render_help().to_string();
-        assert!(help.contains("\n  status ") && !help.contains("\n  rekey ") && help.contains("help --all"), "{help}");
+        let lists = |verb: &str| help.contains(&format!("\n  {verb} "));
+
+        assert!(["status", "leader", "checkpoint", "setup", "restart"].into_iter().all(lists), "{help}");
+        assert!(!["rekey", "import", "plot", "top", "restore"].into_iter().any(lists), "{help}");
+        assert!(help.contains("help --all"), "{help}");
+    }
+
+    #[test]
+    #[cfg(feature = "lab")]
+    fn the_short_help_of_the_benchmark_fits_a_screen_and_the_long_one_has_every_option() {
+        let [short, long] = ["-h", "--help"].map(|option| {
+            command().try_get_matches_from(["sensorctl", "bench", "convergence", option]).unwrap_err().to_string()
+        });
+        assert!(short.lines().count() <= 40 && short.contains("--compare"), "{short}");
+
+        let program = command();
+        let benchmark =
+            program.find_subcommand("bench").and_then(|bench| bench.find_subcommand("convergence")).unwrap();
+        for option in benchmark.get_arguments().filter_map(clap::Arg::get_long) {
+            assert!(long.contains(&format!("      --{option}")), "{option}");
+        }
     }
 
     #[test]

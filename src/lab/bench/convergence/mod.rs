@@ -23,8 +23,8 @@ mod words;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Args;
 use clap::builder::ArgPredicate::IsPresent;
+use clap::{Arg, Args};
 use indicatif::ProgressBar;
 
 use crate::bench::driver::{Driver, Outcome};
@@ -96,8 +96,20 @@ const NETWORK: &str = "Network";
 const READINGS: &str = "Readings";
 const RESULTS: &str = "Results";
 
+/// The options that `-h` shows, each with its text there.
+const MAIN_OPTIONS: [(&str, &str); 7] = [
+    ("compare", "Compare a flat cluster with regions, simulated"),
+    ("fault", "Let a simulated gateway fail"),
+    ("live", "Measure the running cluster"),
+    ("nodes", "Number of gateways [default: 3]"),
+    ("regions", "Number of regions [default: 1]"),
+    ("report", "Also write an HTML page with charts"),
+    ("threshold", "Exit with code 5 unless this is met: 'p99<50ms'"),
+];
+const SHORT_HELP_END: &str = "`--help` has all options, and examples.";
+
 #[derive(Args)]
-#[command(after_help = help())]
+#[command(after_help = SHORT_HELP_END, after_long_help = help(), mut_args = with_short_help)]
 pub(super) struct ConvergenceArgs {
     /// Compare a flat cluster with regions on the same simulated network, for up to 100 gateways; `--nodes 100,1000`
     /// goes further. Each repetition generates a new cluster
@@ -230,6 +242,15 @@ pub(super) struct ConvergenceArgs {
     /// With --fault: also write a CSV file with the time of writing and the delay of each reading
     #[arg(help_heading = RESULTS, long, value_name = "FILE", requires = "fault")]
     samples: Option<PathBuf>,
+}
+
+/// Leaves an option's comment to `--help`. `-h` has a line for it only if it is one of the [`MAIN_OPTIONS`].
+fn with_short_help(option: Arg) -> Arg {
+    let Some((_, line)) = MAIN_OPTIONS.iter().find(|(id, _)| option.get_id() == id) else {
+        return option.hide_short_help(true);
+    };
+    let comment = option.get_help().cloned().unwrap_or_default();
+    option.long_help(comment).help(line)
 }
 
 fn help() -> String {
