@@ -101,6 +101,15 @@ enum Measurements {
     Shortened,
 }
 
+impl Measurements {
+    fn command<'a>(&self, printed: &[&'a str], shortening: &[&'a str]) -> Vec<&'a str> {
+        match self {
+            Self::AsPrinted => printed.to_vec(),
+            Self::Shortened => [printed, shortening].concat(),
+        }
+    }
+}
+
 /// Runs a test again in a network of its own. False if this is that run, or if the system allows no namespaces.
 pub(crate) fn run_isolated(test: &str) -> bool {
     let isolated = || {
@@ -132,10 +141,10 @@ fn readme_commands() -> Vec<Vec<&'static str>> {
 
 fn follow_the_readme(c: &Cluster, second: &Machine, measurements: Measurements) {
     let commands = readme_commands();
-    let [demo, export, status, fuse, alarms, start_regions, regions, get, bench, load, real_machines @ ..] =
-        &commands[..]
+    let [demo, first_status, start_regions, first_bench, later @ ..] = &commands[..] else { panic!("{commands:#?}") };
+    let [export, use_demo, status, fuse, alarms, use_regions, regions, get, bench, load, real_machines @ ..] = later
     else {
-        panic!("other steps: {commands:#?}")
+        panic!("other steps: {later:#?}")
     };
     // `cargo run` builds into this folder, and the tests run the program from there.
     assert_eq!(export, &["export", r#"PATH="$PWD/target/debug:$PATH""#]);
@@ -143,7 +152,14 @@ fn follow_the_readme(c: &Cluster, second: &Machine, measurements: Measurements) 
     let mut terminal = c.command(demo).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let mut greeting = [0; "cluster demo is healthy".len()];
     terminal.stdout.as_mut().unwrap().read_exact(&mut greeting).unwrap();
-    c.until("the demo is healthy", || c.run(status).status.success().then_some(()));
+    c.until("the demo is healthy", || c.run(first_status).status.success().then_some(()));
+    c.ok(start_regions);
+    if cfg!(feature = "lab") {
+        c.ok(&measurements.command(first_bench, &["--writes", "20", "--repetitions", "1"]));
+    }
+
+    c.ok(use_demo);
+    c.until("the demo is still healthy", || c.run(status).status.success().then_some(()));
     c.ok(&quoted(README, "cluster kill gw-1"));
     c.ok(&quoted(README, "cluster restart gw-1"));
     c.until("the roof's sensor is rejected", || {
@@ -153,7 +169,7 @@ fn follow_the_readme(c: &Cluster, second: &Machine, measurements: Measurements) 
     signal(terminal.id(), Signal::INT);
     assert!(terminal.wait().unwrap().success());
 
-    c.ok(start_regions);
+    c.ok(use_regions);
     let expected = wording(output_of("regions"));
     c.until(&format!("`regions` prints {expected:#?}"), || (wording(&c.ok(regions)) == expected).then_some(()));
     c.until("a global checkpoint has a reading of each region", || {
@@ -164,17 +180,10 @@ fn follow_the_readme(c: &Cluster, second: &Machine, measurements: Measurements) 
     c.ok(&quoted(README, "token admin"));
 
     if cfg!(feature = "lab") {
-        let (bench, load) = match measurements {
-            Measurements::AsPrinted => (bench.clone(), load.clone()),
-            Measurements::Shortened => {
-                let options = bench.split(|word| *word == "--nodes").next().unwrap();
-                (
-                    [options, &["--nodes", "6,10,20", "--writes", "50"]].concat(),
-                    [load, &["--duration", "1s"][..]].concat(),
-                )
-            }
-        };
+        let bench = measurements.command(bench, &["--rate", "10", "--writes", "20", "--repetitions", "1"]);
         prints_the_lines_of("bench convergence", c, &bench);
+
+        let load = measurements.command(load, &["--duration", "1s"]);
         // While other tests keep the machine busy, a run rightly misses its rate or its thresholds.
         let output = c.until("the load test passes", || Some(c.run(&load)).filter(|output| output.status.success()));
         has_the_lines_of("load", output);
