@@ -75,6 +75,22 @@ fn after_its_own_outage_a_site_dials_gateways_that_it_takes_for_dead() {
 }
 
 #[test]
+#[ignore = "long"]
+fn of_the_uplinks_that_a_site_opens_at_once_exactly_one_stays() {
+    for seed in 1..4 {
+        let mut fleet = hub_and_site(3, 3, Filtered, seed);
+        let holders = |fleet: &Fleet| (3..6).filter(|member| fleet.uplink(*member).is_some()).count();
+        (3..6).for_each(|member| fleet.site.0.crash(member, true));
+        fleet.pass(5 * SECOND);
+        (3..6).for_each(|member| fleet.site.0.start(member));
+
+        fleet.until(5 * SECOND, |fleet| holders(fleet) > 1).expect("several gateways dial the hub");
+        assert_eq!(fleet.until(10 * SECOND, |fleet| holders(fleet) == 0), None, "seed {seed}");
+        assert_eq!(holders(&fleet), 1, "seed {seed}");
+    }
+}
+
+#[test]
 fn a_filtered_site_leaves_a_hung_gateway_within_seconds_and_suspects_no_other() {
     for (hub, size) in [(2, 1), (3, 3)] {
         let mut fleet = hub_and_site(hub, size, Filtered, 1);

@@ -96,7 +96,8 @@ impl Metering {
         });
 
         let Some((other, _)) = other else {
-            return topology.is_leader()
+            return topology.own_uplink().is_some()
+                || topology.is_leader()
                 || self.other_uplink_seen == Mono::ZERO
                 || self.other_uplink_seen + LEADER_FIRST <= now;
         };
