@@ -230,11 +230,14 @@ impl Alarm {
         let is_same_episode = self.episode.is_some() && self.episode == theirs.episode;
         if is_same_episode && theirs.ended.is_none() && !is_later(self.evidence, theirs.evidence) {
             // The sensor's gateway has ended this episode.
+            let repeated_to = self.receivers_of_repetition_after(&theirs);
             self.raise_revision(theirs.revision - 1);
             resolve(self, theirs.observation, theirs.evidence, now);
             self.ended_at = self.evidence.or(self.ended_at);
             for (receiver, their) in theirs.deliveries {
-                self.deliveries.insert(receiver, Delivery { revision: self.revision, ..their });
+                // A repetition that arrives after their end opens the alarm again, so that receiver gets our end too.
+                let revision = self.revision - u64::from(repeated_to.contains(&receiver));
+                self.deliveries.insert(receiver, Delivery { revision, ..their });
             }
             return;
         }
@@ -245,6 +248,16 @@ impl Alarm {
         self.evidence = self.evidence.max(theirs.evidence);
         self.has_reported_gap = false;
         self.is_unverified = true;
+    }
+
+    /// The receivers that may get a message of this firing alarm after the other side's `end`: one that the other side
+    /// does not know of, and that is unsent or was sent later.
+    fn receivers_of_repetition_after(&self, end: &Self) -> Vec<String> {
+        let is_later_than_end = |to: &String, ours: &Delivery| {
+            ours.revision < self.revision || end.deliveries.get(to).is_some_and(|their| is_later(ours.at, their.at))
+        };
+        let repeated = self.deliveries.iter().filter(|_| end.revision <= self.revision);
+        repeated.filter(|(to, ours)| is_later_than_end(to, ours)).map(|(to, _)| to.clone()).collect()
     }
 
     /// Skips the revisions that the other side has used: receivers drop a message whose revision they have.
@@ -316,6 +329,29 @@ mod tests {
                 "{alarms:?}"
             );
             assert!(alarms.alarms.iter().any(|it| it.is_on() && it.seen.is_none()), "{alarms:?}");
+        }
+    }
+
+    #[test]
+    fn an_end_is_sent_again_only_if_a_repetition_may_have_overtaken_it() {
+        // Our revision, the one that the receiver has got from us, and when. The other side's end was sent at 10.
+        for (revision, delivered, second, is_sent_again) in
+            [(1, 1, 1, false), (1, 0, 1, false), (2, 2, 5, false), (2, 2, 15, true), (2, 1, 1, true), (3, 1, 1, true)]
+        {
+            let agreed = Alarm { episode: Some(1), ..firing(1, &[]) };
+            let ours = Alarm { revision, deliveries: firing(second, &[("a", delivered)]).deliveries, ..agreed.clone() };
+            let end = Alarm { state: State::Over, revision: 2, evidence: Some(at(10)), ..agreed };
+            let mut alarms = Alarms { alarms: vec![ours], last: 1, ..Alarms::default() };
+
+            alarms.merge(Alarm { deliveries: firing(10, &[("a", 2)]).deliveries, ..end }, at(100));
+
+            let merged = &alarms.alarms[0];
+            let unsent = merged.revision - merged.deliveries["a"].revision;
+            assert_eq!(
+                (merged.state, unsent),
+                (State::Over, u64::from(is_sent_again)),
+                "{revision}, {delivered}, {second}"
+            );
         }
     }
 
