@@ -60,8 +60,17 @@ impl Mesh {
         let ends: BTreeSet<_> = pairs.filter(|(a, b)| a != b).flat_map(|(a, b)| [(a, b), (b, a)]).collect();
         for (here, there) in ends {
             let (link, node, region, addr) = (LinkId(there as u64), name(there), region.clone(), "b:1".into());
-            let peer =
-                Peer { link, node, store: StoreId(1), region, start: Hlc::ZERO, addr, dialed: None, founding: false };
+            let peer = Peer {
+                link,
+                node,
+                store: StoreId(1),
+                region,
+                start: Hlc::ZERO,
+                addr,
+                dialed: None,
+                founding: false,
+                was_on_trial: false,
+            };
             mesh.at(here, &mut |gossip, cx, replica| gossip.on_link_up(cx, replica, peer.clone()));
         }
         mesh

@@ -214,8 +214,8 @@ impl Repair {
             is_leaf: false,
         };
         self.partners.insert(peer.link, partner);
-        // If both ends opened one, the same differences would be sent twice.
-        if peer.dialed.is_some() {
+        // If both ends opened one, the same differences would be sent twice. But after a trial, the peer's is lost.
+        if peer.dialed.is_some() || peer.was_on_trial {
             self.start_with(cx, replica, peer.link);
         }
     }

@@ -22,8 +22,17 @@ fn stored_of(region: &str, scope: Scope) -> (usize, Vec<Fact>) {
     let mut fx = Vec::new();
     let now = Now { mono: Mono::ZERO, wall: WALL };
     let (node, addr) = (name("gw-2"), "b:1".into());
-    let peer =
-        Peer { link: LINK, node, store: StoreId(1), region, start: Hlc::ZERO, addr, dialed: None, founding: false };
+    let peer = Peer {
+        link: LINK,
+        node,
+        store: StoreId(1),
+        region,
+        start: Hlc::ZERO,
+        addr,
+        dialed: None,
+        founding: false,
+        was_on_trial: false,
+    };
     with_test_cx(now, &mut fx, |cx| gossip.on_link_up(cx, &replica, peer));
     let key = Key::new(name("gw-3"), Channel::new("temp").unwrap());
     let entry = Entry { value: Value::of(&Reading::new(21.5, WALL)), stamp: Hlc::new(WALL, 0), scope };
@@ -57,7 +66,7 @@ fn met_by_a_founder(founding: bool) -> (usize, usize) {
         let (addr, dialed) = (node.as_str().into(), None);
         let (region, node) = (region.clone(), node.clone());
         let (link, store_id, start) = (LinkId(link), StoreId(1), Hlc::ZERO);
-        let peer = Peer { link, node, store: store_id, region, start, addr, dialed, founding };
+        let peer = Peer { link, node, store: store_id, region, start, addr, dialed, founding, was_on_trial: false };
         with_test_cx(now, &mut fx, |cx| gossip.on_link_up(cx, &replica, peer));
     }
     let key = Key::new(params.node.clone(), Channel::new("temp").unwrap());
@@ -89,7 +98,8 @@ fn linked(regions: &[&str], act: impl FnOnce(&mut Gossip, &mut Cx<'_>, &mut Repl
     for (n, region) in (1..).zip(regions) {
         let (node, region) = (NodeId::new(&format!("gw-{n}")).unwrap(), RegionId::new(region).unwrap());
         let (link, start, addr, dialed) = (LinkId(n), Hlc::ZERO, "b:1".into(), None);
-        let peer = Peer { link, node, store: StoreId(1), region, start, addr, dialed, founding: false };
+        let peer =
+            Peer { link, node, store: StoreId(1), region, start, addr, dialed, founding: false, was_on_trial: false };
         with_test_cx(now, &mut fx, |cx| gossip.on_link_up(cx, &replica, peer));
     }
     fx.clear();
@@ -255,7 +265,17 @@ fn an_origin_discovered_by_repair_is_grafted_where_it_may_be_pruned() {
             }
             let (link, node, region) = (LinkId(2), NodeId::new("new").unwrap(), RegionId::new("eu").unwrap());
             let (start, addr) = (Hlc::ZERO, "n:1".into());
-            let peer = Peer { link, node, store: StoreId(1), region, start, addr, dialed: None, founding: false };
+            let peer = Peer {
+                link,
+                node,
+                store: StoreId(1),
+                region,
+                start,
+                addr,
+                dialed: None,
+                founding: false,
+                was_on_trial: false,
+            };
             gossip.on_link_up(cx, replica, peer);
             match way {
                 Mechanism::Repair => {

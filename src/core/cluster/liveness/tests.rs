@@ -65,8 +65,17 @@ impl World {
     fn linked_since(&mut self, node: &str, link: u64, start: u64) {
         let (store, region) = (StoreId(1), RegionId::new("main").unwrap());
         let (addr, link) = (node.into(), LinkId(link));
-        let peer =
-            Peer { link, node: name(node), store, region, start: stamp(start), addr, dialed: None, founding: false };
+        let peer = Peer {
+            link,
+            node: name(node),
+            store,
+            region,
+            start: stamp(start),
+            addr,
+            dialed: None,
+            founding: false,
+            was_on_trial: false,
+        };
         self.with(|live, cx| live.on_link_up(cx, &peer));
     }
 

@@ -47,6 +47,8 @@ pub struct Peer {
     pub dialed: Option<Addr>,
     /// True if one of the two ends belonged to no cluster when they met.
     pub founding: bool,
+    /// True if the link has waited for the end of an older one to the same node. Its frames were dropped meanwhile.
+    pub was_on_trial: bool,
 }
 
 /// Something that the node has to act on.
@@ -600,6 +602,7 @@ impl Sessions {
             self.dismiss(cx, other_link);
         }
 
+        let was_on_trial = self.trials.contains(&link);
         self.set_state(link, State::Ready);
         self.refused = None;
         self.is_denied = false;
@@ -612,7 +615,8 @@ impl Sessions {
         );
 
         cx.notice(Notice::PeerUp { link, peer: hello.node.clone(), addr: hello.addr.clone() });
-        self.facts.extend(self.links.get(&link).and_then(|state| peer(link, state)).map(Fact::Up));
+        let peer = self.links.get(&link).and_then(|state| peer(link, state));
+        self.facts.extend(peer.map(|peer| Fact::Up(Peer { was_on_trial, ..peer })));
     }
 
     /// True if we have dialed this link.
@@ -816,6 +820,7 @@ fn peer(link: LinkId, state: &Link) -> Option<Peer> {
         addr: hello.addr.clone(),
         dialed: state.dialed.clone(),
         founding: state.founding,
+        was_on_trial: false,
     })
 }
 

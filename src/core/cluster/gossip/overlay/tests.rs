@@ -60,7 +60,8 @@ impl World {
             self.overlay.on_connected(link, addr);
         }
         let (store, region, start) = (StoreId(1), RegionId::new(region).unwrap(), Hlc::ZERO);
-        let peer = Peer { link, node: name(node), store, region, start, addr, dialed, founding: false };
+        let peer =
+            Peer { link, node: name(node), store, region, start, addr, dialed, founding: false, was_on_trial: false };
         self.with(|overlay, cx| overlay.on_link_up(cx, &peer));
         link
     }

@@ -75,6 +75,7 @@ fn second_peer(home: &str) -> Peer {
         addr: "c:1".into(),
         dialed: None,
         founding: false,
+        was_on_trial: false,
     }
 }
 
@@ -112,6 +113,7 @@ impl Pair {
                 addr: "b:1".into(),
                 dialed: (dialed && n == 0).then(|| "b:1".into()),
                 founding: false,
+                was_on_trial: false,
             };
             self.act(n, |side, cx| side.repair.on_link_up(cx, side.replica, &peer));
         }
@@ -641,5 +643,17 @@ fn a_filling_holds_up_no_leaf_unless_it_was_never_compared() {
         pair.deliver(10);
 
         assert_eq!(pair.sides[0].brought > 850, is_leaf && was_compared, "{is_leaf}, {was_compared}");
+    }
+}
+
+#[test]
+fn the_end_that_was_dialed_opens_an_exchange_only_after_a_trial() {
+    for was_on_trial in [false, true] {
+        let mut pair = Pair::main();
+        let peer = Peer { was_on_trial, ..second_peer("main") };
+
+        pair.act(0, |side, cx| side.repair.on_link_up(cx, side.replica, &peer));
+
+        assert_eq!(pair.sides[0].repair.partners[&peer.link].open.is_some(), was_on_trial);
     }
 }
