@@ -9,6 +9,7 @@ use crate::clock::truth;
 use crate::cluster::state::Cluster;
 use crate::oracles::OracleResult;
 use sensorctl_core::data::alarm::about::{About, Cause};
+use sensorctl_core::data::alarm::state::Alarm;
 
 /// An excursion of this length must be notified: twice the rule's delay, and an election.
 const EXCURSION_MIN: u64 = 60 * MINUTE;
@@ -202,15 +203,23 @@ impl Cluster {
             }
             let is_catching_up = self.is_office_catching_up();
             for (receiver, _) in RECEIVERS.into_iter().filter(|(name, _)| *name != OFFICE || !is_catching_up) {
-                for (region, ..) in self.inbox(receiver).open(&subject) {
+                for (region, alarm, _) in self.inbox(receiver).open(&subject) {
                     let reporter = self.members.iter().position(|member| member.params.region == *region);
-                    if reporter.is_some_and(|reporter| self.is_whole(reporter)) {
+                    if reporter.is_some_and(|reporter| self.is_whole(reporter)) && !self.awaits_report(m, alarm) {
                         return Err(format!("{subject} is well, and {receiver} has an open alarm of {region}"));
                     }
                 }
             }
         }
         Ok(())
+    }
+
+    /// Whether an alarm lacks the value of a sensor that reports only changes, and that has not reported since. After its
+    /// gateway was lost, its former reading counts no more (W17).
+    fn awaits_report(&self, m: usize, alarm: &Alarm) -> bool {
+        let lacks_value = alarm.about == self.sensor_subject(m) && alarm.observation.cause == Some(Cause::CannotTell);
+        let is_due = |at: u64| alarm.since <= truth(at) && at + SETTLED_AFTER <= self.queue.now();
+        lacks_value && self.week.reported.get(&m).is_some_and(|(at, _)| !is_due(*at))
     }
 
     /// Checks that a hub gateway's heartbeat stops while an alarm reaches nobody, and continues otherwise.
