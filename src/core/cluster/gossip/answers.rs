@@ -65,6 +65,8 @@ pub(super) struct AnswerTimer {
     long_bytes: usize,
     quick_bytes: usize,
     echo: EchoRequest,
+    /// When the oldest poll was sent whose echo is missing.
+    unechoed_since: Option<Mono>,
 }
 
 impl AnswerTimer {
@@ -81,6 +83,7 @@ impl AnswerTimer {
             long_bytes: 0,
             quick_bytes: 0,
             echo: EchoRequest::default(),
+            unechoed_since: None,
         }
     }
 
@@ -120,15 +123,20 @@ impl AnswerTimer {
         if bytes >= LONG_BATCH_BYTES {
             self.long_bytes = self.long_bytes.saturating_add(bytes);
             if self.long_bytes > self.quick_bytes {
-                self.drained_at = (self.drained_at.max(now) + slow_transfer(bytes)).min(now + BACKLOG_MAX);
+                self.add_backlog(now, bytes);
             }
         }
 
         (polls && self.long_bytes > 0).then(|| {
             let number = self.echo.number.wrapping_add(1);
             self.echo = EchoRequest { number, sent_at: now, bytes: std::mem::take(&mut self.long_bytes) };
+            self.unechoed_since.get_or_insert(now);
             number
         })
+    }
+
+    fn add_backlog(&mut self, now: Mono, bytes: usize) {
+        self.drained_at = (self.drained_at.max(now) + slow_transfer(bytes)).min(now + BACKLOG_MAX);
     }
 
     /// A batch of the peer has come. An echo proves that all batches up to that poll have arrived.
@@ -139,6 +147,7 @@ impl AnswerTimer {
 
         self.quick_bytes = if is_quick { self.echo.bytes.saturating_mul(HEADROOM) } else { 0 };
         if is_latest {
+            self.unechoed_since = None;
             self.drained_at =
                 self.drained_at.min(now + slow_transfer(self.long_bytes.saturating_sub(self.quick_bytes)));
         }
@@ -148,6 +157,12 @@ impl AnswerTimer {
     pub(super) fn on_heard(&mut self, now: Mono) {
         self.overdue_at = Mono::NEVER;
         self.unpolled_since = self.unpolled_since.and(Some(now));
+
+        // The peer runs, and the echo is late: the link has become slow, and the latest batches are a backlog after all.
+        if self.quick_bytes > 0 && self.unechoed_since.is_some_and(|since| since + QUICK_ECHO < now) {
+            self.quick_bytes = 0;
+            self.add_backlog(now, self.echo.bytes.saturating_add(self.long_bytes));
+        }
     }
 
     /// When a batch has to be sent for the sake of its poll.
@@ -284,6 +299,21 @@ mod tests {
             timer.on_poll(at(2000));
             timer.on_sent(at(2000), bytes, true);
             assert_eq!(timer.overdue_at(), at(overdue_ms), "{echo:?}, {echoed_ms}, {bytes}");
+        }
+    }
+
+    #[test]
+    fn an_answer_without_the_echo_shows_that_the_link_has_become_slow() {
+        for (heard_ms, overdue_ms) in [(10_500, 14_000), (10_501, 22_000)] {
+            let mut timer = AnswerTimer::new(at(0), true);
+            let echo = timer.on_sent(at(0), 100_000, true);
+            timer.on_echo(at(100), echo);
+
+            timer.on_sent(at(10_000), 100_000, true);
+            timer.on_heard(at(heard_ms));
+            timer.on_poll(at(12_000));
+
+            assert_eq!(timer.overdue_at(), at(overdue_ms), "{heard_ms}");
         }
     }
 
