@@ -135,6 +135,19 @@ mod tests {
     }
 
     #[test]
+    #[cfg(feature = "lab")]
+    fn the_manual_page_explains_the_options_that_the_short_help_hides() {
+        let program = crate::program::command();
+        let benchmark =
+            program.find_subcommand("bench").and_then(|bench| bench.find_subcommand("convergence")).unwrap();
+        let mut page = Vec::new();
+
+        clap_mangen::Man::new(benchmark.clone()).render(&mut page).unwrap();
+
+        assert!(String::from_utf8(page).unwrap().contains("Do not measure plain TCP for comparison"));
+    }
+
+    #[test]
     fn a_verb_of_clusters_is_found_without_its_first_word() {
         let message_for = |verb: &str| {
             let error = Cli::try_parse_from(["sensorctl", verb]).map(|_| ()).unwrap_err();

@@ -246,11 +246,14 @@ pub(super) struct ConvergenceArgs {
 
 /// Leaves an option's comment to `--help`. `-h` has a line for it only if it is one of the [`MAIN_OPTIONS`].
 fn with_short_help(option: Arg) -> Arg {
-    let Some((_, line)) = MAIN_OPTIONS.iter().find(|(id, _)| option.get_id() == id) else {
-        return option.hide_short_help(true);
-    };
+    // The manual page shows only the long help of an option that `-h` hides.
     let comment = option.get_help().cloned().unwrap_or_default();
-    option.long_help(comment).help(line)
+    let option = option.long_help(comment);
+
+    match MAIN_OPTIONS.iter().find(|(id, _)| option.get_id() == id) {
+        Some((_, line)) => option.help(line),
+        None => option.hide_short_help(true),
+    }
 }
 
 fn help() -> String {
