@@ -338,6 +338,7 @@ impl Repair {
     /// Once no peer fills our replica, answers the exchanges that were opened meanwhile on border links (B4).
     ///
     /// When a border changes hands, all linked regions open one at once, and each may hold entries that no other has.
+    /// If only other regions have filled our replica, it lacks our region's own entries, so one peer there is answered too.
     /// Other peers wait for their next repair.
     pub(super) fn answer_deferred(
         &mut self,
@@ -350,7 +351,11 @@ impl Repair {
         }
 
         let deferred = std::mem::take(&mut self.deferred);
-        for link in borders {
+        let is_local = |link: &LinkId| self.partners.get(link).is_some_and(|partner| partner.share == Share::All);
+        let knows_region = self.partners.keys().any(|link| is_local(link) && self.has_compared(*link));
+        let local = deferred.keys().copied().find(|link| !knows_region && is_local(link));
+
+        for link in borders.chain(local) {
             if let Some(digest) = deferred.get(&link) {
                 self.on_opened(cx, replica, link, digest);
             }

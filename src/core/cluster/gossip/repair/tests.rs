@@ -591,12 +591,17 @@ fn an_open_exchange_holds_up_the_next_unless_it_is_on_a_former_border_link() {
 }
 
 #[test]
-fn an_exchange_that_is_opened_during_a_filling_is_answered_afterwards_only_on_a_border_link() {
-    for is_border in [false, true] {
-        let mut pair = Pair::new(["hub", "south"]);
+fn an_exchange_that_is_opened_during_a_filling_is_answered_afterwards_only_if_that_peer_has_other_entries() {
+    for (opener, filler, is_border, is_answered) in [
+        ("south", "north", false, false),
+        ("south", "north", true, true),
+        ("hub", "north", false, true),
+        ("hub", "hub", false, false),
+    ] {
+        let mut pair = Pair::new(["hub", opener]);
         pair.put(&[0], [entry(1, LONG_AGO, Scope::Global)]);
         pair.put(&[1], [entry(2, LONG_AGO, Scope::Global)]);
-        let filler = second_peer("north");
+        let filler = second_peer(filler);
         let answer_deferred = |pair: &mut Pair| {
             let borders = is_border.then_some(LINK).into_iter();
             pair.act(0, |side, cx| side.repair.answer_deferred(cx, side.replica, borders));
@@ -615,7 +620,7 @@ fn an_exchange_that_is_opened_during_a_filling_is_answered_afterwards_only_on_a_
         let last_chunk = Merged { session: 1, settled: &BTreeSet::new(), more: false };
         pair.act(0, |side, cx| side.repair.on_update(cx, side.replica, filler.link, last_chunk));
         answer_deferred(&mut pair);
-        assert_eq!(pair.is_equal(), is_border);
+        assert_eq!(pair.is_equal(), is_answered, "{opener}, {}", filler.region);
 
         let sent = pair.sent.len();
         answer_deferred(&mut pair);
