@@ -152,10 +152,14 @@ impl Fleet {
 
     /// The gateway of the hub to which a site's gateway has its only link there, and that link.
     pub(super) fn uplink(&self, member: usize) -> Option<(usize, LinkId)> {
+        if let [only] = self.links_to_hub(member)[..] { Some(only) } else { None }
+    }
+
+    /// The connections of a site's gateway to the hub, each with the hub's gateway.
+    pub(super) fn links_to_hub(&self, member: usize) -> Vec<(usize, LinkId)> {
         let net = &self.site.0.net;
         let links = net.links_of(member).into_iter().filter_map(|link| Some((net.peer(member, link)?, link)));
-        let to_hub: Vec<_> = links.filter(|(peer, _)| *peer < self.hub_size).collect();
-        if let [only] = to_hub[..] { Some(only) } else { None }
+        links.filter(|(peer, _)| *peer < self.hub_size).collect()
     }
 
     pub(super) fn view(&self, member: usize) -> View {

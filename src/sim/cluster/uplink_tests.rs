@@ -79,7 +79,7 @@ fn after_its_own_outage_a_site_dials_gateways_that_it_takes_for_dead() {
 fn of_the_uplinks_that_a_site_opens_at_once_exactly_one_stays() {
     for seed in 1..4 {
         let mut fleet = hub_and_site(3, 3, Filtered, seed);
-        let holders = |fleet: &Fleet| (3..6).filter(|member| fleet.uplink(*member).is_some()).count();
+        let holders = |fleet: &Fleet| (3..6).filter(|member| !fleet.links_to_hub(*member).is_empty()).count();
         (3..6).for_each(|member| fleet.site.0.crash(member, true));
         fleet.pass(5 * SECOND);
         (3..6).for_each(|member| fleet.site.0.start(member));
