@@ -3,6 +3,8 @@
 //! Links between pages are reference links: `[Rules][rules]`, with `[rules]: rules.md` at the foot of the page.
 //! On a repository page that definition counts. In `cargo doc` the definitions below stand first, and the first counts.
 
+#![allow(rustdoc::redundant_explicit_links, reason = "on a repository page, a link needs its target")]
+
 /// Makes a module of each page, whatever its folder. The module's name is also the label of links to the page.
 macro_rules! pages {
     ($($page:ident $file:literal)*) => {

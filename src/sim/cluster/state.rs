@@ -1,7 +1,7 @@
 //! Everything that a running simulation consists of: the gateways, the models of network and disks, and the oracles.
 //!
 //! The other files of this folder add their methods to [`Cluster`]. They import this file, and this file imports only
-//! [`layout`](super::layout) and [`records`](super::records).
+//! [`layout`] and [`records`](super::records).
 
 use std::collections::{BTreeMap, BTreeSet};
 
