@@ -28,6 +28,8 @@ use sensorctl_values::vec_map::{VecMap, VecSet};
 const DIGEST_INTERVAL: Duration = Duration::from_secs(600);
 /// Until this age, a suspicion is sent whatever the peer's filter says. It exceeds the default wait of a site (M7).
 const SUSPICION_RESENT_FOR: Duration = Duration::from_secs(60);
+/// After a move, the same holds for all entries up to this age. It exceeds the longest wait for an answer (M9).
+const RESENT_AFTER_MOVE_FOR: Duration = Duration::from_secs(15);
 /// Bytes of entries in a batch before it is deflated, roughly, and of the messages that wait.
 const BATCH_BYTES: usize = 256 << 10;
 /// Least time between two batches of a prompt uplink, since each one is deflated.
@@ -68,6 +70,8 @@ struct Uplink {
     stale: usize,
     /// True at the site's end, if the hub has another gateway. Otherwise answers are not timed (M9).
     may_move: bool,
+    /// True if this uplink replaces one that gave no answer, until the peer's first filter has come.
+    has_moved: bool,
     timer: AnswerTimer,
     arrivals: Arrivals,
 }
@@ -178,6 +182,7 @@ impl Uplinks {
             top: None,
             stale: 0,
             may_move: false,
+            has_moved: false,
             timer: AnswerTimer::new(now, is_prompt),
             arrivals: Arrivals::default(),
         };
@@ -190,6 +195,7 @@ impl Uplinks {
             && let Some(uplink) = self.0.get_mut(&link)
         {
             uplink.timer.succeed(&former.timer);
+            uplink.has_moved = true;
         }
     }
 
@@ -236,13 +242,15 @@ impl Uplinks {
     pub(super) fn answer(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, theirs: Rest) {
         let Some(uplink) = self.0.get_mut(&link) else { return };
         let filter = Filter::from_bytes(theirs.filter, theirs.salt);
+        let has_moved = std::mem::take(&mut uplink.has_moved);
         for (fingerprint, key) in shared(replica, &uplink.site) {
             let suspect = suspect_in(key.channel);
-            // A false positive of the filter must not hide a suspicion, its withdrawal or its refutation.
-            let is_resent = suspect.is_some()
-                && replica
-                    .held(&key.to_key())
-                    .is_some_and(|entry| cx.now.wall < entry.stamp.wall() + SUSPICION_RESENT_FOR);
+            // A false positive of the filter must not hide a suspicion, its withdrawal or its refutation, nor what the
+            // site has sent to a gateway that hangs.
+            let is_younger_than =
+                |age: Duration| replica.held(&key.to_key()).is_some_and(|entry| cx.now.wall < entry.stamp.wall() + age);
+            let is_resent = (suspect.is_some() && is_younger_than(SUSPICION_RESENT_FOR))
+                || (has_moved && is_younger_than(RESENT_AFTER_MOVE_FOR));
             if is_resent || !filter.holds(fingerprint) {
                 uplink.keys.entry(key.to_key()).or_default();
                 if let Some(refutation) = refutation_of(replica, &key.to_key()) {
