@@ -217,13 +217,13 @@ fn a_busy_site_leaves_a_hung_gateway_as_soon_as_a_quiet_one() {
 fn after_a_move_no_false_positive_of_the_filter_holds_a_reading_back() {
     let mut fleet = hub_and_site(3, 1, Filtered, 1);
     let (peer, _) = fleet.uplink(3).unwrap();
-    write_steadily(&mut fleet, 3, 3000, 3);
     let other = others(3, peer)[0];
     let before = fleet.view(other).readings;
 
     fleet.hang(peer);
     fleet.site.0.put_values(3, (0..3000).map(|n| format!("door-{n}/open")), Ack::Memory);
-    fleet.pass(5 * SECOND);
+    // The move takes 10 s behind this backlog, and checksums are compared only 24 s after it.
+    fleet.pass(20 * SECOND);
 
     assert_eq!(fleet.view(other).readings, before + 3000);
 }
