@@ -253,11 +253,14 @@ impl Alarm {
     /// The receivers that may get a message of this firing alarm after the other side's `end`: one that the other side
     /// does not know of, and that is unsent or was sent later.
     fn receivers_of_repetition_after(&self, end: &Self) -> Vec<String> {
+        if self.revision < end.revision {
+            return Vec::new();
+        }
+
         let is_later_than_end = |to: &String, ours: &Delivery| {
             ours.revision < self.revision || end.deliveries.get(to).is_some_and(|their| is_later(ours.at, their.at))
         };
-        let repeated = self.deliveries.iter().filter(|_| end.revision <= self.revision);
-        repeated.filter(|(to, ours)| is_later_than_end(to, ours)).map(|(to, _)| to.clone()).collect()
+        self.deliveries.iter().filter(|(to, ours)| is_later_than_end(to, ours)).map(|(to, _)| to.clone()).collect()
     }
 
     /// Skips the revisions that the other side has used: receivers drop a message whose revision they have.
